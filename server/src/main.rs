@@ -1,5 +1,6 @@
 //! `graven`: one member, or a proxy.
 
+use server_base::allocator;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::MemberFacts;
+use server_base::admin_api::gravenpb::MemberFacts;
 use api::graven::MemberRecord;
 use diagnosis::{PeerProbe, PeerState, ReplicaState};
 use base::mutants::fault;

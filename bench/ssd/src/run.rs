@@ -45,7 +45,7 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let (guard, groups) = (SpaceGuard::new(dir, Reserve::Small), Cgroups::of(&Root::real()));
     let plan = plan(arguments, &guard, &groups)?;
     // No other thread exists yet. An eighth keeps the free memory of all arenas below a 32nd of the memory.
-    allocator::configure(plan.memory_bytes / 8);
+    server_base::allocator::configure(plan.memory_bytes / 8);
     clean_up_after_bus_error(work.path())?;
 
     let machine = Machine::of(dir, &groups);

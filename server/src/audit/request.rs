@@ -1,7 +1,7 @@
 //! The fields that the audit log takes from each request. It uses the services' decoders, so that no unusual encoding
 //! shows it another key than the one that is served.
 
-use admin_api::gravenpb::{RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest, SetLimitRequest};
+use server_base::admin_api::gravenpb::{RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest, SetLimitRequest};
 use api::DecodeFlat;
 use api::etcdserverpb::{watch_request::RequestUnion, *};
 use api::v3electionpb::{ProclaimRequest, ResignRequest};

@@ -49,7 +49,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
 fn s04_every_admin_method_with_every_identity() {
     run(|dir| async move {
         let member = Running::start(dir.path());
-        for call in admin_api::calls() {
+        for call in server_base::admin_api::calls() {
             assert!(REQUIREMENTS.iter().any(|row| row.0 == call.path), "what does {} need?", call.path);
             let metadata = Metadata::default().with_extension(call.path);
             let (_, ended) =

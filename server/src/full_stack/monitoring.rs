@@ -5,8 +5,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::doctor_client::DoctorClient;
-use admin_api::gravenpb::{DiagnoseRequest, MemberFacts};
+use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
+use server_base::admin_api::gravenpb::{DiagnoseRequest, MemberFacts};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;

@@ -31,7 +31,7 @@ pub(crate) fn is_gateway_path(path: &str) -> bool {
 #[cfg(test)]
 pub(crate) fn paths() -> impl Iterator<Item = String> {
     let own =
-        admin_api::calls().iter().map(|call| call.path.replace("/gravenpb.", ADMIN_PREFIX).to_lowercase());
+        server_base::admin_api::calls().iter().map(|call| call.path.replace("/gravenpb.", ADMIN_PREFIX).to_lowercase());
     routes::ROUTES.iter().map(|(path, _)| (*path).to_owned()).chain(own)
 }
 

@@ -12,7 +12,7 @@ pub(super) fn find(path: &str) -> Option<Method> {
 pub(super) fn find_admin(path: &str) -> Option<&'static Call> {
     let name = path.strip_prefix(super::ADMIN_PREFIX)?;
     let name_of = |call: &Call| call.path.trim_start_matches("/gravenpb.").to_ascii_lowercase();
-    admin_api::calls().iter().find(|call| name_of(call) == name)
+    server_base::admin_api::calls().iter().find(|call| name_of(call) == name)
 }
 
 /// etcd's routes. Some lease methods are also under `kv`.

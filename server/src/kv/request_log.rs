@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
-use admin_api::gravenpb::SlowRequest;
+use server_base::admin_api::gravenpb::SlowRequest;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use api::fields;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The metrics of limits. They name a limit by its id, because the metrics port tells no keys and no users.
 
-use admin_api::gravenpb::{LimitStatus, LimitUsage};
+use server_base::admin_api::gravenpb::{LimitStatus, LimitUsage};
 
 /// A name, a type, a help text, and the value for one bound.
 type Family = (&'static str, &'static str, &'static str, fn(&LimitUsage) -> u64);

@@ -1,6 +1,6 @@
 //! `graven_replica_*` on a replica, and `graven_learner_*` on a leader that has learners.
 
-use admin_api::gravenpb::{LearnerLag, ReplicaStatusResponse};
+use server_base::admin_api::gravenpb::{LearnerLag, ReplicaStatusResponse};
 
 pub(crate) fn render_replicas(status: &ReplicaStatusResponse, text: &mut String) {
     let seconds = |ms: u64| (ms as f64 / 1000.0).to_string();

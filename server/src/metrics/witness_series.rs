@@ -1,6 +1,6 @@
 //! `graven_witness_*`: what a member knows of its witness. A member without one has none of these.
 
-use admin_api::gravenpb::WitnessView;
+use server_base::admin_api::gravenpb::WitnessView;
 use diagnosis::WitnessState::{self, Alone, Changed, Refused, Unreachable};
 
 pub(crate) fn render_witness(view: &WitnessView, text: &mut String) {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
-use admin_api::gravenpb::Setting;
+use server_base::admin_api::gravenpb::Setting;
 use base::files::Contents;
 use state::data_dir::DataDir;
 use usage::DiagnosticRecord;

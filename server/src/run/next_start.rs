@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::StartCheck;
+use server_base::admin_api::gravenpb::StartCheck;
 use anyhow::{Context as _, Result, bail, ensure};
 use backup::Location;
 use rustix::fs::Access;

@@ -17,7 +17,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use allocator::Trimmer;
+use server_base::allocator::Trimmer;
 use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
 use usage::StatisticsUpdater;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
+use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
 use front::grpc::{Call, Frame, Outcome};
 
 use super::admission::Admitted;

@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn each_own_method_has_exactly_one_row() {
         let mut listed: Vec<_> = OWN_ROWS.iter().map(|(name, ..)| *name).collect();
-        let mut declared: Vec<_> = admin_api::calls().iter().map(|call| own_name(call.path)).collect();
+        let mut declared: Vec<_> = server_base::admin_api::calls().iter().map(|call| own_name(call.path)).collect();
         listed.sort_unstable();
         declared.sort_unstable();
         assert_eq!(listed, declared);

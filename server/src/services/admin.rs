@@ -1,4 +1,4 @@
-//! The validation and the handler of each of Graven's own RPCs. Their messages are in `server/base/admin-api/proto/`.
+//! The validation and the handler of each of Graven's own RPCs. Their messages are in `server/base/proto/`.
 
 use front::grpc::{Outcome, Status};
 use state::auth::Access;
@@ -8,7 +8,7 @@ use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
 use super::{about, diagnostic_record, doctor, limit_admin, witness_admin};
 
-/// `path` is one of [`admin_api::calls`].
+/// `path` is one of [`server_base::admin_api::calls`].
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
         ("Doctor", "Diagnose") => admission.admit_listed(no_validation, doctor::diagnose),

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
+use server_base::admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
 use diagnosis::NO_RECORDER;
 use front::grpc::{Call, CallId, Metadata, Outcome};
 use front::http::HttpRequest;

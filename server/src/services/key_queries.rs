@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::{
     ChangesRequest, ChangesResponse, DecodeRequest, DeletionsRequest, DeletionsResponse, HistoryRequest,
     HistoryResponse, RevisionTimesRequest, SearchRequest, SearchResponse,
 };

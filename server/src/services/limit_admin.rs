@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use api::etcdserverpb::{AuthRoleAddRequest, AuthRoleDeleteRequest};
 use front::grpc::{self, Call, Code, Outcome, Status};
 use limiter::{Limit, StoredLimit, Target, limit_roles};

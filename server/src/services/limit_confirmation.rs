@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use admin_api::gravenpb::TrafficRequest;
+use server_base::admin_api::gravenpb::TrafficRequest;
 use engine::{Error, KeyRange, View};
 use front::grpc::{self, Code, Status};
-use kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
+use server_base::kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
 use limiter::Target;
 use state::auth::Principal;
 use base::text::quote;
@@ -124,7 +124,7 @@ fn find_object(view: &View, prefix: &[u8]) -> Result<Option<Object>, Error> {
 }
 
 fn object_of(key: &[u8], value: &[u8]) -> Option<Object> {
-    let has_namespace = match kubernetes::decode(value) {
+    let has_namespace = match server_base::kubernetes::decode(value) {
         Ok(object) if key.ends_with(format!("/{}", object.name()).as_bytes()) => {
             !object.namespace().is_empty()
         }

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use front::Pacer;
 use front::grpc::{self, Call, Code, Outcome, Status};
 use limiter::{Limit, largest_sizes};

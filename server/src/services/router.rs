@@ -201,7 +201,7 @@ impl Services for Router {
     }
 
     fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
-        admin_api::find(path).map(|call| call.path)
+        server_base::admin_api::find(path).map(|call| call.path)
     }
 
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use bytes::BytesMut;
 use front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use prost::Message;

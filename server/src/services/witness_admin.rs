@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::{
     AddWitnessRequest, RemoveWitnessRequest, WitnessFailoverRequest, WitnessFailoverResponse,
     WitnessStatusRequest, WitnessStatusResponse,
 };

@@ -4,6 +4,7 @@
 //! result of a call is whether the member admits it. The oracle does not know the admitted calls, so the cluster must
 //! not run afterward.
 
+use server_base::admin_api;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

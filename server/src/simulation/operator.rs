@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use admin_api::gravenpb::RemoveWitnessResponse;
+use server_base::admin_api::gravenpb::RemoveWitnessResponse;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use front::grpc::{Cancellation, Status};

@@ -1,7 +1,7 @@
 //! Scenarios with two members and a witness. [`WITNESS`] is a third party of `partition`, and `world.witness` has the
 //! faults of its store.
 
-use admin_api::gravenpb::{RemoveWitnessResponse, WitnessView};
+use server_base::admin_api::gravenpb::{RemoveWitnessResponse, WitnessView};
 use front::grpc::Status;
 use replication::witness::WitnessRecord;
 use tokio::sync::oneshot;

@@ -14,7 +14,7 @@ from graven_harness.member import TIMEOUTS, Member, b64
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import run, temp_dir
 
-SCHEMA = REPOSITORY / "server/base/kubernetes/src/schema.txt"
+SCHEMA = REPOSITORY / "server/base/src/kubernetes/schema.txt"
 
 
 def build() -> Path:

@@ -84,7 +84,7 @@ def test_token_host_and_origin() -> None:
 
 def test_it_only_reads() -> None:
     paths = re.findall(r'\("/v3/(.*?)", Method', (REPOSITORY / "server/src/gateway/routes.rs").read_text())
-    for proto in (REPOSITORY / "server/base/admin-api/proto").glob("*.proto"):
+    for proto in (REPOSITORY / "server/base/proto").glob("*.proto"):
         paths += [f"graven/{proto.stem}/{name.lower()}" for name in re.findall(r"rpc (\w+)\(", proto.read_text())]
     assert "kv/put" in paths and "graven/about/version" in paths
     with member_and_console() as (member, console):

@@ -83,7 +83,7 @@ fn unsafe_code_is_in_the_listed_modules() {
             "engine/src/btree/space/epochs/",
             "engine/src/btree/tail.rs",
             "engine/src/mmap/",
-            "server/base/allocator/src/glibc.rs",
+            "server/base/src/allocator/glibc.rs",
             "server/net/resolver/src/glibc.rs",
             "wal/src/io/unsynced_file.rs",
             "wal/src/io/uring.rs",

@@ -84,7 +84,7 @@ impl Denials {
 
     async fn ask(root: Client, ann: &Client) -> Denials {
         let mut calls = Vec::new();
-        let own = admin_api::calls().iter().map(|call| call.path);
+        let own = server_base::admin_api::calls().iter().map(|call| call.path);
         for path in api::METHODS.iter().map(|rpc| rpc.path).chain(own) {
             for token in [None, Some(WRONG_TOKEN), ann.token()] {
                 if is_denial(&raw::call(root.channel(), path, request(path), token).await) {

@@ -125,10 +125,10 @@ fn filled(message: &schema::Message) -> Vec<u8> {
 async fn s23_each_call_of_each_method_has_one_line_without_secrets() {
     let dir = memory_dir();
     let (member, _, client) = start(dir.path(), "--log-level=debug").await;
-    let own = admin_api::calls().iter().map(|call| call.path);
+    let own = server_base::admin_api::calls().iter().map(|call| call.path);
     let paths: Vec<_> = api::METHODS.iter().map(|rpc| rpc.path).chain(own).collect();
     let request = |path: &str| {
-        let call = schema::CALLS.iter().chain(admin_api::calls()).find(|call| call.path == path);
+        let call = schema::CALLS.iter().chain(server_base::admin_api::calls()).find(|call| call.path == path);
         call.map_or(Vec::new(), |call| filled(call.request))
     };
     for path in &paths {

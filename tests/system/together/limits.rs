@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::limit_target::Scope;
-use admin_api::gravenpb::limits_client::LimitsClient;
-use admin_api::gravenpb::{LimitBound, LimitTarget, ListLimitsRequest, SetLimitRequest};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget, ListLimitsRequest, SetLimitRequest};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;

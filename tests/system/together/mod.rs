@@ -26,8 +26,8 @@ mod witness;
 
 use std::collections::BTreeSet;
 
-use admin_api::gravenpb::limits_client::LimitsClient;
-use admin_api::gravenpb::{ListLimitsRequest, RemoveLimitRequest};
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::admin_api::gravenpb::{ListLimitsRequest, RemoveLimitRequest};
 use anyhow::{Result, bail, ensure};
 use base::mutants::TransactionFault;
 use test_size::variable;

@@ -1,7 +1,7 @@
 //! The step that gives the member a peer and a witness.
 
-use admin_api::gravenpb::witness_client::WitnessClient;
-use admin_api::gravenpb::{AddWitnessRequest, WitnessStatusRequest};
+use server_base::admin_api::gravenpb::witness_client::WitnessClient;
+use server_base::admin_api::gravenpb::{AddWitnessRequest, WitnessStatusRequest};
 use anyhow::{Result, ensure};
 use cluster_tests::{Plan, Role};
 use test_support::{server_binary, until};

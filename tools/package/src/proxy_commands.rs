@@ -1,7 +1,7 @@
 //! Describes `graven gateway start` and `graven grpc-proxy start` to clap.
 
 use clap::{Arg, ArgAction, Command};
-use pflag::{Flag, Kind};
+use server_base::pflag::{Flag, Kind};
 
 pub(crate) fn definitions() -> impl Iterator<Item = Command> {
     proxy::DEFINITIONS.iter().map(|proxy| {

@@ -1,6 +1,6 @@
 //! The revisions that changed keys below a prefix, newest first.
 
-use admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
+use server_base::admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 use bytes::Bytes;
 use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
 use front::Pacer;

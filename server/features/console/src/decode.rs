@@ -1,8 +1,8 @@
 //! A stored object of Kubernetes as YAML.
 
-use admin_api::gravenpb::{DecodeRequest, DecodeResponse};
+use server_base::admin_api::gravenpb::{DecodeRequest, DecodeResponse};
 use front::Pacer;
-use kubernetes::{DecodeError, ManagedFields};
+use server_base::kubernetes::{DecodeError, ManagedFields};
 
 use crate::budget::Budget;
 use crate::limits;
@@ -25,7 +25,7 @@ pub async fn decode_paced(request: &DecodeRequest, pacer: Pacer) -> DecodeRespon
 }
 
 fn describe(value: &[u8]) -> Result<DecodeResponse, DecodeError> {
-    let object = kubernetes::decode(value)?;
+    let object = server_base::kubernetes::decode(value)?;
     let yaml = object.to_bounded_yaml(ManagedFields::Folded, limits::MAX_YAML_BYTES)?;
     let full_yaml = match object.tree()["metadata"].get("managedFields") {
         Some(_) => object.to_bounded_yaml(ManagedFields::Shown, limits::MAX_YAML_BYTES)?,

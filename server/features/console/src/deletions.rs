@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
+use server_base::admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
 use engine::{ChangeKind, ChangeRef, Contents, Error, Head, KeyRange};
 use front::Pacer;
 use front::grpc::Status;
-use kubernetes::{Change, DEFAULT_ROOT, Deletion, Detail, Finder, Previous};
+use server_base::kubernetes::{Change, DEFAULT_ROOT, Deletion, Detail, Finder, Previous};
 
 use crate::budget::Budget;
 use crate::limits::{self, MAX_BUDGET_MS};

@@ -1,6 +1,6 @@
 //! The versions and deletions of one key.
 
-use admin_api::gravenpb::{HistoryRequest, HistoryResponse, KeyVersion};
+use server_base::admin_api::gravenpb::{HistoryRequest, HistoryResponse, KeyVersion};
 use engine::{Contents, Error};
 use front::Pacer;
 use front::grpc::{self, Status};

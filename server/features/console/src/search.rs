@@ -1,7 +1,7 @@
 //! The search for a text in keys and values.
 
-use admin_api::gravenpb::search_request::Scope;
-use admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
+use server_base::admin_api::gravenpb::search_request::Scope;
+use server_base::admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 use bytes::Bytes;
 use engine::{Contents, Error, KeyRange};
 use front::Pacer;

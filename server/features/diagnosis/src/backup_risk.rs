@@ -3,7 +3,7 @@
 //! A risk is not an alarm: it rejects no request. It is sent in the list of alarms, because released members and clients
 //! expect it there. Only this file knows that.
 
-use admin_api::gravenpb::{AlarmFacts, MemberFacts};
+use server_base::admin_api::gravenpb::{AlarmFacts, MemberFacts};
 
 /// A file system on which a backup is lost together with its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

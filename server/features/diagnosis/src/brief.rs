@@ -1,7 +1,7 @@
 //! Shortens a trouble to two lines. A rule puts the main point into the first sentence of its cause and of its remedy,
 //! and details into parentheses. All that the two lines leave out is evidence.
 
-use admin_api::gravenpb::BriefFinding;
+use server_base::admin_api::gravenpb::BriefFinding;
 
 use crate::troubles::Trouble;
 use crate::words::is_among;

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
 
 use crate::diagnostic_record::{self, Timeline};
 use crate::observations::Observations;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::RecentFacts;
+use server_base::admin_api::gravenpb::RecentFacts;
 
 /// A durable write that takes this long is a stall.
 const STALL_MICROS: u64 = 1_000_000;

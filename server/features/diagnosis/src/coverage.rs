@@ -1,6 +1,6 @@
 //! Says for which subjects the rules had their input. A rule without input has no finding, which proves nothing.
 
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
 use crate::cluster::{Cluster, recent};
 use crate::rules::MIN_SYNCS;
@@ -89,7 +89,7 @@ impl Coverage {
 
 #[cfg(test)]
 mod tests {
-    use admin_api::gravenpb::RecordedMember;
+    use server_base::admin_api::gravenpb::RecordedMember;
 
     use crate::rules::tests::healthy;
     use crate::{Cluster, DEFAULT_SINCE, DataReading, Observations};

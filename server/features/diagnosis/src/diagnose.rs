@@ -1,7 +1,7 @@
 //! Applies all rules to a cluster.
 
-use admin_api::gravenpb::Finding;
-use admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::Finding;
+use server_base::admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings};
 use crate::migration::{self, EtcdSettings};

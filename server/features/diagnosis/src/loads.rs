@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use admin_api::gravenpb::LoadFacts;
+use server_base::admin_api::gravenpb::LoadFacts;
 
 /// A response of this size is a list rather than a single value.
 const LARGE_RESPONSE_BYTES: u64 = 100_000;

@@ -1,7 +1,7 @@
 //! What a warning or an error means for a diagnosis. Its call site gives the code as the name of the event, which the log
 //! does not show: `warn!(name: "starting", ...)`. The diagnostic record has it in the event's source.
 
-use admin_api::gravenpb::RecordedEvent;
+use server_base::admin_api::gravenpb::RecordedEvent;
 
 /// The class of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! What stands in the way of replacing etcd members by Graven. A critical finding stops the migration, a warning needs
 //! a change or a decision, and a note is a setting for the new members.
 
-use admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
-use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
+use server_base::admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
+use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
 pub use api::FIRST_MATCHING_ETCD;
 
 use crate::cluster::{Cluster, Findings, Problem};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::gravenpb::{FailedRequests, MemberDetails, RecordedMember};
+use server_base::admin_api::gravenpb::{FailedRequests, MemberDetails, RecordedMember};
 
 /// A member knows only `details` and `records`. The rest is what `gravenctl` sees as a client.
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use admin_api::gravenpb::MemberReport;
+use server_base::admin_api::gravenpb::MemberReport;
 
 use crate::replica::ReplicaState;
 

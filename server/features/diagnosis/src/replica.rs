@@ -2,7 +2,7 @@
 //!
 //! Released messages can get no field, so [`MemberFacts`] has this in its list of alarms, where the console reads it too.
 
-use admin_api::gravenpb::{AlarmFacts, MemberFacts, MemberReport, ReplicaStatusResponse};
+use server_base::admin_api::gravenpb::{AlarmFacts, MemberFacts, MemberReport, ReplicaStatusResponse};
 
 use crate::words::millis;
 

@@ -1,7 +1,7 @@
 //! Facts from metrics in Prometheus' text format, under etcd's names and Graven's.
 
-use admin_api::gravenpb::witness_view::Problem;
-use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
+use server_base::admin_api::gravenpb::witness_view::Problem;
+use server_base::admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
 use base::text::Series;
 
 use crate::{BackupRisk, Counters, FailureCounts, Overload, ReplicaState, WitnessState};

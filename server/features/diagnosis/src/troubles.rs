@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use admin_api::gravenpb::Finding;
-use admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::Finding;
+use server_base::admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::diagnostic_record::{self, Counted, GAP_MS, MILD, Rank, Symptom};

@@ -3,8 +3,8 @@
 //! Released messages can get no field, so [`MemberFacts`] has these states in its list of alarms. They reject no
 //! request.
 
-use admin_api::gravenpb::witness_view::Problem;
-use admin_api::gravenpb::{AlarmFacts, MemberFacts, WitnessView};
+use server_base::admin_api::gravenpb::witness_view::Problem;
+use server_base::admin_api::gravenpb::{AlarmFacts, MemberFacts, WitnessView};
 use chrono::DateTime;
 
 use crate::words::sentence;

@@ -1,7 +1,7 @@
 //! Names and durations in findings and tables.
 
 use base::text;
-use admin_api::gravenpb::MemberReport;
+use server_base::admin_api::gravenpb::MemberReport;
 
 /// A member's name, or its id if it has none.
 pub fn display_name(member: &MemberReport) -> String {

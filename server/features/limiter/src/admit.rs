@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 use engine::{Reader, View};
-use kubernetes::deletion_timestamp;
+use server_base::kubernetes::deletion_timestamp;
 use state::kv::Failure;
 
 use crate::limiter::{ClientLimit, Limiter};

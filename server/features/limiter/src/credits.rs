@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
-use admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 
 use crate::limit::RATES;
 

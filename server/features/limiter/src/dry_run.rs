@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
 use bytes::Bytes;
 use engine::{Error, View};
 

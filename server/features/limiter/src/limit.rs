@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::limit_target::Scope;
-use admin_api::gravenpb::{LimitBound, LimitTarget};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use grpc::Status;
 
 use crate::target::{Target, invalid};

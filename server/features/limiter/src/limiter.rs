@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::{LimitExpiry, LimitStatus};
+use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 use arc_swap::ArcSwap;
 use engine::Revision;
 

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::limit_target::Scope;
 
 use crate::rule::Rule;
 

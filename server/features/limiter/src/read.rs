@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{Error, Reader};

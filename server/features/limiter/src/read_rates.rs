@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure::ReadBytes;
-use admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::limit_bound::Measure::ReadBytes;
+use server_base::admin_api::gravenpb::limit_target::Scope;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 

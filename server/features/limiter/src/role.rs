@@ -19,8 +19,8 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::limit_target::Scope;
-use admin_api::gravenpb::{LimitBound, LimitTarget};
+use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use bytes::Bytes;
 use state::auth::AuthPolicy;
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
 use bytes::Bytes;
 use engine::Revision;
 use grpc::{Code, Status};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::{AddAssign, SubAssign};
 use std::time::Duration;
 
-use admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 
 use crate::limit::Limit;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_target::Scope;
 use bytes::Bytes;
 
 use crate::limit::Limit;

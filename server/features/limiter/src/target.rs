@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use admin_api::gravenpb::LimitTarget;
-use admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::LimitTarget;
+use server_base::admin_api::gravenpb::limit_target::Scope;
 use bytes::Bytes;
 use engine::KeyRange;
 use grpc::{Code, Status};

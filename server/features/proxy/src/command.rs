@@ -4,7 +4,7 @@ use base::text;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use pflag::{FlagError, Flags};
+use server_base::pflag::{FlagError, Flags};
 
 use crate::config::{DEFINITIONS, Definition, GATEWAY};
 use crate::gateway::Gateway;
@@ -59,7 +59,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Parsed {
 }
 
 fn help(Definition { name, about, flags }: &Definition) -> String {
-    let table = pflag::flag_table(&flags.iter().collect::<Vec<_>>(), Some("help for start"));
+    let table = server_base::pflag::flag_table(&flags.iter().collect::<Vec<_>>(), Some("help for start"));
     format!("{about}\n\nUsage:\n  graven {name} start [flags]\n\nFlags:\n{table}")
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use discovery::Target;
 use listen::os_error::reason;
-use pflag::Flags;
+use server_base::pflag::Flags;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;

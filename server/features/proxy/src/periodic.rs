@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use allocator::Trimmer;
+use server_base::allocator::Trimmer;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

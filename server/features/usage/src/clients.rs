@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use admin_api::gravenpb::{self as pb, clients_request::Order};
+use server_base::admin_api::gravenpb::{self as pb, clients_request::Order};
 use front::grpc::CallId;
 use base::threads::lock;
 

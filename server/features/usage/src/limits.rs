@@ -1,6 +1,6 @@
 //! The bounds of the statistics' memory, and of requests for them.
 
-use admin_api::gravenpb::{self as pb, clients_request, space_request};
+use server_base::admin_api::gravenpb::{self as pb, clients_request, space_request};
 use front::grpc::{Code, Status};
 
 /// Traffic and slow requests keep this much of a key.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
 use front::grpc::CallId;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::WitnessView;
+use server_base::admin_api::gravenpb::WitnessView;
 use diagnosis::WitnessState;
 use tracing::{error, info, warn};
 

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
-use admin_api::gravenpb::LearnerLag;
+use server_base::admin_api::gravenpb::LearnerLag;
 use replication::Status;
 use base::threads::lock;
 

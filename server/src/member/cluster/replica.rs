@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use admin_api::gravenpb::ReplicaStatusResponse;
+use server_base::admin_api::gravenpb::ReplicaStatusResponse;
 use base::mutants::fault;
 use peers::Request;
 use prost::Message as _;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
+use server_base::admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
 use front::grpc::{CANCELED, Cancellation, Code, NO_LEADER, Status};
 use peers::Request;

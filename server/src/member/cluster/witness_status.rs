@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::witness_view::Problem as ProblemKind;
-use admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
+use server_base::admin_api::gravenpb::witness_view::Problem as ProblemKind;
+use server_base::admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
 use base::mutants::fault;
 use peers::Request;
 use prost::Message as _;

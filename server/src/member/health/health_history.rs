@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::{MemberDetails, RecentFacts};
+use server_base::admin_api::gravenpb::{MemberDetails, RecentFacts};
 use diagnosis::{Counters, FailureCounts};
 use base::threads::lock;
 use tokio::sync::Semaphore;

@@ -1,6 +1,6 @@
 //! The settings that a member reports to `gravenctl doctor`. Any user may read them, so none contains a secret or a path.
 
-use admin_api::gravenpb::{MemberDetails, Setting};
+use server_base::admin_api::gravenpb::{MemberDetails, Setting};
 use backup::Risk;
 
 use crate::config::{AuthTokens, AutoCompaction, Config};

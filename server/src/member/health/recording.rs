@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};
+use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};
 use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
 use base::threads::lock;

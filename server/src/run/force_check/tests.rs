@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use admin_api::gravenpb::MemberFacts;
+use server_base::admin_api::gravenpb::MemberFacts;
 use anyhow::ensure;
 use api::graven::MemberRecord;
 use diagnosis::{PeerState, ReplicaState};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::gravenpb::{MemberDetails, RejectedConnections};
+use server_base::admin_api::gravenpb::{MemberDetails, RejectedConnections};
 use front::tls::Endpoint;
 
 use crate::Member;

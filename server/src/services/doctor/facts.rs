@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use admin_api::gravenpb::clients_request::Order;
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::clients_request::Order;
+use server_base::admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, PeerFacts,
     TrafficRequest, WatcherFacts,
 };

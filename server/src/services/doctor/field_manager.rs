@@ -1,6 +1,6 @@
 //! Names the program behind a load of writes under Kubernetes, where the client is always the API server.
 
-use admin_api::gravenpb::LoadFacts;
+use server_base::admin_api::gravenpb::LoadFacts;
 use engine::{ChangeKind, View};
 
 /// Only recent changes are read, which are in memory.
@@ -27,6 +27,6 @@ fn last_manager(view: &View, prefix: &[u8]) -> Option<String> {
     let puts = changes.filter(|change| change.kind == ChangeKind::Put && change.key.starts_with(prefix));
     let largest =
         puts.filter_map(|put| view.get(put.key, 0).ok()?).max_by_key(|item| item.value_len().ok())?;
-    let object = kubernetes::decode(largest.value().ok()?).ok()?;
+    let object = server_base::kubernetes::decode(largest.value().ok()?).ok()?;
     object.last_manager().filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| base::text::quote(name.as_bytes()))
 }

@@ -13,7 +13,7 @@ mod transfers;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::{
     DiagnoseRequest, DiagnoseResponse, ExamineResponse, ExplainResponse, Finding, MemberDetails, MemberFacts,
     MemberReport,
 };

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use admin_api::gravenpb::{MemberDetails, MemberFacts};
+use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts};
 use api::graven::MemberRecord;
 use diagnosis::PeerProbe;
 use peers::Request;

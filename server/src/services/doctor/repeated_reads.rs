@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use admin_api::gravenpb::{LoadFacts, TrafficRequest, TrafficResponse};
+use server_base::admin_api::gravenpb::{LoadFacts, TrafficRequest, TrafficResponse};
 use engine::{KeyRange, View};
 use usage::Scope;
 

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::{Finding, MemberReport};
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::{Finding, MemberReport};
 use diagnosis::{SNAPSHOT_TRANSFER, display_name};
 
 use crate::metrics::Transfers;

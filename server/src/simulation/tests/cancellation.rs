@@ -9,7 +9,7 @@
 use std::sync::{Arc, RwLock, mpsc};
 use std::time::Duration;
 
-use admin_api::gravenpb::AddWitnessRequest;
+use server_base::admin_api::gravenpb::AddWitnessRequest;
 use api::authpb::UserAddOptions;
 use api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use api::etcdserverpb::*;

@@ -34,7 +34,7 @@ fn a_sole_member_is_ready_only_with_all_that_it_has_acknowledged() -> Result {
 /// admitted call ends before its handler, which may need a real thread.
 fn admitted_methods(cluster: &mut Scenario, member: u64, rejection: &Status) -> Vec<&'static str> {
     let mut admitted = Vec::new();
-    for call in admin_api::calls() {
+    for call in server_base::admin_api::calls() {
         let error = cluster.call_own_method(member, call.path, Bytes::from_static(b"\xff")).unwrap_err();
         if error != *rejection {
             assert_eq!(error.code, Code::Internal, "{}", call.path);

@@ -1,6 +1,6 @@
 //! Routine changes of two members with a witness, and a record that somebody else has changed.
 
-use admin_api::gravenpb::witness_view::Problem;
+use server_base::admin_api::gravenpb::witness_view::Problem;
 use api::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use witness::{Document, Identity};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::{
     MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember, RecordedSeries, TrafficSums,
 };
 use diagnosis::{Cluster, Observations, Scrape};

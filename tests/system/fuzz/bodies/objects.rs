@@ -1,6 +1,7 @@
 //! The values that Kubernetes stores.
 
-use kubernetes::{Change, Detail, Finder, ManagedFields, Previous};
+use server_base::kubernetes;
+use server_base::kubernetes::{Change, Detail, Finder, ManagedFields, Previous};
 
 pub(super) fn examples() -> Vec<Vec<u8>> {
     let custom = br#"{"apiVersion":"a/v1","kind":"K","metadata":{"managedFields":[{"manager":"m\u001b"}]},"s":["a\nb",1.5]}"#;

@@ -12,7 +12,7 @@ pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tree;
 
-pub(crate) use pflag as flags;
+pub(crate) use server_base::pflag as flags;
 
 use base::text;
 use exit::{Code, Exit};

@@ -11,7 +11,7 @@ use super::log;
 use super::print::write_err;
 use super::renewal::Renewal;
 use super::settings::{Identity, Settings};
-use admin_api::gravenpb;
+use server_base::admin_api::gravenpb;
 use api::etcdserverpb as pb;
 use prost::Message;
 use std::cell::{Cell, RefCell};

@@ -1,7 +1,7 @@
 //! What a member has gone through, and what it has logged. Any log line counts, except those that are known as routine.
 
-use admin_api::gravenpb::RecordedEvent;
-use admin_api::gravenpb::finding::Severity::Warning;
+use server_base::admin_api::gravenpb::RecordedEvent;
+use server_base::admin_api::gravenpb::finding::Severity::Warning;
 
 use super::{MILD, Rank, Symptom, Timeline};
 use crate::LogCode;

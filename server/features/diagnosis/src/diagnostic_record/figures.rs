@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use admin_api::gravenpb::RecordedSeries;
-use admin_api::gravenpb::finding::Severity::Warning;
-use admin_api::gravenpb::recorded_series::Kind;
+use server_base::admin_api::gravenpb::RecordedSeries;
+use server_base::admin_api::gravenpb::finding::Severity::Warning;
+use server_base::admin_api::gravenpb::recorded_series::Kind;
 
 use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
 use super::levels::EXPIRY_REMEDY;

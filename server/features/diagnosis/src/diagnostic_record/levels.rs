@@ -1,6 +1,6 @@
 //! Numbers of keys, leases, connections and the like that have risen to a new height, or have fallen.
 
-use admin_api::gravenpb::finding::Severity::{Note, Warning};
+use server_base::admin_api::gravenpb::finding::Severity::{Note, Warning};
 
 use super::timeline::Point;
 use super::{GAP_MS, Rank, Symptom, Timeline};

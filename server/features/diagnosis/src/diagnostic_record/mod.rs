@@ -13,8 +13,8 @@ mod timeline;
 
 use std::time::Duration;
 
-use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::{RecordRequest, RecordedMember};
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember};
 
 use crate::Observations;
 pub(crate) use senders::{sender, trigger};

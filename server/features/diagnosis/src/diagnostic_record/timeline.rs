@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use admin_api::gravenpb::recorded_series::Kind;
-use admin_api::gravenpb::{ClientName, RecordedLoad, RecordedMember, RecordedSeries};
+use server_base::admin_api::gravenpb::recorded_series::Kind;
+use server_base::admin_api::gravenpb::{ClientName, RecordedLoad, RecordedMember, RecordedSeries};
 
 use super::{Rank, Symptom};
 use crate::words::{client, under};

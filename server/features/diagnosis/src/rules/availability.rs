@@ -3,8 +3,8 @@
 //! A member receives a peer's messages on a connection that it dials itself. So a member with a wrong peer URL still
 //! hears the leader, and posts its responses: it is active, although no peer is connected to it.
 
-use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
-use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
 use crate::peer_probe::is_replaced;

@@ -1,7 +1,7 @@
 //! Clients that are rejected, or that are sent to a wrong address.
 
-use admin_api::gravenpb::finding::Severity::{Note, Warning};
-use admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::finding::Severity::{Note, Warning};
+use server_base::admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFacts, MemberReport};
 
 use crate::ClientUrlCheck;
 use crate::cluster::{Cluster, Findings, Problem, recent};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::gravenpb::MemberDetails;
-use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use server_base::admin_api::gravenpb::MemberDetails;
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 
 use super::groups::Groups;
 use crate::cluster::{Cluster, Findings, Problem};

@@ -1,7 +1,7 @@
 //! Disks that are full, stalled, slow or corrupt.
 
-use admin_api::gravenpb::MemberFacts;
-use admin_api::gravenpb::finding::Severity::{Critical, Warning};
+use server_base::admin_api::gravenpb::MemberFacts;
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
 use base::text::byte_size;
 
 use crate::Overload;

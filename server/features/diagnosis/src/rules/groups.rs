@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::gravenpb::MemberReport;
+use server_base::admin_api::gravenpb::MemberReport;
 
 use crate::words::names;
 

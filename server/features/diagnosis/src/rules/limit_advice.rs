@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::limit_target::Scope;
-use admin_api::gravenpb::{LimitBound, LimitTarget, LoadFacts, MemberFacts};
-use kubernetes::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget, LoadFacts, MemberFacts};
+use server_base::kubernetes::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
 use limiter::{Affected, Limit, dry_run, max_small_read_bytes};
 
 use crate::FIELD_MANAGER;

@@ -1,7 +1,7 @@
 //! Clients that harm the cluster.
 
-use admin_api::gravenpb::finding::Severity::{Note, Warning};
-use admin_api::gravenpb::{LoadFacts, MemberFacts};
+use server_base::admin_api::gravenpb::finding::Severity::{Note, Warning};
+use server_base::admin_api::gravenpb::{LoadFacts, MemberFacts};
 use base::text::byte_size;
 
 use super::limit_advice;

@@ -1,6 +1,6 @@
 //! The rules that need more than the members' facts.
 
-use admin_api::gravenpb::{FailedRequests, MemberDetails, RejectedConnections, Setting};
+use server_base::admin_api::gravenpb::{FailedRequests, MemberDetails, RejectedConnections, Setting};
 
 use super::tests::healthy;
 use crate::{ClientUrlCheck, Cluster, DataReading, Observations};

@@ -1,6 +1,6 @@
 //! All rules on a cluster of one voter and two replicas.
 
-use admin_api::gravenpb::{BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, Setting};
+use server_base::admin_api::gravenpb::{BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, Setting};
 
 use super::tests::healthy;
 use crate::{Cluster, DataReading, Observations, ReplicaState, Scrape};

@@ -1,7 +1,7 @@
 //! Replicas that are behind, full or wrong, or that use up `--max-learners`.
 
-use admin_api::gravenpb::MemberFacts;
-use admin_api::gravenpb::finding::Severity::{Critical, Warning};
+use server_base::admin_api::gravenpb::MemberFacts;
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
 use base::text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};

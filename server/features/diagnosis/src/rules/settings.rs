@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
+use server_base::admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
 
 use super::groups::Groups;
 use crate::cluster::{Cluster, Findings, Problem};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
 use base::text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};

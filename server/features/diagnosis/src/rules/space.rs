@@ -1,7 +1,7 @@
 //! Alarms, the quota and history. All members have the same data, so each rule reports the worst of them.
 
-use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 use base::text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};

@@ -1,7 +1,7 @@
 //! Each rule on both sides of its threshold. `tests/system/doctor` plants the troubles on real processes.
 
-use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, LoadFacts, MemberFacts, MemberReport, PeerFacts, RecentFacts,
     WatcherFacts,
 };

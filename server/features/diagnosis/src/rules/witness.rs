@@ -1,7 +1,7 @@
 //! Clusters with a witness: writes with one copy, a witness that gives no vote, and a member that refuses to lead.
 
-use admin_api::gravenpb::finding::Severity::{Critical, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
 use crate::WitnessState::{self, Alone, Changed, Refused, Unreachable};
 use crate::cluster::{Cluster, Findings, Problem};
@@ -46,7 +46,7 @@ pub(super) fn without_leader(cluster: &Cluster, down: &[&MemberReport], findings
 
 #[cfg(test)]
 mod tests {
-    use admin_api::gravenpb::Finding;
+    use server_base::admin_api::gravenpb::Finding;
 
     use super::*;
     use crate::Scrape;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::LoadFacts;
+use server_base::admin_api::gravenpb::LoadFacts;
 
 use super::Cluster;
 use crate::{StoredLimit, dry_run};

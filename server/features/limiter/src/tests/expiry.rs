@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure::{self, Keys, Writes};
-use admin_api::gravenpb::{LimitBound, LimitTarget};
+use server_base::admin_api::gravenpb::limit_bound::Measure::{self, Keys, Writes};
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use state::auth::AuthPolicy;
 
 use super::Cluster;

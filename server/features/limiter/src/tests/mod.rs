@@ -10,8 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::{LimitBound, LimitTarget};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use api::etcdserverpb::RangeRequest;
 use engine::{KeyRange, Options, OsFile, Store};
 use rand::{RngExt, SeedableRng};

@@ -2,7 +2,7 @@
 
 use std::task::Waker;
 
-use admin_api::gravenpb::LoadFacts;
+use server_base::admin_api::gravenpb::LoadFacts;
 
 use super::*;
 use crate::{Affected, LimitedRead, dry_run};

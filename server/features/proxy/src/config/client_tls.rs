@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use discovery::Address;
-use pflag::Flags;
+use server_base::pflag::Flags;
 use rustls::ClientConfig;
 use base::threads::lock;
 use tracing::warn;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use discovery::{Address, ClientRecord, Resolver};
-use pflag::Flags;
+use server_base::pflag::Flags;
 use rustls::ClientConfig;
 use tokio::runtime::Handle;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! The flags of both proxies. Names and defaults are etcd's.
 
-use pflag::Flag;
-use pflag::Kind::{Bool, Duration, Int, List, Text, Uint};
+use server_base::pflag::Flag;
+use server_base::pflag::Kind::{Bool, Duration, Int, List, Text, Uint};
 
 /// A proxy's command, for help texts, man pages and completions.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ mod server_tls;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use pflag::Flags;
+use server_base::pflag::Flags;
 
 use crate::Error;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use discovery::Address;
 use front::tls::{ClientAuth, Endpoint, Settings, Suite, Tls, Version};
 use listen::SelfSigned;
-use pflag::Flags;
+use server_base::pflag::Flags;
 use tracing::info;
 
 use super::path;

@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 };
 use bytes::Bytes;
 use front::grpc::{self, Method, Status};
-use pflag::Flags;
+use server_base::pflag::Flags;
 use prost::Message;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use front::Counters;
 use front::loops::{Listener, Loops, Options, Protocols, Security};
-use pflag::Flags;
+use server_base::pflag::Flags;
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use admin_api::gravenpb::recorded_series::Kind;
+use server_base::admin_api::gravenpb::recorded_series::Kind;
 
 /// The upper bound of the first bucket of latencies. Each further bound is twice the previous one.
 const FIRST_BOUND_US: u64 = 125;

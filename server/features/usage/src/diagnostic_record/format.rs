@@ -8,7 +8,7 @@
 //! | 5 x 8 | the other fields of [`Header`] |
 //! | the rest | the body, a protobuf message, and zeros |
 
-use admin_api::gravenpb::RecordedLoad;
+use server_base::admin_api::gravenpb::RecordedLoad;
 use prost::Message;
 
 use super::figures::{Figure, Figures};

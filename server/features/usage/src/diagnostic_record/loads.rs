@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use admin_api::gravenpb::{self as pb, RecordedLoad};
+use server_base::admin_api::gravenpb::{self as pb, RecordedLoad};
 use bytes::Bytes;
 
 use super::shortened;

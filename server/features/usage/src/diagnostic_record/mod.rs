@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMember};
+use server_base::admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMember};
 use front::grpc::{Code, Method};
 use prost::Message;
 use rustix::time::{ClockId, clock_gettime};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::ops::Range;
 
-use admin_api::gravenpb::recorded_series::Kind as SeriesKind;
-use admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember, RecordedSeries};
+use server_base::admin_api::gravenpb::recorded_series::Kind as SeriesKind;
+use server_base::admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember, RecordedSeries};
 use engine::KeyRange;
 use prost::Message;
 

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 
-use admin_api::gravenpb::{ClientName, RecordedSeries};
+use server_base::admin_api::gravenpb::{ClientName, RecordedSeries};
 use engine::KeyRange;
 
 use super::*;

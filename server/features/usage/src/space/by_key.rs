@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::{Error, KeyRange, KeySizes, View};
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use engine::KeySizes;
 
 use super::index::{Summary, Visitor};

@@ -13,7 +13,7 @@ mod worker;
 
 use std::ops::ControlFlow;
 
-use admin_api::gravenpb::{self as pb, space_request::Order};
+use server_base::admin_api::gravenpb::{self as pb, space_request::Order};
 use engine::{Error, KeyRange, KeySizes, View};
 
 pub use by_key::count_children;

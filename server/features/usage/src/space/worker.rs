@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use engine::{Error, Reader};
 use front::grpc::{self, Status};
 use front::{Counters, Pacer};

@@ -15,7 +15,7 @@ mod tests;
 
 use std::time::SystemTime;
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use engine::Reader;
 
 pub(crate) use file::TimesFile;

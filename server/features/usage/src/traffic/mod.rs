@@ -13,7 +13,7 @@ mod tests;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use base::threads::lock;
 
 use intervals::Intervals;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
 
 use super::{Sample, Sums};

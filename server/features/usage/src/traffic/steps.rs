@@ -1,6 +1,6 @@
 //! The samples of each short step, for the dry run of a limit.
 
-use admin_api::gravenpb as pb;
+use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
 use base::threads::lock;
 

@@ -1,13 +1,14 @@
 //! The `changes` command: what happened below a prefix since a revision or a time.
 
-use admin_api::gravenpb::TimeBounds;
+use server_base::kubernetes;
+use server_base::admin_api::gravenpb::TimeBounds;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use backup::{ChangeLog, Time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};
-use kubernetes::ManagedFields;
+use server_base::kubernetes::ManagedFields;
 use serde_json::json;
 
 use super::super::exit::{Code, Exit};

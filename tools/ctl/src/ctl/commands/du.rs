@@ -8,7 +8,7 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use admin_api::gravenpb::{self as pb, doctor_client::DoctorClient, usage_client::UsageClient};
+use server_base::admin_api::gravenpb::{self as pb, doctor_client::DoctorClient, usage_client::UsageClient};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

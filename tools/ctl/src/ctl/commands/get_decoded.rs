@@ -6,7 +6,7 @@ use super::super::print::{Format, Shown, Style, write_out};
 use super::super::tree::Mode;
 use crate::cli::output::{note, printable};
 use api::mvccpb::KeyValue;
-use kubernetes::{DecodeError, ManagedFields};
+use server_base::kubernetes::{DecodeError, ManagedFields};
 
 pub(super) const DECODE: Flag = Flag::new(
     "decode",
@@ -40,7 +40,7 @@ pub(super) fn print(kvs: &[KeyValue], shown: Shown, managed_fields: ManagedField
             _ if at > 0 => "---\n".to_owned(),
             _ => String::new(),
         };
-        let value = match kubernetes::decode(&kv.value) {
+        let value = match server_base::kubernetes::decode(&kv.value) {
             Ok(object) => object.to_yaml(managed_fields),
             Err(error) => {
                 if error != DecodeError::NotAnObject {

@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::usage_client::UsageClient;
-use admin_api::gravenpb::{RevisionBounds, RevisionTimesRequest, RevisionTimesResponse, TimeBounds};
+use server_base::admin_api::gravenpb::usage_client::UsageClient;
+use server_base::admin_api::gravenpb::{RevisionBounds, RevisionTimesRequest, RevisionTimesResponse, TimeBounds};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_create_request::FilterType;

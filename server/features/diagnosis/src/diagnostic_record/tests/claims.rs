@@ -1,6 +1,6 @@
 //! A finding claims only what the records show, and its first line has the cause.
 
-use admin_api::gravenpb::Finding;
+use server_base::admin_api::gravenpb::Finding;
 
 use super::*;
 

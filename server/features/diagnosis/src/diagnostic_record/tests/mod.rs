@@ -5,9 +5,9 @@ mod claims;
 use std::ops::Range;
 use std::time::Duration;
 
-use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::recorded_series::Kind;
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::recorded_series::Kind;
+use server_base::admin_api::gravenpb::{
     ClientName, FailedRequests, MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember,
     RecordedSeries, StartCheck, TrafficSums,
 };

@@ -2,12 +2,13 @@
 //!
 //! No header of the browser reaches a member, and each request is encoded anew from its JSON.
 
+use server_base::protojson;
 use super::super::super::client::{CallError, Retry};
 use super::super::super::exit::Exit;
 use super::super::super::renewal::is_token_error;
 use super::super::super::session::Session;
 use crate::cli::output::printable;
-use admin_api::gravenpb::DecodeRequest;
+use server_base::admin_api::gravenpb::DecodeRequest;
 use api::schema::Call;
 use bytes::{Buf, BufMut, Bytes};
 use front::http::HttpResponse;
@@ -64,7 +65,7 @@ fn find(gateway_path: &str) -> Option<&'static Call> {
         return api::schema::CALLS.iter().find(|call| call.path == "/etcdserverpb.KV/Range");
     }
     let path = format!("/gravenpb.{}", gateway_path.strip_prefix("/v3/graven/")?);
-    admin_api::calls().iter().find(|call| call.path.eq_ignore_ascii_case(&path))
+    server_base::admin_api::calls().iter().find(|call| call.path.eq_ignore_ascii_case(&path))
 }
 
 async fn exchange(session: &Session, call: &Call, body: Bytes) -> Result<String, CallError> {

@@ -13,7 +13,7 @@ mod survey;
 
 use std::time::Duration;
 
-use admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::finding::Severity;
 use diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
 
 use super::super::exit::{Code, Exit};

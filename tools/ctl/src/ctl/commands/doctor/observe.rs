@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 use diagnosis::{ClientUrlCheck, DataReading};
 use futures_util::future::join_all;
 

@@ -1,6 +1,6 @@
 //! Prints what the probe of each member has found.
 
-use admin_api::gravenpb::MemberReport;
+use server_base::admin_api::gravenpb::MemberReport;
 use diagnosis::{PeerProbe, display_name};
 
 use crate::cli::output::printable;

@@ -1,7 +1,7 @@
 //! The table and the findings, for a terminal and as JSON.
 
-use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 use diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
 use serde_json::{Value, json};
 use base::text::byte_size;

@@ -8,9 +8,9 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::doctor_client::DoctorClient;
-use admin_api::gravenpb::recorder_client::RecorderClient;
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
+use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
+use server_base::admin_api::gravenpb::{
     AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
     RecordedMember,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
+use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 use diagnosis::{Cluster, Endpoint, EtcdSettings};
 use futures_util::future::{join_all, try_join_all};
 

@@ -2,7 +2,7 @@
 
 use crate::cli::columns::count;
 use crate::cli::exit::Exit;
-use admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 use base::text::{byte_size, quote};
 
 pub(super) fn flag(measure: Measure) -> &'static str {

@@ -9,7 +9,7 @@ use super::members::ask_all;
 use super::{amount, explain, is_unimplemented};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use admin_api::gravenpb::{self as pb, limit_bound::Measure, limits_client::LimitsClient};
+use server_base::admin_api::gravenpb::{self as pb, limit_bound::Measure, limits_client::LimitsClient};
 use limiter::{Affected, Limit};
 use serde_json::json;
 use std::collections::BTreeSet;

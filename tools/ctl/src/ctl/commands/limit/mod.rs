@@ -14,7 +14,7 @@ use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::du;
 use crate::cli::output::{note, printable};
-use admin_api::gravenpb::{
+use server_base::admin_api::gravenpb::{
     self as pb, limit_bound::Measure, limit_target::Scope, limits_client::LimitsClient,
 };
 pub(super) use rows::{Row, rows, table};

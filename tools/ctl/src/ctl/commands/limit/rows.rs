@@ -3,7 +3,7 @@
 use super::amount;
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use admin_api::gravenpb::{LimitExpiry, LimitStatus, limit_bound::Measure};
+use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus, limit_bound::Measure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;

@@ -12,7 +12,7 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use super::{du, member};
 use crate::cli::output::printable;
-use admin_api::gravenpb::{self as pb, clients_request::Order};
+use server_base::admin_api::gravenpb::{self as pb, clients_request::Order};
 use report::{Query, Report};
 use std::rc::Rc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::super::du::explain;
 use super::super::limit;
 use super::Members;
 use crate::cli::output::printable;
-use admin_api::gravenpb::{self as pb, clients_request::Order, usage_client::UsageClient};
+use server_base::admin_api::gravenpb::{self as pb, clients_request::Order, usage_client::UsageClient};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! The `deleted` command: recent deletions as a person made them.
 
-use admin_api::gravenpb::RevisionTimesRequest;
+use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use chrono::{DateTime, SecondsFormat};
-use kubernetes::{Deletion, Found};
+use server_base::kubernetes::{Deletion, Found};
 use serde_json::json;
 
 use super::objects::{self, REGISTRY_PREFIX};

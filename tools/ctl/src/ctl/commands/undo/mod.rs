@@ -148,7 +148,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         }
         _ => (Source::open(search.invocation, &prefix, target, search.progress)?, None),
     };
-    let is_plain = |deletion: &kubernetes::Deletion| !objects::can_restore(deletion, &root);
+    let is_plain = |deletion: &server_base::kubernetes::Deletion| !objects::can_restore(deletion, &root);
     let mut deletion = None;
     if let Some(objects) = &mut scope.objects {
         objects.nearby = objects::Nearby::read(&mut search, &source)?;

@@ -1,6 +1,6 @@
 //! Builds the shell command that applies a plan: this command line, with the plan's revisions and cluster.
 
-use kubernetes::DeletionId;
+use server_base::kubernetes::DeletionId;
 
 use super::super::super::tree::Invocation;
 use super::identity::Identity;

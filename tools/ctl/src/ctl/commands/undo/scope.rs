@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kubernetes::DeletionId;
+use server_base::kubernetes::DeletionId;
 
 use super::super::super::exit::Exit;
 use super::super::super::range::Extent;

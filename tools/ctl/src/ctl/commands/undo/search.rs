@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-use admin_api::gravenpb::recorder_client::RecorderClient;
-use admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
+use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
+use server_base::admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backup::{ChangeLog, Target, Time};
 use bytes::Bytes;
-use kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
+use server_base::kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 
 use super::identity::is_compacted;
 use super::objects::Nearby;
@@ -251,7 +251,7 @@ impl Reader<'_> {
             let kv = event.kv.clone().unwrap_or_default();
             let (key, is_deletion) =
                 (Prefix::new(keys.session, &kv.key, Extent::One), event.r#type() == EventType::Delete);
-            let is_needed = is_deletion || kubernetes::deletion_timestamp(&kv.value).is_some();
+            let is_needed = is_deletion || server_base::kubernetes::deletion_timestamp(&kv.value).is_some();
             let mut prev_kv = written.remove(&kv.key);
             if prev_kv.is_none() && is_needed {
                 prev_kv = Pages::new(&key, base.view.as_ref(), base.revision).next()?;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use admin_api::gravenpb::RevisionTimesRequest;
+use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use backup::{Target, Time};

@@ -103,7 +103,7 @@ pub(super) fn release_devices(all: &mut [Item]) {
             "resourceclaims" if item.object.metadata.is_none() => {
                 item.leave_out(Action::Lost, "it is encrypted, so its devices cannot be released");
             }
-            "resourceclaims" => item.object.edit(kubernetes::without_status),
+            "resourceclaims" => item.object.edit(server_base::kubernetes::without_status),
             _ => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use kubernetes::Deletion;
+use server_base::kubernetes::Deletion;
 
 use super::object::{encryption_key, items, text};
 use super::plan::{Action, Item};

@@ -50,7 +50,7 @@ mod volumes;
 
 use std::time::Duration;
 
-use kubernetes::{Deletion, DeletionId, ObjectKey};
+use server_base::kubernetes::{Deletion, DeletionId, ObjectKey};
 
 use super::rejected;
 use super::report::Report;

@@ -6,7 +6,7 @@
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backup::Target;
-use kubernetes::DeletionId;
+use server_base::kubernetes::DeletionId;
 use prost::Message as _;
 
 use super::super::identity::is_compacted;

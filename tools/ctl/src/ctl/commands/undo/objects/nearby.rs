@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use kubernetes::{Deletion, DeletionId, Found, Removal};
+use server_base::kubernetes::{Deletion, DeletionId, Found, Removal};
 
 use super::super::search::Search;
 use super::super::source::{Origin, Source};

@@ -1,5 +1,6 @@
 //! A stored object of Kubernetes, and the few fields that an undo depends on.
 
+use server_base::kubernetes;
 use api::mvccpb::KeyValue;
 use serde_json::Value;
 

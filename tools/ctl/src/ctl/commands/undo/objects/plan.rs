@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use kubernetes::{Deletion, DeletionId};
+use server_base::kubernetes::{Deletion, DeletionId};
 
 use super::super::plan::is_alive;
 use super::super::rerun::quote;

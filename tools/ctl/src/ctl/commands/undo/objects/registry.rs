@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use engine::View;
-use kubernetes::ObjectKey;
+use server_base::kubernetes::ObjectKey;
 
 use super::super::pages::Pages;
 use super::super::source::Source;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kubernetes::Deletion;
+use server_base::kubernetes::Deletion;
 use serde_json::{Value, json};
 
 use super::super::report::{Report, lines};

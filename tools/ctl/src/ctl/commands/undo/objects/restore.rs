@@ -1,5 +1,6 @@
 //! Writes a plan stage by stage, with one guarded txn for each object.
 
+use server_base::kubernetes;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 

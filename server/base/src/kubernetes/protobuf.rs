@@ -4,10 +4,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, SecondsFormat};
 use serde_json::{Map, Value};
 
-use crate::budget::Budget;
-use crate::error::DecodeError;
-use crate::schema::{self, Field, Presence, Shape, Type};
-use crate::wire::{Raw, next_field};
+use crate::kubernetes::budget::Budget;
+use crate::kubernetes::error::DecodeError;
+use crate::kubernetes::schema::{self, Field, Presence, Shape, Type};
+use crate::kubernetes::wire::{Raw, next_field};
 
 const MAX_DEPTH: usize = 32;
 

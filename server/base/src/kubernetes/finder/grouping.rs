@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::deleted::{DEFINITIONS, Deleted, NAMESPACES};
 use super::{DeletedKey, Deletion, DeletionId, Detail, Finder, Group, Previous, Tracked};
-use crate::keys::ObjectKey;
+use crate::kubernetes::keys::ObjectKey;
 
 /// The longest pauses within one deletion: between roots in one namespace, between those in different namespaces or
 /// between plain keys, and before the next step of `helm uninstall` or the deletion of an emptied namespace.

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use crate::budget::Budget;
-use crate::error::DecodeError;
+use crate::kubernetes::budget::Budget;
+use crate::kubernetes::error::DecodeError;
 
 /// The tag "self-described CBOR".
 pub(crate) const PREFIX: &[u8] = b"\xd9\xd9\xf7";

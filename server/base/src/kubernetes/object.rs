@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::budget::Budget;
-use crate::cbor;
-use crate::error::DecodeError;
-use crate::protobuf;
-use crate::yaml::{self, ManagedFields};
+use crate::kubernetes::budget::Budget;
+use crate::kubernetes::cbor;
+use crate::kubernetes::error::DecodeError;
+use crate::kubernetes::protobuf;
+use crate::kubernetes::yaml::{self, ManagedFields};
 
 pub(crate) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// The provider's name and a colon follow.

@@ -1,8 +1,8 @@
 //! Recognizes an object that is being deleted, without the cost of decoding all others.
 
-use crate::cbor;
-use crate::object::decode;
-use crate::wire::Raw;
+use crate::kubernetes::cbor;
+use crate::kubernetes::object::decode;
+use crate::kubernetes::wire::Raw;
 
 /// The fields `raw` of the envelope, `metadata` of an object, and `deletionTimestamp`.
 const PATH: [u64; 3] = [2, 1, 9];

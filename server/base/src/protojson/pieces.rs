@@ -6,7 +6,7 @@ use api::schema::{Kind, Message};
 use bytes::{Buf, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-use crate::write::{Members, write_fields};
+use crate::protojson::write::{Members, write_fields};
 
 /// The longest key and length of a field.
 const MAX_FIELD_HEAD_BYTES: usize = 15;
@@ -88,7 +88,7 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::write::write;
+    use crate::protojson::write::write;
 
     #[test]
     fn pieces_of_every_size_give_the_json_of_the_whole_message() {

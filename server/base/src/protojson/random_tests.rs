@@ -6,7 +6,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use test_size::sized;
 
-use crate::{Values, append_text, read, write};
+use crate::protojson::{Values, append_text, read, write};
 
 fn object(rng: &mut ChaCha8Rng, of: &'static Message, depth: usize, out: &mut String) {
     out.push('{');

@@ -3,8 +3,8 @@
 
 use serde_json::Value;
 
-use crate::object::{PROTOBUF_PREFIX, decode};
-use crate::wire::{Raw, next_field};
+use crate::kubernetes::object::{PROTOBUF_PREFIX, decode};
+use crate::kubernetes::wire::{Raw, next_field};
 
 /// The fields `raw` of the envelope, `metadata` and `status` of an object, and `ownerReferences`.
 const RAW: u64 = 2;

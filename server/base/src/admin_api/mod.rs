@@ -18,14 +18,14 @@ use api::schema::Call;
     reason = "generated; the .proto files hold the comments"
 )]
 pub mod gravenpb {
-    include!("../generated/gravenpb.rs");
+    include!("../../generated/gravenpb.rs");
 }
 
 #[allow(unreachable_pub, reason = "generated")]
 mod schema {
     use api::schema::*;
 
-    include!("../generated/schema.rs");
+    include!("../../generated/schema.rs");
 }
 
 /// Every method, with the descriptors of its messages.

@@ -21,8 +21,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use api::mvccpb::KeyValue;
 
-use crate::deletion::deletion_timestamp;
-use crate::keys::ObjectKey;
+use crate::kubernetes::deletion::deletion_timestamp;
+use crate::kubernetes::keys::ObjectKey;
 use deleted::{DEFINITIONS, Deleted, NAMESPACES};
 pub use list::{DeletedKey, Deletion, DeletionId};
 pub use removals::{Found, Removal};

@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use crate::{
+use crate::kubernetes::{
     DecodeError, ManagedFields, decode, deletion_timestamp, with_owners_of, without_deletion, without_owners,
     without_status,
 };

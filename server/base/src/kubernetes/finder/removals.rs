@@ -6,7 +6,7 @@ use api::mvccpb::KeyValue;
 use serde_json::json;
 
 use super::{Deletion, DeletionId, Detail, Finder, Previous};
-use crate::keys::ObjectKey;
+use crate::kubernetes::keys::ObjectKey;
 
 const SETTLED_MS: i64 = 3_600_000;
 const MAX_NEWER_BYTES: usize = 16 << 20;
@@ -111,7 +111,7 @@ impl Finder {
 
 /// The UID, owners and phase of an object, or the beginning of ciphertext, which differs for each write.
 fn summary(value: &[u8]) -> Vec<u8> {
-    let Ok(object) = crate::decode(value) else { return value[..value.len().min(256)].to_vec() };
+    let Ok(object) = crate::kubernetes::decode(value) else { return value[..value.len().min(256)].to_vec() };
     let (old, status) = (&object.tree()["metadata"], json!({ "phase": object.tree()["status"]["phase"] }));
     let metadata = json!({ "uid": old["uid"], "ownerReferences": old["ownerReferences"] });
     let tree = json!({ "apiVersion": "v1", "kind": "Summary", "metadata": metadata, "status": status });

@@ -5,9 +5,9 @@ use base64::Engine;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-use crate::builder::MessageBuilder;
-use crate::number::integer;
-use crate::tokens::{JsonError, Token, TokenKind, Tokens};
+use crate::protojson::builder::MessageBuilder;
+use crate::protojson::number::integer;
+use crate::protojson::tokens::{JsonError, Token, TokenKind, Tokens};
 
 /// Encodes a JSON value as the message `of`. `Values` has already checked its syntax. The error is for the client.
 pub fn read(value: &[u8], of: &'static Message) -> Result<Vec<u8>, String> {

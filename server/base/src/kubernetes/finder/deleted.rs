@@ -4,9 +4,9 @@ use chrono::DateTime;
 use serde_json::Value;
 
 use super::Previous;
-use crate::keys::ObjectKey;
-use crate::object::{Object, decode};
-use crate::references::scaled_down_set;
+use crate::kubernetes::keys::ObjectKey;
+use crate::kubernetes::object::{Object, decode};
+use crate::kubernetes::references::scaled_down_set;
 
 pub(super) const NAMESPACES: &str = "namespaces";
 pub(super) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";

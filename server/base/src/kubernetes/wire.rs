@@ -1,6 +1,6 @@
 //! Protobuf's wire format.
 
-use crate::error::DecodeError;
+use crate::kubernetes::error::DecodeError;
 
 /// The value of a field, before its type is known.
 #[derive(Clone, Copy)]

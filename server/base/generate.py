@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes src/schema.txt from the Go modules k8s.io/api and k8s.io/apimachinery. It needs `go` to download them.
 
-usage: server/base/kubernetes/generate.py VERSION        such as v0.37.3, for Kubernetes 1.37.3
+usage: server/base/generate.py VERSION        such as v0.37.3, for Kubernetes 1.37.3
 
 Field numbers and types come from the .proto files. Names and the handling of empty values come from the JSON tags of
 the Go structs, because kubectl follows those. src/schema.rs describes the output.

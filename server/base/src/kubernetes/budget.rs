@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::error::DecodeError;
+use crate::kubernetes::error::DecodeError;
 
 /// A message, a JSON object or a list can take two bytes in a value, and most of a KiB in the tree.
 const MAX_CONTAINERS: usize = 100_000;

@@ -2,7 +2,7 @@
 
 use base::text::format_duration;
 
-use crate::{Flag, Kind};
+use crate::pflag::{Flag, Kind};
 
 /// Lists flags sorted by name, with aligned descriptions. `help` is the description of `--help`.
 pub fn flag_table(flags: &[&Flag], help: Option<&str>) -> String {
