@@ -1,5 +1,6 @@
 //! Reads a server's metrics.
 
+use net::dial;
 use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;

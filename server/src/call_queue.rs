@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
-use front::grpc::CallId;
+use net::front::grpc::CallId;
 use base::threads::{JobQueue, Pool, lock};
 
 /// Stands for a connection in the jobs that belong to no call.

@@ -48,7 +48,7 @@ mod version;
 mod wal_method;
 mod witness_handle;
 
-use listen::os_error;
+use net::listen::os_error;
 use member::running::Member;
 use state::memory;
 

@@ -46,7 +46,7 @@ pub(crate) fn response_memory_limit(configured: u64, memory: u64) -> usize {
     let budget = usize::try_from(budget)
         .unwrap_or(usize::MAX)
         .clamp(MIN_RESPONSE_MEMORY_BYTES as usize, usize::MAX / 4);
-    budget / front::grpc::OVERDRAFT_FACTOR
+    budget / net::front::grpc::OVERDRAFT_FACTOR
 }
 
 /// The minimum of `--response-memory-bytes`: a few pieces of long responses.

@@ -11,7 +11,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 use peers::Client;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
@@ -220,7 +220,7 @@ mod tests {
     /// A hung event loop stops the watchdog pings.
     #[test]
     fn a_hung_loop_fails_the_liveness_check() {
-        let loops = front::loops::Loops::prepare(1);
+        let loops = net::front::loops::Loops::prepare(1);
         let mut liveness_probe =
             LoopProbe { continuations: Continuations::new(&loops.inbox()), probe: Arc::new(()) };
         assert!(liveness_probe.check());

@@ -1,6 +1,6 @@
 //! `graven-bench`: benchmarks for etcd-compatible servers and for Graven's storage.
 
-use resolver as _;
+use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
     measure::install_cleanup_hook();

@@ -90,7 +90,7 @@ impl Target {
 
     /// The name to verify the certificate of a connection's server against.
     pub(crate) fn server_name(&self, connection: usize) -> ServerName<'static> {
-        tls::server_name(self.server_name.as_deref().unwrap_or(&self.endpoint(connection).host))
+        net::tls::server_name(self.server_name.as_deref().unwrap_or(&self.endpoint(connection).host))
     }
 
     pub(super) fn scheme(&self) -> &'static str {
@@ -108,7 +108,7 @@ impl Target {
             let what = "is a server running there, and is the port its client port?";
             Error::Usage(format!("cannot reach {}: {error}; {what}", self.name(connection)))
         };
-        let addresses = dial::resolve(&endpoint.authority()).map_err(failed)?;
+        let addresses = net::dial::resolve(&endpoint.authority()).map_err(failed)?;
         let mut last = std::io::Error::other("the host name does not resolve to an address");
         for address in addresses {
             match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {

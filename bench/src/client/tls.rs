@@ -32,7 +32,7 @@ impl TlsFiles {
                 "--cert and --key must be used together; give both or neither".to_owned(),
             ));
         }
-        let settings = tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false };
+        let settings = net::tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false };
         settings.config().map(Arc::new).map_err(|error| {
             Error::Usage(format!("cannot use {} {}: {error}", error.flag, error.path.display()))
         })

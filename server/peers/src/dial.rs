@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use front::NetStream;
-use front::tls::{AllowedNames, Connector, Suite, Version};
+use net::front::NetStream;
+use net::front::tls::{AllowedNames, Connector, Suite, Version};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, UnixStream};
@@ -90,7 +90,7 @@ impl Dialer {
     pub(crate) fn new(options: DialOptions) -> Dialer {
         let (cert, key) = options.identity.clone().unzip();
         let cacert = options.authorities.clone();
-        let files = tls::Settings { cacert, cert, key, skip_verify: !options.verify, trusts_nobody: false };
+        let files = net::tls::Settings { cacert, cert, key, skip_verify: !options.verify, trusts_nobody: false };
         Dialer { tls: Arc::new(Connector::new(files, options.suites.clone(), options.versions)), options }
     }
 
@@ -128,8 +128,8 @@ impl Dialer {
         let local = self.options.local_address;
         let is_reachable =
             |address: &SocketAddr| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4());
-        let addresses = ::dial::lookup_host(name).await?.into_iter().filter(is_reachable);
-        ::dial::connect_any(addresses, |address| self.tcp(address)).await
+        let addresses = net::dial::lookup_host(name).await?.into_iter().filter(is_reachable);
+        net::dial::connect_any(addresses, |address| self.tcp(address)).await
     }
 
     async fn tcp(&self, address: SocketAddr) -> io::Result<NetStream> {

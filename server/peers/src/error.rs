@@ -62,7 +62,7 @@ impl From<io::Error> for Error {
 
 /// Go's text for a TLS error. With TLS 1.3, a peer's rejection of this member's certificate arrives after the handshake.
 fn tls_error_text(error: &io::Error) -> Option<String> {
-    error.get_ref()?.downcast_ref().map(tls::error_text)
+    error.get_ref()?.downcast_ref().map(net::tls::error_text)
 }
 
 impl From<tokio::time::error::Elapsed> for Error {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::pin::Pin;
 
-use front::http::{HttpRequest, HttpResponse};
+use net::front::http::{HttpRequest, HttpResponse};
 use replication::Message;
 
 use crate::codec::SnapshotHeader;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use front::http::HttpResponse;
+use net::front::http::HttpResponse;
 
 use crate::codec::DecodeError;
 use crate::error::Error;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem};
 
-use front::loops::Listener;
+use net::front::loops::Listener;
 use prometheus::GaugeVec;
 use replication::{Flush, Message, MessageKind, WritePolicy};
 use base::threads::CoreCount;

@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
-use front::grpc;
+use net::front::grpc;
 use prost::Message;
 use state::kv::Operation;
 use state::maintenance::CheckpointPolicy;

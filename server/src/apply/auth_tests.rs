@@ -1,7 +1,7 @@
 //! Tests of users, roles and permissions in the log.
 
 use api::authpb::Permission;
-use front::grpc::USER_EMPTY;
+use net::front::grpc::USER_EMPTY;
 use prost::Message;
 use state::auth::{Access, AuthPolicy};
 use state::kv::{Header, Operation};
@@ -13,7 +13,7 @@ use crate::apply::tests::put;
 use crate::auth;
 use api::etcdserverpb::*;
 use bytes::Bytes;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use state::apply::AuthApplier;
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ fn a_snapshot_invalidates_only_tokens_of_changed_users() {
     auth.replace(AuthPolicy::load(ahead.view().contents()).unwrap());
     let is_valid = tokens.map(|token| {
         let metadata = grpc::Metadata::with_token(token.parse().unwrap());
-        let credentials = auth::Credentials::new(&metadata, None, front::loops::LoopId(0), own.lessor.now());
+        let credentials = auth::Credentials::new(&metadata, None, net::front::loops::LoopId(0), own.lessor.now());
         own.authorizer.admit(credentials, Access::Identity, &own.machine.store().reader()).is_ok()
     });
     assert_eq!(is_valid, [true, false]);

@@ -5,7 +5,7 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::Change;
-use front::grpc::CallId;
+use net::front::grpc::CallId;
 use base::mutants::ApplyFault;
 use prost::Message;
 use rand::{RngExt, SeedableRng};

@@ -8,7 +8,7 @@ use api::graven::MemberRecord;
 use api::leasepb;
 use bytes::Bytes;
 use engine::SystemBucket;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use prost::Message;
 use replication::{Apply, Inspect, MembershipChange, MembershipKind};
 use state::cluster::{EtcdRelease, LearnerLimits, encode_member, learner_context};

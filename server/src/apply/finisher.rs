@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use engine::DeferredChanges;
-use front::grpc::{CallId, Frame, Status};
-use front::loops::CompletionBatch;
+use net::front::grpc::{CallId, Frame, Status};
+use net::front::loops::CompletionBatch;
 use base::mutants::fault;
 use state::apply::SimpleResponse;
 use state::metrics::Executed;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use engine::{Change, DeferredChanges, OsFile, Store};
-use front::grpc::Status;
-use front::loops::{LoopId, Loops, PostQueue};
-use front::testing::{call_on, count_wakes};
+use net::front::grpc::Status;
+use net::front::loops::{LoopId, Loops, PostQueue};
+use net::front::testing::{call_on, count_wakes};
 use base::mutants::ApplyFault;
 use prost::Message;
 use replication::{Apply, Progress};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Reader;
-use front::grpc::{CallId, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, Status};
-use front::loops::Completions;
+use net::front::grpc::{CallId, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, Status};
+use net::front::loops::Completions;
 use replication::Identity;
 use state::alarm::Alarms;
 use state::cluster::{ClusterOptions, Members};

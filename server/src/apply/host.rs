@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::AlarmMember;
-use front::grpc::Status;
+use net::front::grpc::Status;
 use state::alarm::AlarmName;
 use state::apply::Host;
 use state::auth::AuthPolicy;

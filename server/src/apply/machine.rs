@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use engine::{Applied, Contents, Store, View, WriteHints};
-use front::grpc::{self, CallId, Frame, Status};
+use net::front::grpc::{self, CallId, Frame, Status};
 use replication::{
     Apply, ConcurrentWork, Detached, Entry, Inspect, Leadership, MembershipChange, Position, Prepared,
     Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,

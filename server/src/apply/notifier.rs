@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use front::grpc::Status;
+use net::front::grpc::Status;
 use replication::Leadership;
 use base::threads::lock;
 use tokio::sync::{oneshot, watch};

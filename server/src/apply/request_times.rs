@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use front::LogRateLimiter;
-use front::grpc::CallId;
-use front::loops::Completions;
-use spans::Span;
+use net::front::LogRateLimiter;
+use net::front::grpc::CallId;
+use net::front::loops::Completions;
+use net::spans::Span;
 use state::lease::Clock;
 
 use super::{Handles, Waiter};

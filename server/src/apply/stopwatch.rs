@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use front::grpc::{Frame, Status};
-use spans::Span;
+use net::front::grpc::{Frame, Status};
+use net::spans::Span;
 use state::apply::{ApplyResult, SimpleResponse};
 use state::kv::{Failure, Operation, Proposal, describe};
 use state::lease::Clock;
@@ -264,7 +264,7 @@ fn response_of(result: &Result<ApplyResult, Failure>) -> Result<Option<Frame>, &
 fn is_success<T>(result: &Result<T, Failure>) -> bool {
     match result {
         Ok(_) => true,
-        Err(Failure::Rejected(status)) => *status == front::grpc::COMPACTED,
+        Err(Failure::Rejected(status)) => *status == net::front::grpc::COMPACTED,
         Err(Failure::Storage(_)) => false,
     }
 }

@@ -1,5 +1,6 @@
 //! Test harness: a state machine without a log or sockets.
 
+use net::front;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use engine::{Change, OsFile, Store, View};
-use front::grpc::{CallId, Status};
-use front::loops::{Loops, PreparedLoops};
+use net::front::grpc::{CallId, Status};
+use net::front::loops::{Loops, PreparedLoops};
 use prost::Message;
 use replication::{Apply, Entry, EntryKind, Identity, Leadership, Maintain, Position, Progress};
 use state::cluster::ClusterOptions;

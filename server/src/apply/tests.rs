@@ -10,7 +10,7 @@ use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use bytes::{Buf, Bytes};
-use front::grpc;
+use net::front::grpc;
 use prost::Message;
 use replication::{
     Apply, Inspect, Leadership, Maintain, MembershipChange, MembershipKind, Position, RejectReason,

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use front::grpc::CallId;
+use net::front::grpc::CallId;
 use state::apply::Caller;
 
 use crate::metrics::Request;

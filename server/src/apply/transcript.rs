@@ -17,7 +17,7 @@ use api::etcdserverpb::*;
 use api::mvccpb::KeyValue;
 use bytes::{Bytes, BytesMut};
 use engine::ChangeKind;
-use front::grpc::Status;
+use net::front::grpc::Status;
 use prost::Message;
 use replication::{Apply, Leadership};
 use state::kv::{Failure, Operation, append_range, check_delete, check_put, check_range};

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
-use front::grpc::{CallRecord, Frame, Method, NewCall, Status};
+use net::front::grpc::{CallRecord, Frame, Method, NewCall, Status};
 use state::kv::Txn;
 
 use crate::kv::request_log::RequestStats;

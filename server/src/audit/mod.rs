@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
-use front::loops::LoopId;
+use net::front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
+use net::front::loops::LoopId;
 use base::mutants::fault;
 
 pub(crate) use self::destination::check;

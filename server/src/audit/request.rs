@@ -6,7 +6,7 @@ use api::DecodeFlat;
 use api::etcdserverpb::{watch_request::RequestUnion, *};
 use api::v3electionpb::{ProclaimRequest, ResignRequest};
 use bytes::Bytes;
-use front::grpc::Method::{self, *};
+use net::front::grpc::Method::{self, *};
 use base::mutants::fault;
 use prost::Message;
 use state::kv::Op;

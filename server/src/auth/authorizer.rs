@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use engine::{KeyRange, Reader, View};
-use front::LogRateLimiter;
-use front::grpc::{self, Call, Metadata, Status};
-use front::loops::LoopId;
+use net::front::LogRateLimiter;
+use net::front::grpc::{self, Call, Metadata, Status};
+use net::front::loops::LoopId;
 use limiter::limit_roles;
 use ring::rand::SystemRandom;
 use state::kv::{Failure, Header};

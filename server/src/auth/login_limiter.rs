@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::grpc::Cancellation;
+use net::front::grpc::Cancellation;
 pub(super) use state::auth::LoginAttempt;
 use base::threads::lock;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bcrypt::{BcryptError, Version};
-use front::LogRateLimiter;
-use front::grpc::{self, Code, Status};
+use net::front::LogRateLimiter;
+use net::front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use state::lease::Clock;
@@ -258,7 +258,7 @@ mod tests {
 
     use api::authpb;
     use bytes::Bytes;
-    use front::grpc::Cancellation;
+    use net::front::grpc::Cancellation;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 use state::lease::Clock;
 use subtle::ConstantTimeEq;
 use base::threads::lock;

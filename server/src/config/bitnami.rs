@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use discovery::Location;
+use net::discovery::Location;
 
 use super::command_line::{FlagError, Flags, env_name};
 use super::environment::find;

@@ -130,7 +130,7 @@ pub struct Config {
     /// Thresholds for slow-request warnings.
     pub slow: SlowThresholds,
     /// The trace exporter, if tracing is on.
-    pub traces: Option<spans::Options>,
+    pub traces: Option<net::spans::Options>,
     /// `--metrics extensive`.
     pub extensive_metrics: bool,
     /// SO_REUSEPORT on listeners.

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, Version};
+use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, Version};
 
-pub use listen::SelfSigned;
+pub use net::listen::SelfSigned;
 
 use super::command_line::Flags;
 use super::urls::{Listener, Security};

@@ -1,5 +1,6 @@
 //! The flags for distributed tracing.
 
+use net::spans;
 use super::{ConfigError, Flags, reject};
 
 const MILLION: i64 = 1_000_000;

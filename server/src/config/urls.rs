@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use discovery::Location;
-pub(super) use discovery::{Url, redact_passwords};
+use net::discovery::Location;
+pub(super) use net::discovery::{Url, redact_passwords};
 
 use super::command_line::{Flags, default_of};
 use super::{ConfigError, reject};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use front::grpc::{Code, Metadata, Method};
+use net::front::grpc::{Code, Metadata, Method};
 use http::HeaderValue;
 
 use super::member::{Running, run};

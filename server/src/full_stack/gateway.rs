@@ -1,7 +1,7 @@
 //! The limits of the JSON gateway, and how it identifies callers.
 
-use front::grpc::Services;
-use front::http::HttpRequest;
+use net::front::grpc::Services;
+use net::front::http::HttpRequest;
 use http::Request;
 
 use super::member::{Running, run};

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::grpc::{Method, Services};
-use front::http::HttpRequest;
+use net::front::grpc::{Method, Services};
+use net::front::http::HttpRequest;
 
 use super::member::{Running, Setup, run};
 use super::permissions::{REQUIREMENTS, Requirement, identities, rejection, rejection_in};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
-use front::loops::{Listener, Loops, Options, Protocols, Security};
+use net::front::loops::{Listener, Loops, Options, Protocols, Security};
 use replication::{Apply as _, Bootstrap, Driver, Identity, InitialMember, LogOpener, NoPeers};
 use state::cluster::{cluster_id, encode_member, member_id};
 use state::kv::{Quota, StoreSizes};

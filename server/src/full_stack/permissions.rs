@@ -13,11 +13,11 @@ use api::etcdserverpb::*;
 use api::v3electionpb::{LeaderKey, LeaderRequest, ResignRequest};
 use api::v3lockpb::LockRequest;
 use bytes::{Bytes, BytesMut};
-use front::grpc::{
+use net::front::grpc::{
     Call, CallTimer, Code, Frame, INVALID_AUTH_TOKEN, Metadata, Method, Outcome, PERMISSION_DENIED, Services,
     Status, USER_EMPTY,
 };
-use front::testing::{FakeStreamClient, call};
+use net::front::testing::{FakeStreamClient, call};
 use http::HeaderValue;
 use prost::Message;
 use test_support::memory_dir;

@@ -11,7 +11,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
-use front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
+use net::front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
 use test_support::until;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
@@ -409,7 +409,7 @@ fn unread_responses_do_not_count_as_long_reads_of_their_connection() {
         builder.initial_connection_window_size(1 << 30);
         let (sender, connection) = builder.handshake(socket).await.unwrap();
         tokio::spawn(connection);
-        let request = front::grpc::Frame::encode(&get("k", "l"), &mut bytes::BytesMut::new()).message();
+        let request = net::front::grpc::Frame::encode(&get("k", "l"), &mut bytes::BytesMut::new()).message();
         let request = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
         let mut unread = Vec::new();
         for _ in 0..20 {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::MemberAddRequest;
 use api::etcdserverpb::kv_client::KvClient;
-use front::grpc::{Metadata, Method};
+use net::front::grpc::{Metadata, Method};
 use http::HeaderValue;
 use prost::Message as _;
 use rand::{RngExt, SeedableRng};

@@ -3,8 +3,8 @@
 use server_base::protojson;
 use api::schema::{CALLS, Call};
 use bytes::{Bytes, BytesMut};
-use front::grpc::{Code, Frame, Kind, Method, Status};
-use front::http::{GatewayCodec, HttpResponse};
+use net::front::grpc::{Code, Frame, Kind, Method, Status};
+use net::front::http::{GatewayCodec, HttpResponse};
 use server_base::protojson::{PieceWriter, Values, append_text, escape_for_html};
 
 const UNDECODABLE: Status = Status::fixed(Code::Internal, "etcdserver: an answer that is none");

@@ -14,8 +14,8 @@ mod routes;
 
 use std::borrow::Cow;
 
-use front::grpc::{Code, Metadata, Method, Status};
-use front::http::{GatewayRpc, HttpRequest, HttpResponse};
+use net::front::grpc::{Code, Metadata, Method, Status};
+use net::front::http::{GatewayRpc, HttpRequest, HttpResponse};
 
 /// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";

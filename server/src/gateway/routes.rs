@@ -1,7 +1,7 @@
 //! Maps gateway paths to RPCs.
 
 use api::schema::Call;
-use front::grpc::Method;
+use net::front::grpc::Method;
 
 /// The method for a path that starts with `/v3/`.
 pub(super) fn find(path: &str) -> Option<Method> {

@@ -1,7 +1,7 @@
 //! Frames the responses that are encoded by hand.
 
 use bytes::BytesMut;
-use front::grpc::Frame;
+use net::front::grpc::Frame;
 
 /// Frames the message that `body` appends. If `body` fails, the arena is cleared.
 pub(crate) fn build_frame<E>(

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
+use net::front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
 use base::threads::lock;
 use tokio::sync::Notify;
 

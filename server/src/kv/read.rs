@@ -4,7 +4,7 @@
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
 use engine::Contents;
-use front::grpc::Status;
+use net::front::grpc::Status;
 use prost::encoding::uint64;
 use state::kv::allowance::{Allowance, check_message_size};
 use state::kv::range::append_within;

@@ -9,8 +9,8 @@ use std::time::Instant;
 use api::etcdserverpb::DefragmentResponse;
 use bytes::BytesMut;
 use engine::DefragmentFinished;
-use front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
-use front::loops::Completions;
+use net::front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
+use net::front::loops::Completions;
 use base::threads::lock;
 
 use state::maintenance::{ErasureFailure, Event, Events, Maintainer};

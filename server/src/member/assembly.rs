@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use api::etcdserverpb::ResponseHeader;
 use engine::{Reader, Store};
-use front::loops::{Loops, PreparedLoops};
+use net::front::loops::{Loops, PreparedLoops};
 use state::cluster::ClusterOptions;
 use state::maintenance::{self, Events};
 

@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 
-use front::grpc::{CallId, Cancellation, Method};
+use net::front::grpc::{CallId, Cancellation, Method};
 use base::mutants::fault;
 
 use crate::Member;

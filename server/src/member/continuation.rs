@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use front::grpc::{CallId, Status};
-use front::loops::{LoopId, LoopInbox, PostQueue};
+use net::front::grpc::{CallId, Status};
+use net::front::loops::{LoopId, LoopInbox, PostQueue};
 
 use crate::Member;
 

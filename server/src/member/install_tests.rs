@@ -8,8 +8,8 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use engine::{OsFile, Store};
-use front::loops::{LoopId, Loops};
-use front::testing::FakeStreamClient;
+use net::front::loops::{LoopId, Loops};
+use net::front::testing::FakeStreamClient;
 use prost::Message;
 use replication::{
     Apply, Leadership, Maintain, MembershipChange, MembershipKind, Position, Progress, Snapshot, Snapshots,

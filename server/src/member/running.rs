@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
-use front::grpc::{self, Cancellations, MemoryBudget, Status, Timeout};
-use front::loops::{Completions, LoopInbox};
+use net::front::grpc::{self, Cancellations, MemoryBudget, Status, Timeout};
+use net::front::loops::{Completions, LoopInbox};
 use replication::{Driver, Proposer, Reads};
 use state::alarm::Alarms;
 use state::apply::corruption_status;

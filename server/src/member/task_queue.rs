@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use front::grpc::{self, CallId, Cancellations, Frame, Outcome, Status, Timeout};
+use net::front::grpc::{self, CallId, Cancellations, Frame, Outcome, Status, Timeout};
 use base::mutants::fault;
 use prost::Message;
 use base::threads::lock;

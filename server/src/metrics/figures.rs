@@ -21,7 +21,7 @@ impl Metrics {
             (Figure::SentBytes, sent_bytes),
             (Figure::Connections, connections),
             (Figure::UnsentBytes, unsent_bytes),
-            (Figure::LockWaiters, self.front.open_calls(front::grpc::Method::Lock)),
+            (Figure::LockWaiters, self.front.open_calls(net::front::grpc::Method::Lock)),
             (Figure::Puts, self.mvcc_put_total.get()),
             (Figure::Deletes, self.mvcc_delete_total.get()),
             (Figure::LeasesGranted, self.debugging_lease_granted_total.get()),

@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use front::Counters;
-use front::loops::LoopId;
+use net::front::Counters;
+use net::front::loops::LoopId;
 use prometheus::{Encoder, Registry, TextEncoder};
 
 mod backup_series;

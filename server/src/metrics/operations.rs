@@ -58,7 +58,7 @@ impl Families {
 
 #[cfg(test)]
 mod tests {
-    use front::loops::LoopId;
+    use net::front::loops::LoopId;
 
     use super::*;
     use crate::metrics::Metrics;

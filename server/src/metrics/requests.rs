@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 pub use state::metrics::Request;
 use usage::{Figure, Figures};
 

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use front::grpc::CallId;
-use spans::Span;
+use net::front::grpc::CallId;
+use net::spans::Span;
 
 #[derive(Default)]
 pub(crate) struct Traced {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use api::membershippb::Attributes;
-use front::loops::{Listener, PreparedLoops};
+use net::front::loops::{Listener, PreparedLoops};
 use replication::{Apply as _, Driver, LogOpener};
 use state::data_dir::DataDir;
 use state::kv::{StoreSizes, entry_filter};

@@ -6,7 +6,7 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
-use front::loops::MachineMeter;
+use net::front::loops::MachineMeter;
 use rustix::time::{ClockId, clock_gettime};
 use base::threads::CoreCount;
 

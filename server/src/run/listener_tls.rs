@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use front::tls::{CertificateExpiry, ClientCertificateMonitor, Endpoint, Suite, Tls};
+use net::front::tls::{CertificateExpiry, ClientCertificateMonitor, Endpoint, Suite, Tls};
 use tracing::{info, warn};
 
 use crate::Member;
@@ -43,7 +43,7 @@ impl ListenerTls {
     pub(super) fn make(&mut self, config: &Config) -> Result<()> {
         let make = |kind, tls: &config::Tls, listeners: &[Listener]| match &tls.made {
             Some(made) if is_needed(listeners) => {
-                listen::make_self_signed(&tls.settings.certificate, &tls.settings.key, made)
+                net::listen::make_self_signed(&tls.settings.certificate, &tls.settings.key, made)
                     .with_context(|| format!("failed to get {kind} self-signed certs"))?;
                 open(kind, tls).map(Some)
             }
@@ -126,7 +126,7 @@ fn is_needed(listeners: &[Listener]) -> bool {
 
 fn open(kind: &str, tls: &config::Tls) -> Result<Arc<Tls>> {
     let settings = &tls.settings;
-    let opened = Tls::open(settings.clone())?.with_reverse_lookup(discovery::reverse_lookup);
+    let opened = Tls::open(settings.clone())?.with_reverse_lookup(net::discovery::reverse_lookup);
     let path =
         |path: Option<&std::path::PathBuf>| path.map(|path| path.display().to_string()).unwrap_or_default();
     let callers = settings.callers.as_ref();

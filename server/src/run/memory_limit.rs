@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use front::grpc::MemoryBudget;
+use net::front::grpc::MemoryBudget;
 use replication::Proposer;
 use state::memory::{self, MemoryFollower};
 

@@ -40,8 +40,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use front::loops::{Loops, Options, PreparedLoops};
-use spans::Exporter;
+use net::front::loops::{Loops, Options, PreparedLoops};
+use net::spans::Exporter;
 use tracing::{info, warn};
 
 use crate::audit::{self, AuditWriter};

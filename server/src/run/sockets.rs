@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use front::loops::{self, BoundSocket, Protocols};
+use net::front::loops::{self, BoundSocket, Protocols};
 use tracing::{info, warn};
 
 use super::listener_tls::ListenerTls;
@@ -192,7 +192,7 @@ pub(super) fn tcp_addresses(config: &Config) -> Vec<SocketAddr> {
 
 fn bind(address: &Address, configured: &[SocketAddr], reuse_port: bool) -> Result<BoundSocket> {
     match address {
-        Address::Tcp(tcp) => listen::bind(*tcp, configured, reuse_port)
+        Address::Tcp(tcp) => net::listen::bind(*tcp, configured, reuse_port)
             .map(BoundSocket::Tcp)
             .map_err(|error| anyhow!("listen tcp {tcp}: bind: {}", reason(&error))),
         Address::Unix(path) => bind_unix(path)

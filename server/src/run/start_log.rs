@@ -39,7 +39,7 @@ pub fn log_settings(flags: &Flags, config: &Config) {
         text::format_duration(duration.as_nanos().try_into().unwrap_or(i64::MAX))
     };
     let duration = |name| go(flags.duration(name));
-    let without_passwords = |name| discovery::redact_passwords(flags.text(name));
+    let without_passwords = |name| net::discovery::redact_passwords(flags.text(name));
     let retention = match config.auto_compaction {
         AutoCompaction::Off => text::format_duration(0),
         AutoCompaction::Periodic(period) => go(period),

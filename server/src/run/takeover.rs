@@ -13,7 +13,7 @@ use std::{fs, io};
 use anyhow::{Context as _, Result, ensure};
 use convert::{Directories, Release, Takeover, reported_version_file};
 use base::files::{Contents, OsDisk};
-use front::loops::Loops;
+use net::front::loops::Loops;
 use replication::Identity;
 use state::data_dir::DataDir;
 use base::text::Progress;
@@ -47,7 +47,7 @@ pub(super) fn prepare<'c>(
     }
     if config.storage.adopt_etcd_data && matches!(Contents::of(data_dir, wal_dir), Ok(Contents::Etcd { .. }))
     {
-        let counters = Arc::new(front::Counters::new(1));
+        let counters = Arc::new(net::front::Counters::new(1));
         let listeners = sockets.share_for_probes(listener_tls)?;
         let _probes = Loops::prepare(1).start(
             sockets::options(config),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fs, io};
 
-use front::tls::CertificateExpiry;
+use net::front::tls::CertificateExpiry;
 use state::data_dir::{DataDir, DataDirError};
 use witness::{Credentials, Location, Problem, Seen, Store};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
-use front::grpc::{Call, Frame, Outcome};
+use net::front::grpc::{Call, Frame, Outcome};
 
 use super::admission::Admitted;
 use crate::Member;

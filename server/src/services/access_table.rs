@@ -7,7 +7,7 @@
 //! A member that has not completed its start may not know yet that authentication is on. So list a row for such a state
 //! only if anybody may see its response. `simulation/tests/admission.rs` compares each state with the leader.
 
-use front::grpc::{self, Call, Metadata, Method, Status};
+use net::front::grpc::{self, Call, Metadata, Method, Status};
 use base::mutants::fault;
 use state::auth::Access;
 

@@ -1,6 +1,6 @@
 //! The validation and the handler of each of Graven's own RPCs. Their messages are in `server/base/proto/`.
 
-use front::grpc::{Outcome, Status};
+use net::front::grpc::{Outcome, Status};
 use state::auth::Access;
 
 use super::admission::{Admission, no_validation};

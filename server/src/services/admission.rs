@@ -11,7 +11,7 @@ use api::DecodeFlat;
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
 use engine::{NotCached, Reader, View};
-use front::grpc::{Call, Outcome, Status};
+use net::front::grpc::{Call, Outcome, Status};
 use prost::Message;
 use state::auth::Access;
 use state::kv::{QuotaCost, Txn};

@@ -7,7 +7,7 @@ use api::etcdserverpb::*;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
-use front::grpc::{self, Call, Frame, Outcome, Status};
+use net::front::grpc::{self, Call, Frame, Outcome, Status};
 use prost::Message;
 use replication::ReadGate;
 use state::kv::Operation;

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use front::grpc::{
+use net::front::grpc::{
     self, Call, CallTimer, Frame, Metadata, Method, MovedStream, Outcome, Status, Stream, StreamOut,
     StreamWaker, Timeout,
 };
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::admission::{Admission, Attempt};

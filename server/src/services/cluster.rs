@@ -9,8 +9,8 @@ use api::etcdserverpb::{
 };
 use api::graven::MemberRecord;
 use bytes::BytesMut;
-use discovery::Url;
-use front::grpc::{self, Call, Frame, Outcome, Status};
+use net::discovery::Url;
+use net::front::grpc::{self, Call, Frame, Outcome, Status};
 use state::cluster::listed;
 
 use super::admission::Admitted;

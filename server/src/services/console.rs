@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use console::{Site, security_headers};
-use front::http::{GatewayRpc, HttpRequest, HttpResponse};
+use net::front::http::{GatewayRpc, HttpRequest, HttpResponse};
 
 use super::{Router, http};
 use crate::config::Clients;

@@ -1,8 +1,8 @@
 //! The probes of a member that is converting etcd's directory: it is alive, and not ready.
 
 use bytes::Bytes;
-use front::grpc::{Call, Outcome, Services, Status, Stream, StreamWaker};
-use front::http::{HttpOutcome, HttpRequest, HttpResponse};
+use net::front::grpc::{Call, Outcome, Services, Status, Stream, StreamWaker};
+use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
 
 use crate::member::NOT_PROPOSED;
 

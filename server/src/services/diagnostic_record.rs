@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
 use diagnosis::NO_RECORDER;
-use front::grpc::{Call, CallId, Metadata, Outcome};
-use front::http::HttpRequest;
+use net::front::grpc::{Call, CallId, Metadata, Outcome};
+use net::front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;

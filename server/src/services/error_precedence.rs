@@ -5,7 +5,7 @@
 
 use api::etcdserverpb::AlarmType;
 use bytes::Bytes;
-use front::grpc::{self, Method, Status};
+use net::front::grpc::{self, Method, Status};
 use state::kv::{QuotaCost, Txn};
 
 use crate::Member;

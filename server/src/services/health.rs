@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
 use bytes::BytesMut;
-use front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut, StreamWaker};
+use net::front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut, StreamWaker};
 
 use super::admission::{Admitted, Handler};
 use crate::Member;

@@ -1,7 +1,7 @@
 //! The plain HTTP endpoints of the client and metrics listeners.
 
-use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
-use front::loops::Protocols;
+use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
+use net::front::loops::Protocols;
 
 use super::access_table::{Page, Visitors};
 use super::{debug, probes};

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
-use front::grpc::{self, Code, Frame, Status, StreamOut, StreamWaker};
-use spans::Span;
+use net::front::grpc::{self, Code, Frame, Status, StreamOut, StreamWaker};
+use net::spans::Span;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::admission::Handler;

@@ -10,8 +10,8 @@ use server_base::admin_api::gravenpb::{
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
 use engine::{Contents, KeyRange};
-use front::Pacer;
-use front::grpc::{Call, Frame, Outcome, Status};
+use net::front::Pacer;
+use net::front::grpc::{Call, Frame, Outcome, Status};
 use prost::Message;
 
 use super::admission::{Admitted, Decode};

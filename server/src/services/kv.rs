@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-use front::grpc::{self, Call, Outcome, Timeout};
+use net::front::grpc::{self, Call, Outcome, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Canonical, Operation, Txn, check_kept_keys};

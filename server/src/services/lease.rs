@@ -6,7 +6,7 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
 };
-use front::grpc::{Call, Frame, Outcome};
+use net::front::grpc::{Call, Frame, Outcome};
 use prost::Message;
 use state::auth::Access;
 use state::kv::Operation;

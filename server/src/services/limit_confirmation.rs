@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use server_base::admin_api::gravenpb::TrafficRequest;
 use engine::{Error, KeyRange, View};
-use front::grpc::{self, Code, Status};
+use net::front::grpc::{self, Code, Status};
 use server_base::kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
 use limiter::Target;
 use state::auth::Principal;

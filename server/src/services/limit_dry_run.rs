@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 
 use server_base::admin_api::gravenpb as pb;
-use front::Pacer;
-use front::grpc::{self, Call, Code, Outcome, Status};
+use net::front::Pacer;
+use net::front::grpc::{self, Call, Code, Outcome, Status};
 use limiter::{Limit, largest_sizes};
 use usage::MAX_SAMPLED_KEY_BYTES;
 

@@ -9,7 +9,7 @@ use api::etcdserverpb::{
     HashRequest, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use bytes::BytesMut;
-use front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
+use net::front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use state::alarm::StatusText;
 use state::cluster::Version;
 use state::kv::{Failure, Operation, hash_all};

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use front::grpc::{self, CallId, Metadata, Status};
-use front::http::{HttpRequest, HttpResponse};
+use net::front::grpc::{self, CallId, Metadata, Status};
+use net::front::http::{HttpRequest, HttpResponse};
 use prost::Message;
 use state::auth::Access;
 use state::cluster::{GRAVEN_HEADER, members_to_json};

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::AlarmType;
 use bytes::BytesMut;
-use front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
-use front::http::{HttpOutcome, HttpRequest, HttpResponse};
+use net::front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
+use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use base::mutants::fault;
 use state::alarm::AlarmName;
 

@@ -17,10 +17,10 @@ use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
-use front::grpc::{self, Call, CallId, Frame, Method, Reservation, Status, StreamOut, StreamWaker, Timeout};
+use net::front::grpc::{self, Call, CallId, Frame, Method, Reservation, Status, StreamOut, StreamWaker, Timeout};
 use limiter::{LimitedRead, Read, Turn};
 use prost::Message;
-use spans::Span;
+use net::spans::Span;
 use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};
 use state::wire;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -416,7 +416,7 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     use engine::{OsFile, Store};
-    use front::grpc::MemoryBudget;
+    use net::front::grpc::MemoryBudget;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::Call;
+use net::front::grpc::Call;
 use limiter::Read;
 
 use super::admission::{Admitted, Attempt};

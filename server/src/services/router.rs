@@ -1,6 +1,6 @@
 //! Routes each RPC to its validation and its handler. `access_table.rs` says in which states and to whom it is served.
 //!
-//! A new RPC also needs its messages in `engine/api/proto/` and its name in `server/net/front/src/call/method.rs`.
+//! A new RPC also needs its messages in `engine/api/proto/` and its name in `server/net/src/front/call/method.rs`.
 //! The RPCs that only Graven has are in `admin.rs`.
 
 use std::num::NonZeroU64;
@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use front::grpc::{
+use net::front::grpc::{
     self, Call, CallId, ConnectionObserver, Method, NewConnection, Outcome, Services, Status, Stream,
     StreamWaker,
 };
-use front::http::{GatewayRpc, HttpOutcome, HttpRequest};
-use front::loops::LoopId;
+use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest};
+use net::front::loops::LoopId;
 use state::auth::{Access, check_role_add};
 use state::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
 

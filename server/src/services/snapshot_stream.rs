@@ -20,7 +20,7 @@ use std::time::Instant;
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
 use engine::{ExpiryCause, View, ViewPriority};
-use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
+use net::front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
 use state::snapshot::SnapshotWriter;
 use state::kv::Failure;
 
@@ -323,7 +323,7 @@ impl Write for ChunkWriter<'_> {
 mod tests {
     use std::time::Duration;
 
-    use front::testing::FakeStreamClient;
+    use net::front::testing::FakeStreamClient;
 
     use super::*;
 

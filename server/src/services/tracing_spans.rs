@@ -6,7 +6,7 @@ use api::etcdserverpb::{
     TxnRequest,
 };
 use prost::Message;
-use spans::{Attributes, Span, Value};
+use net::spans::{Attributes, Span, Value};
 
 pub(super) fn begin(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = span {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use server_base::admin_api::gravenpb as pb;
 use bytes::BytesMut;
-use front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
+use net::front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use prost::Message;
 use tokio::sync::oneshot;
 use usage::{ConnectionId, Scope, Watchers};

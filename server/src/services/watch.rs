@@ -4,8 +4,8 @@
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use engine::{End, KeyRange};
-use front::grpc::{Status, StreamOut};
-use front::loops::LoopId;
+use net::front::grpc::{Status, StreamOut};
+use net::front::loops::LoopId;
 use state::auth::Access;
 
 use super::admission::{Handler, PermissionCheck};

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{self, Frame, Method, MovedStream, Status, Stream, StreamOut, StreamWaker};
-use front::loops::LoopId;
+use net::front::grpc::{self, Frame, Method, MovedStream, Status, Stream, StreamOut, StreamWaker};
+use net::front::loops::LoopId;
 
 use crate::Member;
 

@@ -6,8 +6,8 @@ use server_base::admin_api::gravenpb::{
     AddWitnessRequest, RemoveWitnessRequest, WitnessFailoverRequest, WitnessFailoverResponse,
     WitnessStatusRequest, WitnessStatusResponse,
 };
-use front::grpc::{self, Call, Outcome, Status, Timeout};
-use front::http::HttpResponse;
+use net::front::grpc::{self, Call, Outcome, Status, Timeout};
+use net::front::http::HttpResponse;
 use state::auth::Access;
 use state::cluster::Witness;
 use tokio::sync::oneshot;

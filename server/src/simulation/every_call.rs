@@ -12,9 +12,9 @@ use api::etcdserverpb::WatchResponse;
 use api::schema::{self, Kind};
 use bytes::{Bytes, BytesMut};
 use console::Site;
-use front::grpc::{self, Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services, Status};
-use front::http::{HttpOutcome, HttpRequest};
-use front::testing::FakeStreamClient;
+use net::front::grpc::{self, Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services, Status};
+use net::front::http::{HttpOutcome, HttpRequest};
+use net::front::testing::FakeStreamClient;
 use prost::Message as _;
 use prost::encoding;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use server_base::admin_api::gravenpb::RemoveWitnessResponse;
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use front::grpc::{Cancellation, Status};
+use net::front::grpc::{Cancellation, Status};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, MembershipChange, MembershipKind};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use engine::View;
-use front::loops::PreparedLoops;
+use net::front::loops::PreparedLoops;
 use replication::{
     Apply as _, Config, DiskCatchUp, Identity, LogOpener, Message, RejectReason, Snapshot, Stepper, Transport,
 };
@@ -110,7 +110,7 @@ pub(super) struct Process {
     pub(super) has_new_snapshot: bool,
     pub(super) shared: ClientAccess,
     pub(super) staging: StagingDir,
-    pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
+    pub(super) calls: BTreeMap<u64, net::front::grpc::CallId>,
     pub(super) read_calls: Vec<(Read, Receiver<Result<u64, RejectReason>>)>,
 }
 

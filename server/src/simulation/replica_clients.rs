@@ -2,7 +2,7 @@
 //! and check the age that a replica gives its data.
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest};
-use front::grpc::{self, Metadata, Method};
+use net::front::grpc::{self, Metadata, Method};
 use prost::Message as _;
 use rand::RngExt as _;
 

@@ -7,7 +7,7 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange};
 use bytes::Bytes;
-use front::grpc::Method;
+use net::front::grpc::Method;
 use prost::Message;
 use state::kv::{Operation, Proposal};
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 use api::etcdserverpb::*;
 use api::health::{HealthCheckRequest, HealthCheckResponse};
 use bytes::Bytes;
-use front::grpc::{CallId, Metadata, Method, Status};
+use net::front::grpc::{CallId, Metadata, Method, Status};
 use prost::Message;
 
 use super::request::{ROOT, Request, TOKEN_PREFIX};

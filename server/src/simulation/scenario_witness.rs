@@ -2,7 +2,7 @@
 //! faults of its store.
 
 use server_base::admin_api::gravenpb::{RemoveWitnessResponse, WitnessView};
-use front::grpc::Status;
+use net::front::grpc::Status;
 use replication::witness::WitnessRecord;
 use tokio::sync::oneshot;
 

@@ -2,7 +2,7 @@
 //! measures the time without a write. None of its requests may fail.
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use front::grpc::{CallId, Metadata, Method};
+use net::front::grpc::{CallId, Metadata, Method};
 use prost::Message;
 
 use super::plan::Millis;

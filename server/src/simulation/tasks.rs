@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use api::membershippb::Attributes;
-use front::http::{HttpRequest, HttpResponse};
+use net::front::http::{HttpRequest, HttpResponse};
 use peers::{HttpHandler as _, Request, Response};
 use rand::RngExt as _;
 use replication::witness::is_witness;
@@ -149,7 +149,7 @@ impl Tasks {
 pub(super) fn to_http(request: Request) -> HttpRequest {
     let (method, path, body) = request.into_parts();
     HttpRequest {
-        id: front::testing::call(0),
+        id: net::front::testing::call(0),
         method: method.to_string(),
         path,
         query: String::new(),

@@ -8,8 +8,8 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use api::mvccpb::Event;
 use bytes::Bytes;
-use front::loops::LoopId;
-use front::testing::FakeStreamClient;
+use net::front::loops::LoopId;
+use net::front::testing::FakeStreamClient;
 use prost::Message as _;
 use state::lease::Clock;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use engine::HashKv;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use peers::Request;
 use serde::{Deserialize, Serialize};
 use state::cluster::{Comparison, MemberHash, compare_compaction, first_offender};

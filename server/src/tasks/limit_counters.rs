@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use front::Pacer;
+use net::front::Pacer;
 use peers::Request;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
-use front::grpc::Status;
+use net::front::grpc::Status;
 use peers::Request;
 use state::cluster::{GRAVEN_HEADER, Version};
 use state::kv::Operation;

@@ -6,7 +6,7 @@ use std::task::Poll;
 use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
 use engine::{ChangeKind, Contents, Revision, View};
-use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
+use net::front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use base::mutants::fault;
 
 use super::candidates::{Candidates, StreamIndex};

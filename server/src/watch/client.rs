@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use front::LogRateLimiter;
-use front::grpc::Status;
+use net::front::LogRateLimiter;
+use net::front::grpc::Status;
 
 #[derive(Default)]
 pub(super) struct WatchClient {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use engine::View;
-use front::grpc::{LARGE_RESPONSE_BYTES, StreamOut};
+use net::front::grpc::{LARGE_RESPONSE_BYTES, StreamOut};
 
 use super::catch_up::COPIES;
 use super::events::LoopBatch;

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
 use engine::{KeyRange, Revision, View};
-use front::grpc::StreamWaker;
+use net::front::grpc::StreamWaker;
 use state::watch_index::Index;
 
 use super::events::StoredEvent;

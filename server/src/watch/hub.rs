@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
 use engine::{KeyRange, Reader};
-use front::grpc::{CallId, MemoryBudget, StreamWaker};
-use front::loops::{LoopId, LoopInbox};
+use net::front::grpc::{CallId, MemoryBudget, StreamWaker};
+use net::front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
 use base::threads::lock;
 

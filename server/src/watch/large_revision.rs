@@ -17,7 +17,7 @@ use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
 use engine::{ChangeKind, ChangeRef, Contents, Revision, View};
-use front::grpc::{Claim, LARGE_RESPONSE_BYTES, Reservation, Status, StreamOut};
+use net::front::grpc::{Claim, LARGE_RESPONSE_BYTES, Reservation, Status, StreamOut};
 use state::kv::max_message_bytes;
 use state::watch_index::Index;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::WatchResponse;
-use front::grpc::StreamOut;
+use net::front::grpc::StreamOut;
 
 use super::hub::Hub;
 use super::response::{self, NO_WATCHER};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 use base::mutants::WatchFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -3,7 +3,7 @@
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::Change;
-use front::grpc::{Frame, FrameBuilder, StreamOut};
+use net::front::grpc::{Frame, FrameBuilder, StreamOut};
 use prost::Message;
 use state::kv::range::append_header;
 use state::wire;

@@ -10,7 +10,7 @@
 use std::sync::{Arc, Mutex};
 
 use engine::KeyRange;
-use front::loops::{LoopId, LoopInbox, PostQueue};
+use net::front::loops::{LoopId, LoopInbox, PostQueue};
 use base::mutants::fault;
 use base::threads::lock;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use engine::{Change, ChangeKind, End, KeyRange, Revision};
-use front::loops::{LoopId, Loops};
+use net::front::loops::{LoopId, Loops};
 use base::mutants::WatchFault;
 use shuttle::sync::atomic;
 use shuttle::thread;

@@ -8,10 +8,10 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::Bytes;
 use engine::KeyRange;
-use front::grpc::{Code, Status, StreamOut};
-use front::loops::LoopId;
+use net::front::grpc::{Code, Status, StreamOut};
+use net::front::loops::LoopId;
 use base::mutants::fault;
-use spans::{Span, Value};
+use net::spans::{Span, Value};
 
 use super::catch_up;
 use super::client::WatchClient;

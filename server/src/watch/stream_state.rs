@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use api::etcdserverpb::WatchResponse;
 use engine::ChangeKind;
-use front::grpc::{Claim, StreamOut, StreamWaker};
-use front::loops::LoopId;
+use net::front::grpc::{Claim, StreamOut, StreamWaker};
+use net::front::loops::LoopId;
 use base::mutants::fault;
 use state::watch_index::FoldedMultiply;
 

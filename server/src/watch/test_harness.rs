@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
 use engine::{OsFile, Store};
-use front::grpc::Status;
-use front::loops::{LoopId, Loops};
-use front::testing::FakeStreamClient;
+use net::front::grpc::Status;
+use net::front::loops::{LoopId, Loops};
+use net::front::testing::FakeStreamClient;
 use prost::Message as _;
 
 use super::{EventBatch, Hub, WatchOptions, WatchStream};

@@ -6,7 +6,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 use std::time::Duration;
 
 use super::test_harness::Harness;

@@ -4,7 +4,7 @@ use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
 use engine::KeyRange;
 use base::mutants::fault;
-use spans::Span;
+use net::spans::Span;
 use state::watch_index::Registration;
 
 /// The cursor `next` alone defines what the watcher has yet to receive.

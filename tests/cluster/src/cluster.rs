@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use api::etcdserverpb::{HashKvRequest, MoveLeaderRequest};
-use tls::testing::{TestCa, client_config};
+use net::tls::testing::{TestCa, client_config};
 use tokio::time::timeout;
 use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS};
 

@@ -106,8 +106,8 @@ fn crates_do_not_use_what_they_must_not_know() {
         ("replication", "tokio prometheus tonic graven-engine"),
         ("engine/state", "tokio prometheus tonic h2 rustls ring"),
         ("engine/api", "tokio raft h2 tracing"),
-        ("server/net/front", "raft prometheus h2 graven-api graven-state"),
-        ("server/net/http2", "tokio prost h2 tracing"),
+        ("server/net/src/front", "raft prometheus h2 graven-api graven-state"),
+        ("server/net/src/http2", "tokio prost h2 tracing"),
         ("tools/ctl", "graven-server"),
     ] {
         for name in forbidden.split(' ') {

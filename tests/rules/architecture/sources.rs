@@ -28,7 +28,7 @@ fn raft_rs_is_used_by_four_files() {
 
 #[test]
 fn the_client_port_does_not_use_h2() {
-    let sources = production_sources(&root().join("server/net/front/src"));
+    let sources = production_sources(&root().join("server/net/src/front"));
     assert_eq!(files_with(&sources, |line| line.contains("h2::")), NO_FILES);
 }
 
@@ -84,7 +84,7 @@ fn unsafe_code_is_in_the_listed_modules() {
             "engine/src/btree/tail.rs",
             "engine/src/mmap/",
             "server/base/src/allocator/glibc.rs",
-            "server/net/resolver/src/glibc.rs",
+            "server/net/src/resolver/glibc.rs",
             "wal/src/io/unsynced_file.rs",
             "wal/src/io/uring.rs",
             // The signal mask and the scheduling that a new thread inherits: rustix has no safe calls for them.

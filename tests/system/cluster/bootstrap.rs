@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::{Port, TestCommand, binary, http, server_binary, until};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 const READY: &str = "ready to serve client requests";
 const WIPED: &str = "has already been bootstrapped";
@@ -164,7 +164,7 @@ mod long {
             let port = member.peer_url().rsplit(':').next().unwrap_or_default().parse()?;
             records.push(("_etcd-server-ssl._tcp.a.example", 0, port, "127.0.0.1"));
         }
-        let resolver = format!("--discovery-srv-resolver={}", discovery::testing::name_server(&records));
+        let resolver = format!("--discovery-srv-resolver={}", net::discovery::testing::name_server(&records));
         cluster.iter_mut().for_each(|member| member.set_flag(&resolver));
         cluster.start().await?;
         check_cluster(&cluster).await?;

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Result;
 use cluster_tests::{Member, Plan, Role};
 use test_support::{server_binary, until};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 #[tokio::test]
 async fn a_peer_must_have_an_allowed_common_name_and_both_sides_log_a_rejection() -> Result<()> {

@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
 use test_support::{Port, http};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 fn call(member: &Member, token: &str, request: &Value) -> Result<http::Response> {
     let headers = if token.is_empty() { vec![] } else { vec![("Authorization", token)] };

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Result, ensure};
 use cluster_tests::{Plan, eventually};
 use test_support::{MetricsPage, Port, TestCommand, binary};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 use super::access::enable_authentication;
 use super::{expect_first, repeat};

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::DeleteRangeRequest;
 use cluster_tests::{Plan, eventually};
 use test_support::{Port, TestCommand, http};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 use super::{doctor, expect_first, expect_none, fill, repeat};
 use crate::ctl::TIMEOUTS;

@@ -14,7 +14,7 @@ use api::etcdserverpb::{MemberUpdateRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Cluster, Plan, Role, eventually};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use test_support::{Port, Process, TestCommand, binary, server_binary};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
 use super::{doctor, expect_first, expect_none, fill, hammer, repeat};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
 use test_support::{Process, Signal, TIMEOUT, TestCommand, address_in, http, memory_dir, server_binary};
-use tls::testing::{Identity, TestCa, client_config};
+use net::tls::testing::{Identity, TestCa, client_config};
 
 use super::listeners::status;
 

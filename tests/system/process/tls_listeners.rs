@@ -13,7 +13,7 @@ use test_support::{Process, http, member_command, memory_dir};
 
 /// A client that does not verify the certificate, as is usual with `--auto-tls`.
 fn tls_stream(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
-    let mut config = tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap();
+    let mut config = net::tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap();
     config.alpn_protocols.clear();
     let name = "localhost".try_into().unwrap();
     StreamOwned::new(ClientConnection::new(Arc::new(config), name).unwrap(), socket)

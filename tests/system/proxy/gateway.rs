@@ -53,7 +53,7 @@ async fn srv_records_give_the_endpoints_and_their_priority() -> Result<()> {
     let [a, b] = servers().await?;
     let port = |server: &Server| server.endpoint().parse::<std::net::SocketAddr>().unwrap().port();
     let name = "_etcd-client-east._tcp.cluster.example";
-    let dns = discovery::testing::name_server(&[
+    let dns = net::discovery::testing::name_server(&[
         (name, 2, port(&a), "127.0.0.1"),
         (name, 1, port(&b), "127.0.0.1"),
     ]);

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use test_support::{Proxy, Server, TestCommand, binary, memory_dir, server_binary, wait_until};
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 use super::start;
 
@@ -48,7 +48,7 @@ fn both_sides_verify_certificates() {
     let server = Server::start(&member.split(' ').collect::<Vec<_>>()).unwrap();
     let endpoint = server.endpoint();
     let port = endpoint.rsplit(':').next().unwrap().parse().unwrap();
-    let dns = discovery::testing::name_server(&[
+    let dns = net::discovery::testing::name_server(&[
         ("_etcd-client-ssl._tcp.cluster.example", 1, port, "127.0.0.1"),
         ("_etcd-client-ssl._tcp.forged.example", 1, port, "127.0.0.1"),
     ]);

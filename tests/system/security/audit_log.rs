@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use test_support::{
     MetricsPage, Process, Signal, address_in, http, member_command, memory_dir, wait_until, wrapped,
 };
-use tls::testing::{TestCa, client_config};
+use net::tls::testing::{TestCa, client_config};
 
 use super::client::{Client, PUT, RANGE, framed, tls_connect};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rcgen::{SanType, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
 use test_support::{Process, TIMEOUT, address_in, member_command, memory_dir};
-use tls::testing::{Identity, TestCa, client_config};
+use net::tls::testing::{Identity, TestCa, client_config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::client::{tls_connect, with_timeout};

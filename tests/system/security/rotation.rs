@@ -15,7 +15,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
 use test_support::{Process, member_command, memory_dir};
-use tls::testing::{Identity, TestCa, client_config};
+use net::tls::testing::{Identity, TestCa, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
 use test_support::{Process, Signal, address_in, member_command, memory_dir};
-use tls::testing::{TestCa, client_config};
+use net::tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, tls_connect};
 

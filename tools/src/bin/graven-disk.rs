@@ -1,6 +1,6 @@
 //! Measures whether a disk is fast enough for a control plane.
 
-use resolver as _;
+use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
     disk::main(std::env::args_os())

@@ -1,6 +1,6 @@
 //! The command-line client.
 
-use resolver as _;
+use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
     ctl::gravenctl(std::env::args_os())

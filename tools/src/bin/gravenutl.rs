@@ -1,6 +1,6 @@
 //! The command-line tool for the files of a stopped member.
 
-use resolver as _;
+use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
     ctl::gravenutl(std::env::args_os())

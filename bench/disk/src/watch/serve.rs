@@ -4,8 +4,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::{io, thread};
 
-use front::http::HttpResponse;
-use front::loops::{Listener, Protocols, Security};
+use net::front::http::HttpResponse;
+use net::front::loops::{Listener, Protocols, Security};
 use measure::{Error, Result};
 
 use super::metrics::Metrics;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use http2::hpack;
+use net::http2::hpack;
 
 use super::super::failure::reset_name;
 

@@ -4,8 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::time::Instant;
 
-use http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, code, flag, kind, setting};
-use http2::hpack::{Decoder, Encoder};
+use net::http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, code, flag, kind, setting};
+use net::http2::hpack::{Decoder, Encoder};
 
 use super::super::events::Events;
 use super::super::{Failure, Method};

@@ -359,7 +359,7 @@ fn tls_error_text(error: &io::Error) -> String {
         Some(rustls::Error::InvalidCertificate(Certificate::UnknownIssuer)) => {
             format!("the server's certificate is not signed by a trusted CA; {trust}")
         }
-        Some(error @ rustls::Error::InvalidCertificate(_)) => format!("{}; {trust}", tls::error_text(error)),
+        Some(error @ rustls::Error::InvalidCertificate(_)) => format!("{}; {trust}", net::tls::error_text(error)),
         Some(rustls::Error::AlertReceived(Alert::UnknownCA)) => {
             "the server does not trust the CA that signed --cert; give a certificate from a CA that it trusts"
                 .to_owned()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use http2::frame::{
+use net::http2::frame::{
     self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, HEADER_BYTES, Header, TooLong, flag, kind, setting,
 };
 

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use http2::frame::{DEFAULT_FRAME_BYTES, Frame, flag, kind};
+use net::http2::frame::{DEFAULT_FRAME_BYTES, Frame, flag, kind};
 
 use super::super::events::Events;
 use super::connection::{CONNECTION_WINDOW, Connection};

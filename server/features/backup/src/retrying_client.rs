@@ -137,7 +137,7 @@ impl From<HttpError> for Failure {
                 rustls::Error::InvalidCertificate(_) => "; --backup-ca-file names the store's CA",
                 _ => "",
             };
-            return permanent(format!("{}{advice}", tls::error_text(rejection)));
+            return permanent(format!("{}{advice}", net::tls::error_text(rejection)));
         }
         if causes(&error).any(|cause| cause.is::<crate::error::Error>()) {
             return Failure::Permanent(error);

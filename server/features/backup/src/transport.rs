@@ -1,5 +1,6 @@
 //! The HTTP client for object stores, and the CAs that it trusts. Certificates are verified as on all other ports.
 
+use net::tls;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,7 +44,7 @@ impl Resolve for Resolver {
 impl DnsResolver for Resolver {
     fn resolve(&self, host: &str) -> DnsFuture {
         let authority = format!("{host}:0");
-        Box::pin(async move { Ok(dial::lookup_host(&authority).await?.iter().map(SocketAddr::ip).collect()) })
+        Box::pin(async move { Ok(net::dial::lookup_host(&authority).await?.iter().map(SocketAddr::ip).collect()) })
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use front::Pacer;
+use net::front::Pacer;
 use tokio::sync::{Mutex, MutexGuard};
 
 const TURN: Duration = Duration::from_micros(400);

@@ -3,8 +3,8 @@
 use server_base::admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 use bytes::Bytes;
 use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
-use front::Pacer;
-use front::grpc::Status;
+use net::front::Pacer;
+use net::front::grpc::Status;
 
 use crate::budget::Budget;
 use crate::limits::{self, MAX_CHANGE_PREFIX_BYTES};

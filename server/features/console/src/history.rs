@@ -2,8 +2,8 @@
 
 use server_base::admin_api::gravenpb::{HistoryRequest, HistoryResponse, KeyVersion};
 use engine::{Contents, Error};
-use front::Pacer;
-use front::grpc::{self, Status};
+use net::front::Pacer;
+use net::front::grpc::{self, Status};
 
 use crate::budget::Budget;
 use crate::{is_secret, limits};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use front::grpc::{Code, Status};
+use net::front::grpc::{Code, Status};
 
 pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 /// A search responds once its matches have this size.

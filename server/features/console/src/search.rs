@@ -4,8 +4,8 @@ use server_base::admin_api::gravenpb::search_request::Scope;
 use server_base::admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 use bytes::Bytes;
 use engine::{Contents, Error, KeyRange};
-use front::Pacer;
-use front::grpc::Status;
+use net::front::Pacer;
+use net::front::grpc::Status;
 use memchr::memmem::Finder;
 
 use crate::budget::Budget;

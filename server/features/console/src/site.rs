@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use front::http::{HttpRequest, HttpResponse};
+use net::front::http::{HttpRequest, HttpResponse};
 
 const ROOT: &str = "/console";
 

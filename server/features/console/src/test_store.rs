@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Contents, KeyRange, OsFile, Store};
-use front::{Counters, Pacer};
+use net::front::{Counters, Pacer};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

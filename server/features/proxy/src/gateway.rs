@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use discovery::Target;
-use listen::os_error::reason;
+use net::discovery::Target;
+use net::listen::os_error::reason;
 use server_base::pflag::Flags;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
@@ -47,7 +47,7 @@ impl Gateway {
         let retry_delay = config::duration(flags, "retry-delay")?.unwrap_or(FALLBACK_RETRY_DELAY);
         let endpoints = config::endpoints(flags, runtime, || {
             let files =
-                tls::Settings { cacert: config::path(flags, "trusted-ca-file"), ..Default::default() };
+                net::tls::Settings { cacert: config::path(flags, "trusted-ca-file"), ..Default::default() };
             files.config().map(Arc::new).map_err(|error| Error::flag("trusted-ca-file", error))
         })?;
         let remote = |endpoint: &config::Endpoint| match &endpoint.address.place {
@@ -151,7 +151,7 @@ impl Remote {
     }
 
     async fn dial(&self) -> io::Result<TcpStream> {
-        let stream = timeout(DIAL_TIMEOUT, dial::connect(&self.authority)).await??;
+        let stream = timeout(DIAL_TIMEOUT, net::dial::connect(&self.authority)).await??;
         if !self.is_active.swap(true, Relaxed) {
             info!(address = self.authority, "activated");
         }

@@ -10,7 +10,7 @@ pub(crate) fn start() -> Result<Handle, Error> {
     let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(Error::Thread)?;
     let handle = runtime.handle().clone();
     let hold = |pool: &threads::Pool| pool.hold().map_err(Error::Thread);
-    let pools = [hold(threads::io())?, hold(dial::lookups())?];
+    let pools = [hold(threads::io())?, hold(net::dial::lookups())?];
     let run = move || {
         let _pools = pools;
         runtime.block_on(periodic::run());

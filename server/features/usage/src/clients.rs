@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use server_base::admin_api::gravenpb::{self as pb, clients_request::Order};
-use front::grpc::CallId;
+use net::front::grpc::CallId;
 use base::threads::lock;
 
 use crate::limits::{MAX_DISCONNECTED_CLIENTS, or_default};

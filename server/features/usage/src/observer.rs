@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use front::grpc::{
+use net::front::grpc::{
     CallId, Code, ConnectionObserver, Frame, Kind, Method, MovedObserver, NewConnection, OnResponse,
 };
 

@@ -1,7 +1,7 @@
 //! The key or prefix under which a request is counted.
 
 use engine::KeyRange;
-use front::grpc::Method;
+use net::front::grpc::Method;
 use prost::encoding::WireType;
 
 use crate::limits::MAX_SAMPLED_KEY_BYTES;

@@ -10,7 +10,7 @@ use std::time::Instant;
 use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
-use front::grpc::CallId;
+use net::front::grpc::CallId;
 use base::threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
-use discovery::{Service, Session};
+use net::discovery::{Service, Session};
 use futures_util::future::select_ok;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
@@ -47,7 +47,7 @@ struct State {
     has_served: bool,
     /// Has the token, which outlives a connection.
     session: Option<Session>,
-    rejected_login: Option<(Instant, discovery::Credentials, Problem)>,
+    rejected_login: Option<(Instant, net::discovery::Credentials, Problem)>,
     cluster_id: Option<u64>,
 }
 

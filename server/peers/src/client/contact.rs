@@ -32,9 +32,9 @@ impl Client {
         let exchange = async {
             let url = Url::parse(url)?;
             if !url.unix
-                && let Err(error) = ::dial::lookup_host(&url.address).await
+                && let Err(error) = net::dial::lookup_host(&url.address).await
             {
-                let contact = if ::dial::is_unknown_host(&error) {
+                let contact = if net::dial::is_unknown_host(&error) {
                     Contact::UnknownHost
                 } else {
                     Contact::LookupFailed

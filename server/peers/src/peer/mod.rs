@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::LogRateLimiter;
+use net::front::LogRateLimiter;
 use prometheus::IntCounter;
 use replication::{Message, MessageKind};
 use tokio::sync::Notify;

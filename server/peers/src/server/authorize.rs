@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use front::tls::PeerCertificate;
+use net::front::tls::PeerCertificate;
 use http::HeaderMap;
 
 use crate::admission::{check_cluster, check_witness};

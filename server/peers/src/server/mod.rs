@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use front::http::HttpResponse;
-use front::loops::{Acceptor, Listener};
-use front::tls::PeerCertificate;
-use front::{IncomingConnection, NetStream};
+use net::front::http::HttpResponse;
+use net::front::loops::{Acceptor, Listener};
+use net::front::tls::PeerCertificate;
+use net::front::{IncomingConnection, NetStream};
 use http::Response;
 use http_body_util::Full;
 use hyper::body::Incoming;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use front::IncomingConnection;
-use front::http::HttpResponse;
-use front::loops::{Acceptor, Listener};
+use net::front::IncomingConnection;
+use net::front::http::HttpResponse;
+use net::front::loops::{Acceptor, Listener};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -76,7 +76,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::{Shutdown, TcpListener, TcpStream};
 
-    use front::loops::{Protocols, Security};
+    use net::front::loops::{Protocols, Security};
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use front::http::{HttpRequest, HttpResponse};
-use front::tls::PeerCertificate;
+use net::front::http::{HttpRequest, HttpResponse};
+use net::front::tls::PeerCertificate;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use front::http::HttpResponse;
+use net::front::http::HttpResponse;
 use tokio::sync::Notify;
 
 use crate::lock;

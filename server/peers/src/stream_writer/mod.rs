@@ -20,7 +20,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use front::NetStream;
+use net::front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
 use base::threads::{Kind, Pool};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use front::http::HttpResponse;
+use net::front::http::HttpResponse;
 use tracing::warn;
 
 use crate::client::{self, Request};

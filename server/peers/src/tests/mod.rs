@@ -17,8 +17,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use front::http::{HttpRequest, HttpResponse};
-use front::loops::{BoundSocket, Listener, Protocols, Security};
+use net::front::http::{HttpRequest, HttpResponse};
+use net::front::loops::{BoundSocket, Listener, Protocols, Security};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
 use test_support::{TIMEOUT, http, wait_until};

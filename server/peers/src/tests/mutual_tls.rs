@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
+use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
 use test_support::memory_dir;
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use front::grpc::Frame;
+use net::front::grpc::Frame;
 use replication::{Maintain, Maintenance};
 
 use super::Applier;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use p256::ecdsa::signature::{Signer as _, Verifier as _};
 use ring::hmac;
 use ring::signature::{ED25519, Ed25519KeyPair, UnparsedPublicKey};
-use tls::{PrivateKey, PublicKey, RsaScheme};
+use net::tls::{PrivateKey, PublicKey, RsaScheme};
 
 use crate::config::JwtOptions;
 

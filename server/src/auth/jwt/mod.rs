@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use front::grpc::{Code, Status};
+use net::front::grpc::{Code, Status};
 use serde::{Deserialize, Serialize};
 use base::text::since_epoch;
 

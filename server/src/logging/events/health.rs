@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use front::LogRateLimiter;
-use front::grpc::{self, Status};
+use net::front::LogRateLimiter;
+use net::front::grpc::{self, Status};
 use tracing::{error, info, warn};
 
 const UNAVAILABLE: u16 = 503;

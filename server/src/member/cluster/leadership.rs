@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::grpc::{self, Code, Status};
+use net::front::grpc::{self, Code, Status};
 use base::threads::lock;
 use tokio::time::{sleep, timeout};
 

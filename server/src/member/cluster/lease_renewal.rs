@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 };
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use bytes::Bytes;
-use front::grpc::Status;
+use net::front::grpc::Status;
 use peers::{Request, Response};
 use prost::Message;
 use state::kv::{Failure, Operation, Proposal};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use front::grpc::{self, Cancellation, Code, Status};
+use net::front::grpc::{self, Cancellation, Code, Status};
 use peers::{Request, Response};
 use replication::witness::is_witness;
 use replication::{MembershipChange, MembershipKind};

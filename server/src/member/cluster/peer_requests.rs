@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use base::mutants::fault;
 use peers::{Request, Response};
 use tokio::sync::Semaphore;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
-use front::grpc::{CANCELED, Cancellation, Code, NO_LEADER, Status};
+use net::front::grpc::{CANCELED, Cancellation, Code, NO_LEADER, Status};
 use peers::Request;
 use replication::Position;
 use replication::witness::WitnessRecord;

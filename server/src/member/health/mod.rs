@@ -15,7 +15,7 @@ mod write_stalls;
 
 use std::sync::{Arc, OnceLock};
 
-use front::tls::{Endpoint, Tls};
+use net::front::tls::{Endpoint, Tls};
 
 use crate::fetch::CachedRead;
 use availability::Availability;

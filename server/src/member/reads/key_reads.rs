@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use front::grpc::{Call, CallTimer, Cancellation, Frame, Outcome, Reservation, Status};
+use net::front::grpc::{Call, CallTimer, Cancellation, Frame, Outcome, Reservation, Status};
 use state::kv::{Allowance, Failure};
 
 use super::limited_reads::ReadLimits;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
-use front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
+use net::front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
 use limiter::{LimitedRead, Turn};
 use base::threads::lock;
 

@@ -12,7 +12,7 @@ mod snapshot_slots;
 
 use std::io;
 
-use front::grpc::CallId;
+use net::front::grpc::CallId;
 use replication::{ReadGate, Reads};
 use usage::SpaceWorker;
 

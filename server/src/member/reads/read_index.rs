@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use front::grpc::{self, Call, CallId, CallTimer, Frame, Outcome, Status, Timeout};
-use front::loops::LoopId;
+use net::front::grpc::{self, Call, CallId, CallTimer, Frame, Outcome, Status, Timeout};
+use net::front::loops::LoopId;
 use replication::{ReadGate, RejectReason};
 use state::apply::rejection;
 use tokio::sync::oneshot;

@@ -14,7 +14,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use bytes::BytesMut;
-use front::grpc::{CallId, Cancellation, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
+use net::front::grpc::{CallId, Cancellation, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
 use base::threads::{Kind, Pool, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};

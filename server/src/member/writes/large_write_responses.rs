@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use front::grpc::{Call, CallTimer, MemoryBudget, Outcome, Reservation, Status};
+use net::front::grpc::{Call, CallTimer, MemoryBudget, Outcome, Reservation, Status};
 use replication::SpaceEffect;
 use state::kv::{Failure, Operation, WriteReads, effective_revision};
 

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
-use front::grpc::{Call, Status};
+use net::front::grpc::{Call, Status};
 use limiter::{ClientLimit, Put, Write, limit_roles};
 use state::kv::{Op, QuotaCost, Txn};
 

@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use bytes::Buf;
 use diagnosis::Overload;
-use front::grpc::CallId;
-use front::loops::LoopId;
+use net::front::grpc::CallId;
+use net::front::loops::LoopId;
 use base::mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
 use state::apply::rejection;

@@ -17,7 +17,7 @@ mod write_bounds;
 
 use std::time::Instant;
 
-use front::loops::LoopId;
+use net::front::loops::LoopId;
 use replication::Proposer;
 use state::kv::RequestIds;
 

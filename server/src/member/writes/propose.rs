@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use diagnosis::Overload;
-use front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
+use net::front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
 use base::mutants::fault;
 use prost::Message;
 use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
-use spans::Span;
+use net::spans::Span;
 use state::apply::rejection;
 use state::kv::{Operation, Proposal};
 

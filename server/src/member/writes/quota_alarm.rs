@@ -3,7 +3,7 @@
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use front::grpc::{self, CallId, Outcome, Timeout};
+use net::front::grpc::{self, CallId, Outcome, Timeout};
 use base::mutants::fault;
 use prost::Message;
 use replication::SpaceEffect;

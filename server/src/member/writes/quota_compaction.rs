@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::{AlarmType, CompactionRequest};
 use engine::View;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use state::kv::{Operation, QuotaCost};
 use tokio::sync::{Mutex, oneshot};
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use diagnosis::Overload;
-use front::grpc::{self, CallId, Status};
+use net::front::grpc::{self, CallId, Status};
 use replication::RejectReason;
 use state::apply::rejection;
 use base::threads::lock;

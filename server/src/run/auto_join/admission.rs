@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use front::grpc::{self, Status};
-use front::http::{HttpRequest, HttpResponse};
+use net::front::grpc::{self, Status};
+use net::front::http::{HttpRequest, HttpResponse};
 use peers::{Client, HttpFuture, HttpHandler, Request};
 use serde::{Deserialize, Serialize};
 use state::cluster::{Membership, members_to_json};

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use front::http::HttpResponse;
-use front::loops::Listener;
+use net::front::http::HttpResponse;
+use net::front::loops::Listener;
 use peers::{Client, PageServer, Request};
 use replication::Identity;
 use ring::rand::{self, SystemRandom};

@@ -103,7 +103,7 @@ fn own_id(remote: &RemoteCluster, listed: &InitialCluster, name: &str, deadline:
     {
         // Only the name of a member that has not run yet is worth waiting for.
         let deadline = if member.client_urls.is_empty() { deadline } else { Instant::now() };
-        let Err(why) = discovery::compare_urls(&member.peer_urls, &own.peer_urls, deadline) else {
+        let Err(why) = net::discovery::compare_urls(&member.peer_urls, &own.peer_urls, deadline) else {
             return Ok(member.id);
         };
         let (id, urls) = (member.id, member.peer_urls.join(" "));

@@ -22,7 +22,7 @@ pub(super) mod peer_queries;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use discovery::Resolver;
+use net::discovery::Resolver;
 
 pub(super) use etcd_peers::reject_outdated;
 pub(super) use first_peers::{InitialPeers, Origin};
@@ -48,7 +48,7 @@ pub(super) fn begin(config: &Config, client: &peers::Client, hosting: &Hosting) 
         MemberSource::Dns { domain, cluster, name_server } => {
             let resolver = name_server
                 .map_or_else(Resolver::from_system, |server| Resolver::with_server(server, Vec::new()));
-            let found = discovery::members_in_dns(&resolver, domain, cluster, name, peer_urls);
+            let found = net::discovery::members_in_dns(&resolver, domain, cluster, name, peer_urls);
             InitialCluster::parse(&found.context("error setting up initial cluster")?)?
         }
     };

@@ -1,5 +1,6 @@
 //! `--initial-cluster-state new`: every member computes the same ids from the same list.
 
+use net::discovery;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};

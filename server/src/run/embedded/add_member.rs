@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use replication::Identity;
 use state::data_dir::has_wal;
 

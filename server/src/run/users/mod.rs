@@ -16,7 +16,7 @@ use api::authpb::UserAddOptions;
 use api::etcdserverpb::*;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use front::grpc::{self, Status};
+use net::front::grpc::{self, Status};
 use prost::Message;
 use state::auth::AuthPolicy;
 use state::kv::Operation;

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{Call, CallId, Frame, Metadata, MovedStream, Status, Stream, StreamOut};
-use front::loops::LoopId;
+use net::front::grpc::{Call, CallId, Frame, Metadata, MovedStream, Status, Stream, StreamOut};
+use net::front::loops::LoopId;
 use state::auth::Access;
 
 use super::Decode;

@@ -10,7 +10,7 @@ use api::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 use bytes::Bytes;
-use front::grpc::{Code, Method, Status};
+use net::front::grpc::{Code, Method, Status};
 
 use super::Steps;
 use super::local_client::LocalClient;

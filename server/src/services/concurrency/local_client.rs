@@ -9,7 +9,7 @@ use std::task::Poll;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::{Bytes, BytesMut};
-use front::grpc::{Code, Frame, Method, Status};
+use net::front::grpc::{Code, Frame, Method, Status};
 use prost::Message;
 
 use super::as_client_error;

@@ -6,7 +6,7 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, TxnResponse};
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use bytes::Bytes;
-use front::grpc::{Code, Method, Status};
+use net::front::grpc::{Code, Method, Status};
 
 use super::Steps;
 use super::local_client::LocalClient;

@@ -27,7 +27,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use front::grpc::{
+use net::front::grpc::{
     Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
     StreamOut, StreamWaker,
 };

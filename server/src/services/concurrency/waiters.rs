@@ -11,7 +11,7 @@ use api::etcdserverpb::{
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
-use front::grpc::{Method, Status};
+use net::front::grpc::{Method, Status};
 
 use super::local_client::LocalClient;
 

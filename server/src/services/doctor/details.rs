@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{MemberDetails, RejectedConnections};
-use front::tls::Endpoint;
+use net::front::tls::Endpoint;
 
 use crate::Member;
 

@@ -19,8 +19,8 @@ use server_base::admin_api::gravenpb::{
 };
 use api::graven::MemberRecord;
 use diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
-use front::grpc::{Call, Outcome};
-use front::http::HttpRequest;
+use net::front::grpc::{Call, Outcome};
+use net::front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{fs, mem};
 
 use api::graven::MemberRecord;
-use front::grpc::{CallId, Method};
+use net::front::grpc::{CallId, Method};
 use rand::RngExt as _;
 use replication::{Bootstrap, SnapshotDelivery};
 

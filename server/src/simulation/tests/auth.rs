@@ -1,7 +1,7 @@
 //! A member catches up before it decides about a client.
 
 use api::etcdserverpb::LeaseKeepAliveRequest;
-use front::grpc;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::cluster;

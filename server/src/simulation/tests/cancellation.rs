@@ -6,6 +6,7 @@
 //!
 //! The default size runs a sample for each place, and the full size runs all cases.
 
+use net::front;
 use std::sync::{Arc, RwLock, mpsc};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use api::v3electionpb::{CampaignRequest, LeaderKey, ProclaimRequest, ResignReque
 use api::v3lockpb::{LockRequest, UnlockRequest};
 use bytes::{Bytes, BytesMut};
 use engine::MemoryPressure::{Normal, Overfull};
-use front::grpc::{self, CallId, Metadata, Method, Reservation};
+use net::front::grpc::{self, CallId, Metadata, Method, Reservation};
 use base::mutants::CancellationFault;
 use prost::Message;
 use rand::RngExt as _;

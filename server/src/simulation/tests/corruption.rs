@@ -1,7 +1,7 @@
 //! The periodic check and the check of compaction hashes each find a member whose hash differs.
 
 use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest};
-use front::grpc;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster_with};

@@ -1,7 +1,7 @@
 //! Disks that are full or slow, or have lost data.
 
 use api::etcdserverpb::DeleteRangeRequest;
-use front::grpc;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster, cluster_with};

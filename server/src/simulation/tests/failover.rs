@@ -2,7 +2,7 @@
 
 use std::panic::catch_unwind;
 
-use front::grpc;
+use net::front::grpc;
 use base::mutants::{FailoverFault, plant_fault};
 
 use super::Result;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::{AuthRoleAddRequest, PutRequest};
-use front::grpc::Code;
+use net::front::grpc::Code;
 
 use super::Result;
 use crate::Member;

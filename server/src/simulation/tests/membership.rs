@@ -1,7 +1,7 @@
 //! Membership changes follow etcd's rules, whichever member receives the request.
 
 use api::etcdserverpb::*;
-use front::grpc;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::cluster;

@@ -30,4 +30,4 @@ mod witness_promise;
 mod witness_rules;
 
 /// Lets a scenario use `?` on the result of an RPC.
-type Result<T = ()> = std::result::Result<T, front::grpc::Status>;
+type Result<T = ()> = std::result::Result<T, net::front::grpc::Status>;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use front::grpc::Services as _;
-use front::http::{HttpOutcome, HttpRequest};
+use net::front::grpc::Services as _;
+use net::front::http::{HttpOutcome, HttpRequest};
 
 use super::Result;
 use crate::config::HttpOptions;

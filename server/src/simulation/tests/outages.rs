@@ -1,6 +1,6 @@
 //! A cluster keeps working without a minority of its members, and recovers when they return.
 
-use front::grpc;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::event_loop::CONNECTION_LOST;

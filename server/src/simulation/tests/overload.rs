@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutResponse};
 use engine::MemoryPressure::{self, Full, Normal, Overfull};
-use front::grpc::{self, Services as _};
-use front::http::{HttpOutcome, HttpRequest};
+use net::front::grpc::{self, Services as _};
+use net::front::http::{HttpOutcome, HttpRequest};
 
 use super::Result;
 use crate::Member;

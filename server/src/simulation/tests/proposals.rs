@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::request_op::Request::RequestPut;
 use api::etcdserverpb::*;
-use front::grpc;
+use net::front::grpc;
 use base::mutants::BatchFault;
 
 use super::Result;
@@ -95,7 +95,7 @@ fn the_reads_of_a_batch_wait_for_a_read_index_from_after_the_last_one() -> Resul
     cluster.run_for(200);
     assert!(!cluster.has_result(&first));
     let put = cluster.send(leader, put_request("key", ""));
-    cluster.world.process(leader).member.end_batch(front::loops::LoopId(0));
+    cluster.world.process(leader).member.end_batch(net::front::loops::LoopId(0));
     cluster.wait(put)?;
     cluster.world.rpcs.keeps_batches_open = false;
     let second = cluster.send(follower, get_request("key"));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::StatusRequest;
 use bytes::Bytes;
-use front::grpc::{Code, Status};
+use net::front::grpc::{Code, Status};
 
 use super::Result;
 use crate::member::{LEARNER_NOT_READY, StartPhase, WAITS_FOR_PEER};

@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use api::etcdserverpb::*;
-use front::grpc::{self, Code};
+use net::front::grpc::{self, Code};
 use base::mutants::ReplicaFault;
 use peers::Request;
 

@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
 use api::etcdserverpb::{DowngradeRequest, StatusRequest};
-use front::grpc;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster};

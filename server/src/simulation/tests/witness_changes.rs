@@ -72,7 +72,7 @@ fn a_leader_that_is_alone_can_transfer_to_its_peer() -> Result {
 fn the_witness_is_no_member_that_a_client_can_remove() {
     let cluster = &mut pair(1);
     let id = cluster.world.witness_id().unwrap();
-    assert_eq!(cluster.call(1, MemberRemoveRequest { id }), Err(front::grpc::MEMBER_NOT_FOUND));
+    assert_eq!(cluster.call(1, MemberRemoveRequest { id }), Err(net::front::grpc::MEMBER_NOT_FOUND));
 }
 
 #[test]

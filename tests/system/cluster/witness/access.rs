@@ -3,7 +3,7 @@
 use std::fs;
 
 use test_support::http;
-use tls::testing::TestCa;
+use net::tls::testing::TestCa;
 
 use super::*;
 

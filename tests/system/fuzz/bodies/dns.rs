@@ -1,6 +1,6 @@
 //! The resolver configuration and DNS responses. No query is sent.
 
-pub(super) use discovery::testing::read;
+pub(super) use net::discovery::testing::read;
 
 pub(super) fn examples() -> Vec<Vec<u8>> {
     vec![

@@ -1,6 +1,6 @@
 //! HPACK header blocks.
 
-use ::http2::hpack::{Decoder, Encoder};
+use net::http2::hpack::{Decoder, Encoder};
 
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ::http::{Method, Request};
-use front::grpc::{Call, Outcome, Services, Status, Stream, StreamWaker};
-use front::http::{HttpOutcome, HttpRequest, HttpResponse};
-use front::parsers;
+use net::front::grpc::{Call, Outcome, Services, Status, Stream, StreamWaker};
+use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
+use net::front::parsers;
 
 pub(super) fn heads() -> Vec<Vec<u8>> {
     [

@@ -2,14 +2,14 @@
 
 use std::sync::LazyLock;
 
-use ::tls::testing::TestCa;
-use ::tls::{Certificate, ParsedCertificate, revoked_serials};
+use net::tls::testing::TestCa;
+use net::tls::{Certificate, ParsedCertificate, revoked_serials};
 
 static CA: LazyLock<TestCa> = LazyLock::new(TestCa::new);
 
 pub(super) fn certificates() -> Vec<Vec<u8>> {
     let identity = CA.identity("somebody").certificate;
-    let identity = ::tls::certificates(identity.as_bytes()).expect("a certificate");
+    let identity = net::tls::certificates(identity.as_bytes()).expect("a certificate");
     vec![CA.der().to_vec(), identity[0].to_vec()]
 }
 
@@ -42,8 +42,8 @@ pub(super) fn texts() -> Vec<Vec<u8>> {
 
 /// PEM text with certificates and possibly a key.
 pub(super) fn pem(bytes: &[u8]) {
-    for der in ::tls::certificates(bytes).unwrap_or_default() {
+    for der in net::tls::certificates(bytes).unwrap_or_default() {
         certificate(&der);
     }
-    let _ = ::tls::parse_key_pair(bytes, bytes);
+    let _ = net::tls::parse_key_pair(bytes, bytes);
 }

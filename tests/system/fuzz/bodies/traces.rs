@@ -7,7 +7,7 @@ pub(super) fn parents() -> Vec<Vec<u8>> {
 
 /// An accepted header begins with all four fields.
 pub(super) fn parent(bytes: &[u8]) {
-    if front::parsers::is_trace_parent(bytes) {
+    if net::front::parsers::is_trace_parent(bytes) {
         assert!(bytes[..55].iter().all(|byte| *byte == b'-' || byte.is_ascii_hexdigit()));
     }
 }

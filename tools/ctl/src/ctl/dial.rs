@@ -4,10 +4,11 @@
 //! connection counts as established only when the server has sent its HTTP/2 preface ([`Connection::rejection`]). Until
 //! then the server has processed no request, and any request is safe to retry.
 
+use net::tls;
 use super::exit::Exit;
 use super::security::Security;
 use super::settings::Settings;
-use discovery::{Address, Stream, Target};
+use net::discovery::{Address, Stream, Target};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use std::io;
@@ -15,7 +16,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tls::io_error_text;
+use net::tls::io_error_text;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;

@@ -6,7 +6,7 @@
 use super::exit::Exit;
 use super::flags::Flags;
 use super::print::write_err;
-use discovery::Resolver;
+use net::discovery::Resolver;
 
 /// Empty if no domain is given, or if it has no usable endpoint.
 pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
@@ -17,7 +17,7 @@ pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
 }
 
 fn found(resolver: &Resolver, domain: &str, flags: &Flags) -> Result<Vec<String>, Exit> {
-    let found = discovery::client_endpoints(resolver, domain, flags.text("discovery-srv-name"));
+    let found = net::discovery::client_endpoints(resolver, domain, flags.text("discovery-srv-name"));
     let mut found = found.map_err(Exit::error)?;
     if !flags.bool("insecure-discovery") {
         found.retain(|endpoint| {
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn endpoints_come_in_the_order_of_their_records() {
-        let server = discovery::testing::name_server(&[
+        let server = net::discovery::testing::name_server(&[
             ("_etcd-client._tcp.a.example", 1, 2379, "plain.a.example"),
             ("_etcd-client-ssl._tcp.a.example", 20, 2379, "second.a.example"),
             ("_etcd-client-ssl._tcp.a.example", 10, 4001, "first.a.example"),

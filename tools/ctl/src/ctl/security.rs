@@ -1,5 +1,6 @@
 //! The TLS flags.
 
+use net::tls;
 use super::exit::Exit;
 use super::flags::Flags;
 use super::tree::Mode;

@@ -4,7 +4,7 @@ use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
 use super::security::Security;
 use super::tree::Mode;
-use discovery::Address;
+use net::discovery::Address;
 use std::time::Duration;
 
 /// Sorted by name, as `options` lists them.

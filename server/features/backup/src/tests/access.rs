@@ -1,10 +1,11 @@
 //! CAs, AWS profiles and home directories.
 
+use net::tls;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use rustls::sign::SingleCertAndKey;
-use tls::testing::{Identity, TestCa};
+use net::tls::testing::{Identity, TestCa};
 
 use super::*;
 use crate::location::{Cloud, expand_home};

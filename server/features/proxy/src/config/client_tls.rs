@@ -1,9 +1,10 @@
 //! TLS for the gRPC proxy's connections to members.
 
+use net::tls;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use discovery::Address;
+use net::discovery::Address;
 use server_base::pflag::Flags;
 use rustls::ClientConfig;
 use base::threads::lock;
@@ -75,7 +76,7 @@ impl ClientTls {
     pub(crate) fn error_text(error: &io::Error) -> String {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             Some(error) => tls::error_text(error),
-            None => listen::os_error::reason(error),
+            None => net::listen::os_error::reason(error),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use discovery::{Address, ClientRecord, Resolver};
+use net::discovery::{Address, ClientRecord, Resolver};
 use server_base::pflag::Flags;
 use rustls::ClientConfig;
 use tokio::runtime::Handle;
@@ -60,7 +60,7 @@ pub(crate) fn endpoints(
 }
 
 fn discover(flags: &Flags, domain: &str) -> Result<Vec<Endpoint>, Error> {
-    let records = discovery::client_records(&resolver(flags)?, domain, flags.text("discovery-srv-name"))
+    let records = net::discovery::client_records(&resolver(flags)?, domain, flags.text("discovery-srv-name"))
         .map_err(|error| Error::flag("discovery-srv", error))?;
     let urls = serde_json::Value::from_iter(records.iter().map(|record| record.url.as_str())).to_string();
     info!(srv_server = domain, endpoints = urls.as_bytes(), "discovered cluster from SRV");
@@ -87,7 +87,7 @@ fn resolver(flags: &Flags) -> Result<Resolver, Error> {
 async fn is_verified(endpoint: &Endpoint, domain: &str, tls: &TlsConnector) -> bool {
     let handshake = async {
         let stream = endpoint.address.place.connect().await?;
-        tls.connect(tls::server_name(domain.trim_end_matches('.')), stream).await
+        tls.connect(net::tls::server_name(domain.trim_end_matches('.')), stream).await
     };
     let error = match endpoint.address.is_secure {
         Some(true) => match timeout(DIAL_TIMEOUT, handshake).await {

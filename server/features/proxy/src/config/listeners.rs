@@ -3,9 +3,9 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-use dial::resolve;
-use discovery::Target;
-use listen::os_error::reason;
+use net::dial::resolve;
+use net::discovery::Target;
+use net::listen::os_error::reason;
 
 use super::Endpoint;
 use crate::Error;
@@ -19,7 +19,7 @@ pub(crate) fn bind(flag: &'static str, authority: &str) -> Result<(TcpListener, 
     // Go prefers IPv4.
     let address = addresses.into_iter().min_by_key(SocketAddr::is_ipv6);
     let address = address.ok_or_else(|| failed(io::ErrorKind::AddrNotAvailable.into()))?;
-    let listener = listen::bind(address, &[], false).map_err(failed)?;
+    let listener = net::listen::bind(address, &[], false).map_err(failed)?;
     let port = listener.local_addr().map_err(failed)?.port();
     Ok((listener, SocketAddr::new(address.ip(), port)))
 }

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use discovery::Address;
-use front::tls::{ClientAuth, Endpoint, Settings, Suite, Tls, Version};
-use listen::SelfSigned;
+use net::discovery::Address;
+use net::front::tls::{ClientAuth, Endpoint, Settings, Suite, Tls, Version};
+use net::listen::SelfSigned;
 use server_base::pflag::Flags;
 use tracing::info;
 
@@ -95,7 +95,7 @@ fn self_signed(flags: &Flags) -> Result<(PathBuf, PathBuf), Error> {
         Address::parse(flags.text("listen-addr")).map_err(|reason| Error::flag("listen-addr", reason))?;
     let dir = Path::new(flags.text("data-dir")).join("fixtures/proxy");
     let (certificate, key) = (dir.join("cert.pem"), dir.join("key.pem"));
-    listen::make_self_signed(
+    net::listen::make_self_signed(
         &certificate,
         &key,
         &SelfSigned { hosts: vec![address.server_name().to_owned()], years },

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use front::grpc::Frame;
+use net::front::grpc::Frame;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 

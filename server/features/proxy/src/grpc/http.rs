@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use bytes::Bytes;
-use front::Counters;
-use front::grpc::{self, Code, Frame, Method, Status, Timeout};
-use front::http::{HttpOutcome, HttpRequest, HttpResponse};
-use front::loops::Completions;
+use net::front::Counters;
+use net::front::grpc::{self, Code, Frame, Method, Status, Timeout};
+use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
+use net::front::loops::Completions;
 use prost::Message;
 
 use super::context::{Context, frame};

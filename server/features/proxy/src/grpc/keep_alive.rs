@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::LeaseKeepAliveRequest;
 use bytes::Bytes;
-use front::grpc::{self, Code, Method, Status, Stream, StreamOut};
+use net::front::grpc::{self, Code, Method, Status, Stream, StreamOut};
 use prost::Message;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;

@@ -9,7 +9,7 @@ use api::etcdserverpb::{
     RangeRequest, RangeResponse,
 };
 use bytes::Bytes;
-use front::grpc::{self, Method, Status};
+use net::front::grpc::{self, Method, Status};
 use server_base::pflag::Flags;
 use prost::Message;
 use serde_json::{Value, json};

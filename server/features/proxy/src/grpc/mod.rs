@@ -26,8 +26,8 @@ mod writes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::Counters;
-use front::loops::{Listener, Loops, Options, Protocols, Security};
+use net::front::Counters;
+use net::front::loops::{Listener, Loops, Options, Protocols, Security};
 use server_base::pflag::Flags;
 use tokio::runtime::Handle;
 use tracing::{info, warn};

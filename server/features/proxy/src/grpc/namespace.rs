@@ -13,7 +13,7 @@ use api::v3electionpb::{
 };
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use bytes::Bytes;
-use front::grpc::{Method, Status};
+use net::front::grpc::{Method, Status};
 use prost::Message;
 
 #[derive(Clone)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{self, Poll, Waker, ready};
 
 use bytes::Bytes;
-use front::grpc::{Code, Method, Status, Stream, StreamOut};
+use net::front::grpc::{Code, Method, Status, Stream, StreamOut};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::{Context, frame};

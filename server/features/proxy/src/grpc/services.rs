@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use front::Counters;
-use front::grpc::{
+use net::front::Counters;
+use net::front::grpc::{
     self, Call, CallId, Cancellations, Method, Outcome, Services, Status, Stream, StreamWaker, Timeout,
 };
-use front::http::{HttpOutcome, HttpRequest};
-use front::loops::Completions;
+use net::front::http::{HttpOutcome, HttpRequest};
+use net::front::loops::Completions;
 
 use super::context::{Context, frame};
 use super::members::MemberList;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Instant;
 
 use bytes::Bytes;
-use front::grpc::{CANCELED, Cancellation, Code, Method, Status};
+use net::front::grpc::{CANCELED, Cancellation, Code, Method, Status};
 use tokio::time::timeout_at;
 
 use super::cache::{Lookup, Ticket};

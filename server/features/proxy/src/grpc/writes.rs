@@ -5,7 +5,7 @@ use api::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use api::v3electionpb::{CampaignRequest, LeaderKey, ProclaimRequest, ResignRequest};
 use api::v3lockpb::{LockRequest, UnlockRequest};
 use bytes::Bytes;
-use front::grpc::Method;
+use net::front::grpc::Method;
 use prost::{DecodeError, Message};
 
 use crate::upstream::is_read;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use discovery::{Stream, Target};
+use net::discovery::{Stream, Target};
 use h2::client::SendRequest;
 use h2::{Ping, PingPong, Reason};
 use rustls::ClientConfig;

@@ -18,7 +18,7 @@ impl Upstream {
             Arc::clone(&connected.ok_or("no endpoint is reachable")?.0)
         };
         let stream = member.dial(self, "http/1.1").await?;
-        match dial::http_get(stream, member.authority(), path, MAX_PAGE_BYTES).await {
+        match net::dial::http_get(stream, member.authority(), path, MAX_PAGE_BYTES).await {
             Ok(page) if page.status() == 200 => Ok(page.into_body()),
             Ok(page) => Err(format!("{path} returned HTTP {}", page.status().as_u16())),
             Err(error) => Err(match error.kind() {

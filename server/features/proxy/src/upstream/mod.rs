@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use front::grpc::{Code, Metadata, Status};
+use net::front::grpc::{Code, Metadata, Status};
 use http::HeaderValue;
 use base::threads::lock;
 use tokio::sync::Notify;
@@ -44,7 +44,7 @@ pub(crate) struct Credentials {
 impl Credentials {
     pub(crate) fn of(metadata: &Metadata) -> Result<Credentials, Status> {
         let token = metadata.token().map(HeaderValue::from_bytes).transpose();
-        let mut token = token.map_err(|_| front::grpc::INVALID_AUTH_TOKEN)?;
+        let mut token = token.map_err(|_| net::front::grpc::INVALID_AUTH_TOKEN)?;
         // Keeps it out of HPACK's table, which all clients share, and out of `Debug`.
         token.iter_mut().for_each(|token| token.set_sensitive(true));
         Ok(Credentials { token, require_leader: metadata.require_leader() })

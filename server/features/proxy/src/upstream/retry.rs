@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
-use front::grpc::{self, Code, Method, Status};
+use net::front::grpc::{self, Code, Method, Status};
 use prost::Message;
 
 use super::{Call, Credentials, Upstream};

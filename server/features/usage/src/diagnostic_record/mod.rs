@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMember};
-use front::grpc::{Code, Method};
+use net::front::grpc::{Code, Method};
 use prost::Message;
 use rustix::time::{ClockId, clock_gettime};
 use base::threads::lock;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use server_base::admin_api::gravenpb as pb;
 use engine::{Error, Reader};
-use front::grpc::{self, Status};
-use front::{Counters, Pacer};
+use net::front::grpc::{self, Status};
+use net::front::{Counters, Pacer};
 use base::threads::{JobQueue, lock};
 
 use super::index::SpaceIndex;

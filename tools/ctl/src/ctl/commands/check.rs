@@ -6,7 +6,7 @@ use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use bench::{CheckError, CheckRequest, EtcdCheck, Login};
-use discovery::{Address, Target};
+use net::discovery::{Address, Target};
 use std::cell::RefCell;
 
 pub(super) static CHECK: Command = Command {

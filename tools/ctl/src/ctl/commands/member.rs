@@ -142,7 +142,7 @@ fn member_id(args: &[Vec<u8>]) -> Result<u64, Exit> {
 }
 
 fn peer_urls(invocation: &Invocation<'_>) -> Result<Vec<String>, Exit> {
-    let checked = |url: &str| match discovery::Url::parse(url.trim()) {
+    let checked = |url: &str| match net::discovery::Url::parse(url.trim()) {
         Ok(url) => Ok(url.text),
         Err(why) => Err(Exit::error(why)),
     };

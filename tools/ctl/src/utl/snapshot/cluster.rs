@@ -1,5 +1,6 @@
 //! Derives the cluster of a restored member from the same flags that bootstrap a new member.
 
+use net::discovery;
 use state::snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -3,7 +3,7 @@
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::Event;
 use bytes::{Bytes, BytesMut};
-use front::grpc::Frame;
+use net::front::grpc::Frame;
 use prost::Message;
 
 use crate::grpc::namespace::Namespace;

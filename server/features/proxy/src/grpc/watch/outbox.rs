@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::task::Waker;
 
-use front::grpc::{Frame, Status};
+use net::front::grpc::{Frame, Status};
 use base::threads::lock;
 
 /// Watchers are paused at this size.

@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use api::etcdserverpb::WatchRequest;
 use bytes::Bytes;
-use front::grpc::{self, Code, Status, Stream, StreamOut};
+use net::front::grpc::{self, Code, Status, Stream, StreamOut};
 use prost::Message;
 
 use super::outbox::{Next, Outbox};

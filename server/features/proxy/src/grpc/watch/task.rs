@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::WatchResponse;
-use front::grpc::{self, Method, Status};
+use net::front::grpc::{self, Method, Status};
 use prost::Message;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};

@@ -11,7 +11,7 @@ use crate::cli::output::printable;
 use server_base::admin_api::gravenpb::DecodeRequest;
 use api::schema::Call;
 use bytes::{Buf, BufMut, Bytes};
-use front::http::HttpResponse;
+use net::front::http::HttpResponse;
 use hyper::http::uri::PathAndQuery;
 use prost::Message;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use discovery::{Address, Stream, Target};
+use net::discovery::{Address, Stream, Target};
 use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 
@@ -28,7 +28,7 @@ pub(crate) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
         Target::Host(authority) => authority,
         Target::Socket(_) => "localhost",
     };
-    let (head, body) = dial::http_get(stream, host, path, MAX_BODY_BYTES).await?.into_parts();
+    let (head, body) = net::dial::http_get(stream, host, path, MAX_BODY_BYTES).await?.into_parts();
     if head.status != 200 {
         return Err(format!("HTTP status {}", head.status).into());
     }
@@ -50,6 +50,6 @@ async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, 
     let Some(config) = dialer.tls(address, address)? else { return Ok(stream) };
     let mut config = Arc::unwrap_or_clone(config);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let name = tls::server_name(dialer.server_name.as_deref().unwrap_or_else(|| address.server_name()));
+    let name = net::tls::server_name(dialer.server_name.as_deref().unwrap_or_else(|| address.server_name()));
     Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
 }

@@ -8,7 +8,7 @@ use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use bytes::Bytes;
-use front::grpc::Status;
+use net::front::grpc::Status;
 
 use super::{Group, GroupId, NO_WATCHER, Session, State, Target, Watcher, WatcherId, WatcherState};
 use crate::grpc::sessions::ClientId;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchResponse};
 use api::mvccpb::Event;
-use front::grpc::{self, Code, Status};
+use net::front::grpc::{self, Code, Status};
 
 use super::super::events::Events;
 use super::{Group, GroupId, Session, State, Target, WatcherId, WatcherState, watcher_of};

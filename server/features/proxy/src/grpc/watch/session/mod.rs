@@ -13,7 +13,7 @@ use std::sync::Arc;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::{Bytes, BytesMut};
-use front::grpc::{Frame, Status};
+use net::front::grpc::{Frame, Status};
 
 use super::outbox::Outbox;
 use crate::grpc::metrics::Metrics;

@@ -1,6 +1,7 @@
 //! Random schedules against a model of a member. Clients come, stall and leave, members fail and lag, history is
 //! compacted, and confirmations overtake other responses as they do in etcd. Each client checks what it receives.
 
+use net::front;
 use std::task::Waker;
 
 use api::etcdserverpb::{WatchCancelRequest, WatchProgressRequest};

@@ -1,0 +1,242 @@
+//! Starts, replaces and ends the loops' threads, and chooses the loop for a new connection.
+
+use base::threads;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, Weak};
+use std::thread::JoinHandle;
+
+use base::mutants::fault;
+use base::text::LogRateLimiter;
+use base::threads::lock;
+use tokio::sync::Notify;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use super::balancer::Command;
+use super::{Policy, standby, worker};
+use crate::front::call::{
+    Counters, EventLoop, InboxItem, Inboxes, LoopId, Options, Services, Standby, WriteSlot, until_replaced,
+};
+use crate::front::listener::{Acceptor, IncomingConnection, Listener};
+
+/// What all loops share.
+pub(super) struct LoopThreads {
+    pub(super) inboxes: Arc<Inboxes>,
+    pub(super) policy: Policy,
+    pub(super) options: Arc<Options>,
+    pub(super) services: Arc<dyn Services>,
+    pub(super) counters: Arc<Counters>,
+    /// For the log line about a connection above the limit.
+    pub(super) rejections: LogRateLimiter,
+    /// Tells loop 0 of `State::new_listeners`.
+    pub(super) has_listeners: Notify,
+    pub(super) state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The latest thread of each loop. It may have ended.
+    threads: BTreeMap<usize, JoinHandle<()>>,
+    /// The earlier threads of the loops, and the standbys. They end by themselves.
+    other_threads: Vec<JoinHandle<()>>,
+    commands: BTreeMap<usize, UnboundedSender<Command>>,
+    new_listeners: Vec<Listener>,
+    /// The listeners that loop 0's thread has opened.
+    acceptors: Vec<Weak<Acceptor>>,
+    /// The loop after the one that got the last connection.
+    next: usize,
+    has_warned: bool,
+    is_stopping: bool,
+}
+
+impl State {
+    fn add_other_thread(&mut self, thread: JoinHandle<()>) {
+        // A thread has already reported its panic.
+        self.other_threads.retain(|other| !other.is_finished());
+        self.other_threads.push(thread);
+    }
+}
+
+impl LoopThreads {
+    /// Starts the first `count` loops. Loop 0 accepts.
+    pub(super) fn start(self: &Arc<Self>, count: usize) -> io::Result<()> {
+        // Loop 0 comes last, because it assigns connections to the others at once.
+        (1..count).try_for_each(|index| self.start_loop(index))?;
+        self.start_loop(0)
+    }
+
+    fn start_loop(self: &Arc<Self>, index: usize) -> io::Result<()> {
+        let (commands, receiver) = unbounded_channel();
+        let earlier_commands = lock(&self.state).commands.insert(index, commands);
+        let started = worker::start(LoopId(index as u16), self.clone(), receiver);
+        let mut state = lock(&self.state);
+        if let (Err(_), Some(commands)) = (&started, earlier_commands) {
+            state.commands.insert(index, commands);
+        }
+        if let Some(earlier) = state.threads.insert(index, started?) {
+            state.add_other_thread(earlier);
+        }
+        Ok(())
+    }
+
+    /// On loop 0. Assigns a connection to the loop, unless that has no thread and cannot get one.
+    pub(super) fn start_and_assign(self: &Arc<Self>, index: usize) -> bool {
+        let inbox = &self.inboxes[index];
+        if inbox.try_assign().is_some() {
+            return true;
+        }
+        if lock(&self.state).is_stopping {
+            return false;
+        }
+        let is_first = !lock(&self.state).commands.contains_key(&index);
+        if is_first {
+            self.spawn_late_delivery(index);
+        }
+        inbox.connection_assigned();
+        let Err(error) = self.start_loop(index) else { return true };
+        inbox.connection_ended();
+        self.warn_once(&error);
+        false
+    }
+
+    fn warn_once(&self, error: &io::Error) {
+        if !std::mem::replace(&mut lock(&self.state).has_warned, true) {
+            tracing::warn!(%error, "cannot start another event loop");
+        }
+    }
+
+    fn start_standby(self: &Arc<Self>, index: usize, slot: Arc<Mutex<WriteSlot>>) -> bool {
+        // The lock is held during the start, so that a stop finds the thread.
+        let mut state = lock(&self.state);
+        if state.is_stopping {
+            return false;
+        }
+        let shared = self.clone();
+        let started = threads::spawn(threads::Kind::Watchdog, move || standby::run(&shared, index, &slot));
+        started.map(|thread| state.add_other_thread(thread)).is_ok()
+    }
+
+    /// Gives the loop a new thread, and assigns one connection to it. The old thread must stay blocked meanwhile. If this
+    /// returns false, the old thread can go on.
+    pub(super) fn replace_thread(self: &Arc<Self>, index: usize) -> bool {
+        let inbox = &self.inboxes[index];
+        inbox.connection_assigned();
+        // A notification goes to the task that has waited longest, so those of the old thread must stop waiting.
+        inbox.parking.wake_loop();
+        let started = if index == 0 { self.replace_first_thread() } else { self.start_loop(index) };
+        let Err(error) = started else { return true };
+        inbox.connection_ended();
+        self.warn_once(&error);
+        false
+    }
+
+    fn replace_first_thread(self: &Arc<Self>) -> io::Result<()> {
+        let acceptors = lock(&self.state).acceptors.clone();
+        let open = acceptors.iter().filter_map(Weak::upgrade);
+        let listeners = open.map(|acceptor| acceptor.duplicate()).collect::<io::Result<Vec<_>>>()?;
+        self.has_listeners.notify_waiters();
+        self.inboxes.busy.notify_waiters();
+        for index in self.further_loops() {
+            self.inboxes[index].parking.repeat_late_item();
+        }
+        self.start_loop(0)?;
+        lock(&self.state).acceptors.drain(..acceptors.len());
+        fault!(FreezeFault::ForgetsListeners, return Ok(()));
+        self.listen(listeners);
+        Ok(())
+    }
+
+    /// The loops that have had a thread, except loop 0.
+    pub(super) fn further_loops(&self) -> Vec<usize> {
+        lock(&self.state).commands.range(1..).map(|(index, _)| *index).collect()
+    }
+
+    pub(super) fn listen(&self, listeners: Vec<Listener>) {
+        lock(&self.state).new_listeners.extend(listeners);
+        self.has_listeners.notify_one();
+    }
+
+    /// On loop 0. The listeners close when the results are dropped.
+    pub(super) fn open_new_listeners(&self) -> Vec<Arc<Acceptor>> {
+        let listeners = std::mem::take(&mut lock(&self.state).new_listeners);
+        let acceptors: Vec<_> = listeners.into_iter().filter_map(Acceptor::open).map(Arc::new).collect();
+        lock(&self.state).acceptors.extend(acceptors.iter().map(Arc::downgrade));
+        acceptors
+    }
+
+    /// On loop 0. Passes a connection to the first loop in use that has none, and otherwise to each in turn.
+    pub(super) fn assign(self: &Arc<Self>, incoming: IncomingConnection) {
+        let inboxes = &self.inboxes[..self.inboxes.in_use()];
+        let unused = inboxes.iter().position(|inbox| !inbox.has_connections());
+        let unused = unused.filter(|unused| self.start_and_assign(*unused));
+        let mut state = lock(&self.state);
+        let mut in_turn = (state.next..inboxes.len()).chain([0]);
+        let Some(chosen) = unused.or_else(|| in_turn.find(|index| inboxes[*index].try_assign().is_some()))
+        else {
+            return;
+        };
+        state.next = chosen + 1;
+        if state.is_stopping {
+            inboxes[chosen].connection_ended();
+        } else {
+            inboxes[chosen].send(InboxItem::Connection(incoming));
+        }
+    }
+
+    /// Drops the command if the loop has no thread.
+    pub(super) fn send(&self, index: usize, command: Command) {
+        if let Some(commands) = lock(&self.state).commands.get(&index) {
+            let _ = commands.send(command);
+        }
+    }
+
+    pub(super) fn event_loop(self: &Arc<Self>, id: LoopId) -> Rc<EventLoop> {
+        let LoopThreads { inboxes, services, options, counters, .. } = &**self;
+        let mut event_loop =
+            EventLoop::new(id, inboxes.clone(), services.clone(), options.clone(), counters.clone());
+        event_loop.turns_between_moves = self.policy.turns_between_moves;
+        if self.policy.replaces_blocked_threads {
+            let shared = self.clone();
+            let start = move |slot| shared.start_standby(id.index(), slot);
+            event_loop.standby = Some(Standby::new(Box::new(start)));
+        }
+        Rc::new(event_loop)
+    }
+
+    /// On loop 0, once for each further loop.
+    pub(super) fn spawn_late_delivery(self: &Arc<Self>, index: usize) {
+        tokio::task::spawn_local(until_replaced(self.clone().deliver_late_items(index)));
+    }
+
+    /// Handles the posts and completions of calls that have outlived their loop's thread. It runs on loop 0, so no new
+    /// thread of that loop starts meanwhile.
+    async fn deliver_late_items(self: Arc<Self>, index: usize) {
+        let inbox = &self.inboxes[index];
+        loop {
+            inbox.parking.late_item().await;
+            while inbox.parking.is_deferred() && !inbox.parking.try_end(|| inbox.has_work()) {
+                self.event_loop(LoopId(index as u16)).deliver();
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// No further loop starts. Returns false if that was already so.
+    pub(super) fn close(&self) -> bool {
+        !std::mem::replace(&mut lock(&self.state).is_stopping, true)
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        lock(&self.state).is_stopping
+    }
+
+    /// The standbys and loop 0 come first, because they may just be starting a loop.
+    pub(super) fn next_to_join(&self) -> Option<JoinHandle<()>> {
+        let mut state = lock(&self.state);
+        let Some(other) = state.other_threads.pop() else { return Some(state.threads.pop_first()?.1) };
+        // A standby then notices the stop at once.
+        other.thread().unpark();
+        Some(other)
+    }
+}

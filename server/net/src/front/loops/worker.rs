@@ -1,0 +1,159 @@
+//! One loop's thread.
+
+use base::threads;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::{Builder, Handle, LocalOptions};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::timeout_at;
+
+use super::balancer::{self, Command};
+use super::running::LoopThreads;
+use super::{measure, sniff};
+use crate::front::call::{EventLoop, LoopId, is_thread_replaced, until_replaced};
+use crate::front::listener::Acceptor;
+
+/// Time for connections to flush after the grace period.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+pub(super) fn start(
+    id: LoopId,
+    shared: Arc<LoopThreads>,
+    commands: UnboundedReceiver<Command>,
+) -> io::Result<JoinHandle<()>> {
+    let inbox = shared.inboxes[id.index()].clone();
+    let (idle, unparked) = (inbox.clone(), inbox.clone());
+    let mut builder = Builder::new_current_thread();
+    builder.enable_io().enable_time();
+    // Only the loop's current thread may say whether the loop is parked.
+    builder.on_thread_park(move || {
+        measure::before_sleep();
+        if !is_thread_replaced() {
+            idle.parking.before_park(|| idle.has_work());
+        }
+    });
+    builder.on_thread_unpark(move || {
+        if !is_thread_replaced() {
+            unparked.after_unpark();
+        }
+        measure::after_sleep();
+    });
+    let (started_sender, started) = std::sync::mpsc::sync_channel(1);
+    let thread = threads::spawn_numbered(threads::Kind::Loop, id.index(), move || {
+        // The runtime is built here because it is not `Send`.
+        match builder.build_local(LocalOptions::default()) {
+            Ok(runtime) => {
+                *inbox.runtime() = Some(runtime.handle().clone());
+                inbox.parking.set_started();
+                inbox.after_unpark();
+                let _ = started_sender.send(Ok(()));
+                runtime.block_on(until_replaced(run(id, shared, commands)));
+            }
+            Err(error) => {
+                let _ = started_sender.send(Err(error));
+            }
+        }
+    })?;
+    match started.recv() {
+        Ok(Ok(())) => Ok(thread),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(io::Error::other("a network loop exited during startup")),
+    }
+}
+
+async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<Command>) {
+    let LoopThreads { inboxes, options, services, counters, policy, .. } = &*shared;
+    let inbox = &inboxes[id.index()];
+    let event_loop = shared.event_loop(id);
+    services.on_loop_start(id);
+    let accepting = (id.index() == 0).then(|| {
+        if policy.idle_timeout.is_some() {
+            // There are some if this thread replaces another.
+            shared.further_loops().into_iter().for_each(|index| shared.spawn_late_delivery(index));
+        }
+        spawn_local(until_replaced(accept_and_balance(event_loop.clone(), shared.clone())))
+    });
+    spawn_local(event_loop.clone().end_batches());
+    spawn_local(balancer::serve(event_loop.clone(), commands));
+    let freeing = event_loop.clone();
+    spawn_local(async move { freeing.free_buffers_after(threads::IDLE_TIMEOUT).await });
+    // Any further task is still working for an earlier call.
+    let tasks = || Handle::current().metrics().num_alive_tasks();
+    let (own_tasks, mut idle_until) = (tasks(), None);
+    let is_needed =
+        || id.index() == 0 || inbox.has_connections() || policy.follows_load && id.index() < inboxes.in_use();
+    loop {
+        event_loop.deliver();
+        for incoming in event_loop.take_new_connections() {
+            let is_full = counters.connections() >= options.max_connections;
+            if is_full && let Some(untold) = shared.rejections.allow_line(Instant::now()) {
+                tracing::warn!(
+                    limit = options.max_connections,
+                    untold,
+                    "closed a new client connection, because the limit of open files allows no more"
+                );
+            }
+            if is_full || event_loop.is_stopping() {
+                inbox.connection_ended();
+                continue;
+            }
+            let guard = event_loop.track_connection();
+            spawn_local(sniff::serve(event_loop.clone(), incoming, guard));
+        }
+        match (event_loop.stop_deadline(), policy.idle_timeout) {
+            (None, Some(timeout)) if !is_needed() => {
+                let until = *idle_until.get_or_insert_with(|| Instant::now() + timeout);
+                if timeout_at(until.into(), inbox.parking.notified()).await.is_err() {
+                    event_loop.free_buffers();
+                    if tasks() == own_tasks && event_loop.try_end(is_needed) {
+                        return;
+                    }
+                    idle_until = None;
+                }
+            }
+            (None, _) => {
+                idle_until = None;
+                inbox.parking.notified().await;
+            }
+            (Some(deadline), _) => {
+                accepting.iter().for_each(|task| task.abort());
+                let hard_deadline = deadline + SHUTDOWN_GRACE;
+                // A connection that has moved away may still need this loop for a call.
+                if inboxes.open_connections.load(Ordering::SeqCst) == 0 || Instant::now() >= hard_deadline {
+                    inbox.runtime().take();
+                    inboxes.iter().for_each(|inbox| inbox.parking.wake_loop());
+                    return event_loop.end_batch();
+                }
+                // Wakes when the last connection closes or at the deadline. The next round checks both.
+                let _ = timeout_at(hard_deadline.into(), inbox.parking.notified()).await;
+            }
+        }
+    }
+}
+
+/// The duties of loop 0. Aborting this task drops the set, which aborts its tasks.
+async fn accept_and_balance(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>) {
+    let mut tasks = JoinSet::new();
+    if shared.policy.follows_load {
+        tasks.spawn_local(until_replaced(balancer::run(shared.clone(), threads::current_cores)));
+    }
+    loop {
+        for acceptor in shared.open_new_listeners() {
+            tasks.spawn_local(until_replaced(accept(event_loop.clone(), shared.clone(), acceptor)));
+        }
+        shared.has_listeners.notified().await;
+    }
+}
+
+/// Accepts connections until shutdown, and assigns them to the loops.
+async fn accept(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>, acceptor: Arc<Acceptor>) {
+    while !event_loop.is_stopping() {
+        shared.assign(acceptor.next().await);
+    }
+}

@@ -1,0 +1,75 @@
+//! The client side of TLS, for connections to peers.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::tls::ParsedCertificate;
+use rustls::ClientConfig;
+use tokio_rustls::TlsConnector;
+
+use super::certificate_file::Purpose;
+use super::reload::Reloadable;
+use super::{AllowedNames, Suite, TlsError, Version, suites};
+use crate::front::net::NetStream;
+
+/// Makes TLS connections. The files are reloaded when they change. While they are invalid, for example during a
+/// rotation, the last valid configuration is used.
+#[derive(Debug)]
+pub struct Connector {
+    files: crate::tls::Settings,
+    suites: Vec<Suite>,
+    versions: (Version, Version),
+    loaded: Mutex<Option<Reloadable<Arc<ClientConfig>>>>,
+}
+
+impl Connector {
+    /// Creates a connector without reading the files.
+    pub fn new(files: crate::tls::Settings, suites: Vec<Suite>, versions: (Version, Version)) -> Connector {
+        Connector { files, suites, versions, loaded: Mutex::default() }
+    }
+
+    /// Performs the handshake and offers HTTP/1.1. The server's certificate must be valid for `host` and have an
+    /// allowed name.
+    pub async fn connect(
+        self: Arc<Self>,
+        socket: NetStream,
+        host: &str,
+        allowed: &AllowedNames,
+    ) -> Result<NetStream, TlsError> {
+        // The disk may stall, so do not read on the runtime's thread.
+        let read = base::threads::io().call(move || self.config()).await;
+        let config = read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
+        let result = TlsConnector::from(config).connect(crate::tls::server_name(host), socket).await;
+        let stream = result.map_err(|error| TlsError(crate::tls::io_error_text(&error)))?;
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let presented =
+            presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?;
+        allowed.check(&ParsedCertificate::parse(presented).map_err(|error| TlsError(error.to_string()))?)?;
+        Ok(NetStream::Tls(Box::new(stream.into())))
+    }
+
+    fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = match &mut *loaded {
+            Some(config) => config,
+            None => loaded.insert(self.load()?),
+        };
+        config.refresh("TLS files for connections to peers");
+        Ok(Arc::clone(config.value()))
+    }
+
+    fn load(&self) -> Result<Reloadable<Arc<ClientConfig>>, TlsError> {
+        let (files, chosen, versions) = (self.files.clone(), self.suites.clone(), self.versions);
+        let sources =
+            [(&files.cert, Some(Purpose::Client)), (&files.key, None), (&files.cacert, Some(Purpose::Trust))];
+        let sources =
+            sources.into_iter().filter_map(|(path, purpose)| Some((path.clone()?, purpose))).collect();
+        Reloadable::open(sources, move |_| {
+            let mut config = files
+                .config_with(suites::provider(&chosen), suites::versions(versions))
+                .map_err(|error| format!("{}: {error}", error.path.display()))?
+                .ok_or_else(|| "tls: no cipher suite for the chosen versions".to_owned())?;
+            config.alpn_protocols = vec![b"http/1.1".to_vec()];
+            Ok(Arc::new(config))
+        })
+    }
+}

@@ -1,0 +1,258 @@
+//! TLS for listeners and peer connections, compatible with etcd.
+//!
+//! A TLS listener has a [`Tls`]: its certificate and its requirements for client certificates. All of it is loaded from
+//! files, and a changed file takes effect for the next connection, without a restart:
+//!
+//! ```text
+//!   certificate + key --+
+//!   trusted CAs --------+--> reload.rs: reloaded on change --> `ServerConfig` for new connections
+//!   revocation list ----+      (if invalid: keep the last valid value, and log a warning)
+//! ```
+//!
+//! A handshake (`handshake.rs`) holds only its socket, so a failure affects only that connection. Failures are logged
+//! with etcd's messages, under a rate limit (`rejections.rs`).
+//!
+//! Sessions are resumed only without client certificates, so that a revocation takes effect on the next connection. A
+//! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
+
+mod address;
+mod certificate_file;
+mod client_hello;
+mod connector;
+mod crl;
+mod handshake;
+mod invalid_server_name;
+mod key_pair;
+mod rejections;
+mod reload;
+mod suites;
+mod verifier;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::Ticketer;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use certificate_file::Purpose;
+use crl::RevocationList;
+use rejections::Rejections;
+use reload::Reloadable;
+use verifier::{TrustedCas, Verifier};
+
+use crate::front::net::Protocols;
+
+pub use address::ReverseLookup;
+pub use certificate_file::CertificateExpiry;
+pub use connector::Connector;
+pub(crate) use handshake::Established;
+pub use key_pair::{ClientCertificateMonitor, check_key_pair};
+pub use rejections::FailedHandshakes;
+pub use suites::{Suite, SuiteError, Version};
+pub use verifier::PeerCertificate;
+
+/// A TLS configuration or handshake error, with Go's text where etcd's users know it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct TlsError(pub(crate) String);
+
+impl From<String> for TlsError {
+    fn from(reason: String) -> TlsError {
+        TlsError(reason)
+    }
+}
+
+/// The kind of listener, which appears in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Endpoint {
+    /// Accepts clients.
+    Client,
+    /// Accepts other members.
+    Peer,
+}
+
+/// The TLS configuration of a listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// The kind of listener.
+    pub endpoint: Endpoint,
+    /// The server certificate and its intermediates, in PEM format.
+    pub certificate: PathBuf,
+    /// The private key, in PEM format.
+    pub key: PathBuf,
+    /// The requirements for client certificates. `None` if none is required.
+    pub callers: Option<ClientAuth>,
+    /// The enabled TLS 1.2 cipher suites, or all if empty. TLS 1.3 suites are always enabled.
+    pub suites: Vec<Suite>,
+    /// The minimum and the maximum version.
+    pub versions: (Version, Version),
+}
+
+/// The requirements for client certificates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientAuth {
+    /// The trusted CAs, in PEM format. `None` selects the system's roots.
+    pub authorities: Option<PathBuf>,
+    /// A certificate revocation list, in DER or PEM format.
+    pub revoked: Option<PathBuf>,
+    /// The allowed names.
+    pub allowed: AllowedNames,
+    /// If a certificate has subject alternative names, one of them must match the client's IP address.
+    pub check_address: bool,
+    /// Pass the common name to the services, which use it as the user name.
+    pub tell_name: bool,
+}
+
+/// The names that a certificate must have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum AllowedNames {
+    /// Any name.
+    #[default]
+    Anyone,
+    /// One of these common names.
+    CommonNames(Vec<String>),
+    /// The certificate is valid for one of these host names or IP addresses.
+    Hostnames(Vec<String>),
+}
+
+/// The TLS state of one or more listeners.
+#[derive(Debug)]
+pub struct Tls {
+    settings: Settings,
+    state: Mutex<TlsState>,
+    rejections: Rejections,
+    reverse_lookup: ReverseLookup,
+}
+
+/// The loaded files and the configurations built from them.
+#[derive(Debug)]
+struct TlsState {
+    certified: Reloadable<Arc<CertifiedKey>>,
+    cas: Option<Reloadable<Arc<TrustedCas>>>,
+    revoked: Option<Reloadable<Arc<RevocationList>>>,
+    config: AlpnConfigs,
+}
+
+/// Two configurations that differ only in their ALPN protocols.
+#[derive(Debug)]
+struct AlpnConfigs {
+    all: Arc<ServerConfig>,
+    http: Arc<ServerConfig>,
+    verifier: Option<Arc<Verifier>>,
+}
+
+impl Tls {
+    /// Reads the files.
+    pub fn open(settings: Settings) -> Result<Tls, TlsError> {
+        let certified = key_pair::open(&settings.certificate, &settings.key, Purpose::Server)?;
+        let client_auth = settings.callers.as_ref();
+        let cas = client_auth
+            .map(|client_auth| {
+                let file = client_auth.authorities.iter().map(|path| (path.clone(), Some(Purpose::Trust)));
+                Reloadable::open(file.collect(), TrustedCas::read)
+            })
+            .transpose()?;
+        let revoked = client_auth
+            .and_then(|client_auth| client_auth.revoked.clone())
+            .map(|list| Reloadable::open(vec![(list, None)], RevocationList::read))
+            .transpose()?;
+        let config = build_configs(&settings, &certified, cas.as_ref(), revoked.as_ref())?;
+        let rejections = Rejections::new(settings.endpoint);
+        let state = Mutex::new(TlsState { certified, cas, revoked, config });
+        Ok(Tls { settings, state, rejections, reverse_lookup: |_| Ok(Vec::new()) })
+    }
+
+    /// Sets the reverse lookup for [`ClientAuth::check_address`]. Without one, no wildcard matches an address.
+    pub fn with_reverse_lookup(self, reverse_lookup: ReverseLookup) -> Tls {
+        Tls { reverse_lookup, ..self }
+    }
+
+    /// The handshakes that have failed.
+    pub fn failed_handshakes(&self) -> FailedHandshakes {
+        self.rejections.failed()
+    }
+
+    /// Reloads changed files, and returns when the certificates in use expire.
+    pub fn expiries(&self) -> Vec<CertificateExpiry> {
+        self.config(Protocols::HTTP);
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.certified.expiries().chain(state.cas.iter().flat_map(Reloadable::expiries)).collect()
+    }
+
+    /// Reloads changed files and returns the configuration for a new connection. It offers HTTP/2 only if gRPC is
+    /// served.
+    fn config(&self, serves: Protocols) -> Arc<ServerConfig> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let TlsState { certified, cas, revoked, config } = &mut *state;
+        // Reload each separately, so that an invalid certificate file does not block a revocation.
+        let mut changed = certified.refresh("certificate and key");
+        changed |= cas.as_mut().is_some_and(|reloadable| reloadable.refresh("trusted CAs"));
+        changed |= revoked.as_mut().is_some_and(|reloadable| reloadable.refresh("revoked certificates"));
+        if changed {
+            match build_configs(&self.settings, certified, cas.as_ref(), revoked.as_ref()) {
+                Ok(built) => *config = built,
+                Err(error) => {
+                    tracing::warn!(%error, "changed TLS files are invalid; keeping the previous configuration")
+                }
+            }
+        }
+        Arc::clone(if serves.grpc { &config.all } else { &config.http })
+    }
+
+    /// Like `config`, for the handshakes of `invalid_server_name`. Their sessions are not resumed.
+    fn config_for_invalid_server_name(&self, serves: Protocols) -> Result<Arc<ServerConfig>, TlsError> {
+        let usual = self.config(serves);
+        let verifier = self.state.lock().unwrap_or_else(PoisonError::into_inner).config.verifier.clone();
+        let verifier = verifier.map(|verifier| Arc::new(verifier.restoring_server_name()));
+        let provider = invalid_server_name::restoring_provider(usual.crypto_provider());
+        let mut config = base_config(&self.settings, provider, verifier, Arc::clone(&usual.cert_resolver))?;
+        config.alpn_protocols.clone_from(&usual.alpn_protocols);
+        Ok(Arc::new(config))
+    }
+}
+
+fn build_configs(
+    settings: &Settings,
+    certified: &Reloadable<Arc<CertifiedKey>>,
+    cas: Option<&Reloadable<Arc<TrustedCas>>>,
+    revoked: Option<&Reloadable<Arc<RevocationList>>>,
+) -> Result<AlpnConfigs, TlsError> {
+    let provider = suites::provider(&settings.suites);
+    let verifier = settings.callers.as_ref().zip(cas).map(|(client_auth, cas)| {
+        let revoked = revoked.map(|reloadable| Arc::clone(reloadable.value()));
+        Arc::new(Verifier::new(&provider, Arc::clone(cas.value()), revoked, client_auth.allowed.clone()))
+    });
+    let certificate = Arc::new(SingleCertAndKey::from(Arc::clone(certified.value())));
+    let mut config = base_config(settings, provider, verifier.clone(), certificate)?;
+    if settings.callers.is_none() {
+        config.ticketer = Ticketer::new().map_err(|error| TlsError(error.to_string()))?;
+        config.send_tls13_tickets = 1;
+    }
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let http = Arc::new(config.clone());
+    config.alpn_protocols.insert(0, b"h2".to_vec());
+    Ok(AlpnConfigs { all: Arc::new(config), http, verifier })
+}
+
+/// A configuration without ALPN protocols and session resumption.
+fn base_config(
+    settings: &Settings,
+    provider: CryptoProvider,
+    verifier: Option<Arc<Verifier>>,
+    certificate: Arc<dyn ResolvesServerCert>,
+) -> Result<ServerConfig, TlsError> {
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(suites::versions(settings.versions))
+        .map_err(|error| TlsError(error.to_string()))?;
+    let builder = match verifier {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(certificate);
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}

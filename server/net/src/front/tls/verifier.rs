@@ -1,0 +1,174 @@
+//! Verifies client certificates: signed by a trusted CA, valid for client authentication, not revoked, and with an
+//! allowed name.
+
+use std::cell::Cell;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::tls::{ParsedCertificate, PresentedChain, Rejection, Side, TrustAnchors, verify_handshake_signature};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ProtocolVersion, SignatureScheme,
+};
+
+use super::crl::RevocationList;
+use super::{AllowedNames, TlsError, invalid_server_name};
+use crate::front::net::NetStream;
+
+tokio::task_local! {
+    /// Why the verifier has rejected the client of this handshake. rustls derives the alert from the verifier's error,
+    /// and its errors for the alerts that Go sends have no room for a text.
+    static REASON: Cell<Option<String>>;
+}
+
+/// Runs a handshake. If the verifier rejects the client, the error is the verifier's reason.
+pub(super) async fn with_reason<T>(handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let explained =
+        async { handshake.await.map_err(|error| REASON.with(Cell::take).map_or(error, io::Error::other)) };
+    REASON.scope(Cell::new(None), explained).await
+}
+
+/// The CAs that may sign client certificates.
+#[derive(Debug)]
+pub(super) struct TrustedCas {
+    anchors: TrustAnchors,
+}
+
+impl TrustedCas {
+    /// Reads the CA file, or the system's roots without one. As in etcd, an empty list trusts no client.
+    pub(super) fn read(files: &[PathBuf]) -> Result<Arc<TrustedCas>, TlsError> {
+        let anchors = match files.first() {
+            Some(path) => TrustAnchors::new(crate::tls::certificates(&crate::tls::read(path)?)?)
+                .map_err(|error| TlsError(format!("{}: {error}", path.display())))?,
+            None => TrustAnchors::skipping_malformed(crate::tls::system_roots()),
+        };
+        Ok(Arc::new(TrustedCas { anchors }))
+    }
+}
+
+/// Verifies client certificates during the handshake.
+#[derive(Clone, Debug)]
+pub(super) struct Verifier {
+    cas: Arc<TrustedCas>,
+    revoked: Option<Arc<RevocationList>>,
+    allowed: AllowedNames,
+    algorithms: WebPkiSupportedAlgorithms,
+    restores_server_name: bool,
+}
+
+impl Verifier {
+    pub(super) fn new(
+        provider: &CryptoProvider,
+        cas: Arc<TrustedCas>,
+        revoked: Option<Arc<RevocationList>>,
+        allowed: AllowedNames,
+    ) -> Verifier {
+        let algorithms = provider.signature_verification_algorithms;
+        Verifier { cas, revoked, allowed, algorithms, restores_server_name: false }
+    }
+
+    /// The same verifier for the handshakes of `invalid_server_name`.
+    pub(super) fn restoring_server_name(&self) -> Verifier {
+        Verifier { restores_server_name: true, ..self.clone() }
+    }
+}
+
+impl AllowedNames {
+    /// Checks the names of a client or server certificate. The error text is etcd's.
+    pub(super) fn check(&self, certificate: &ParsedCertificate<'_>) -> Result<(), TlsError> {
+        let is_allowed = match self {
+            AllowedNames::Anyone => true,
+            AllowedNames::CommonNames(names) => names.iter().any(|name| name == certificate.common_name()),
+            AllowedNames::Hostnames(names) => {
+                names.iter().any(|name| certificate.verify_hostname(name).is_ok())
+            }
+        };
+        if is_allowed { Ok(()) } else { Err(TlsError("client certificate authentication failed".to_owned())) }
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.cas.anchors.subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let untrusted =
+            |why: Rejection| reject(why.alert(), format!("tls: failed to verify certificate: {why}"));
+        let bad_certificate = |reason| reject(CertificateError::BadEncoding.into(), reason);
+        let chain = PresentedChain::parse(end_entity, intermediates).map_err(untrusted)?;
+        self.cas.anchors.verify(&chain, Side::Client, now).map_err(untrusted)?;
+        self.allowed.check(chain.leaf()).map_err(|error| bad_certificate(error.0))?;
+        if let Some(revoked) = &self.revoked
+            && let Some(reason) =
+                chain.certificates().iter().find_map(|certificate| revoked.rejection(certificate))
+        {
+            return Err(bad_certificate(reason));
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        transcript: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let transcript = match self.restores_server_name {
+            true => invalid_server_name::restore(transcript),
+            false => transcript.into(),
+        };
+        verify_handshake_signature(
+            ProtocolVersion::TLSv1_2,
+            &transcript,
+            certificate,
+            signed,
+            &self.algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Returns `alert`, and keeps `reason` for [`with_reason`].
+fn reject(alert: Error, reason: String) -> Error {
+    let _ = REASON.try_with(|kept| kept.set(Some(reason)));
+    alert
+}
+
+/// The certificate that the other side presented in the handshake.
+#[derive(Clone, Debug)]
+pub struct PeerCertificate(CertificateDer<'static>);
+
+impl PeerCertificate {
+    /// Returns `None` if the connection has no such certificate.
+    pub fn from_stream(socket: &NetStream) -> Option<PeerCertificate> {
+        let NetStream::Tls(stream) = socket else { return None };
+        stream.get_ref().1.peer_certificates()?.first().cloned().map(PeerCertificate)
+    }
+
+    /// Whether the certificate is valid for a host name or an IP address.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        ParsedCertificate::parse(&self.0).is_ok_and(|certificate| certificate.verify_hostname(host).is_ok())
+    }
+}

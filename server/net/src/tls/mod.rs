@@ -1,0 +1,159 @@
+//! TLS that behaves like Go's: the same trust rules, key types and error texts.
+//!
+//! For etcd's users it adds these things to rustls:
+//!
+//! - Certificates are parsed (`certificate`) and chains are verified (`chain`) by Go's rules instead of webpki's.
+//! - PEM files (`pem`) and keys (`keys`) are read in every form that Go reads.
+//! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly.
+//! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
+
+mod bundle;
+mod certificate;
+mod chain;
+mod crl;
+mod der;
+mod distinguished_name;
+mod error_text;
+mod files;
+mod general_name;
+mod key_pair;
+mod keys;
+mod p521;
+mod pem;
+mod rejection;
+mod server_name;
+mod signature;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+mod trust;
+mod verify;
+mod x509;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::sign::SingleCertAndKey;
+
+pub use crate::impl_signature_verification;
+pub use bundle::{Bundle, certificates};
+pub use certificate::ParsedCertificate;
+pub use chain::{PresentedChain, Side, TrustAnchors};
+pub use crl::parse_crl_file;
+pub use error_text::{error_text, io_error_text};
+pub use files::FileError;
+pub use key_pair::{KeyPairError, parse_key_pair};
+pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
+pub use pem::read;
+pub use rejection::Rejection;
+pub use server_name::server_name;
+pub use verify::verify_handshake_signature;
+pub use x509::{Certificate, revoked_serials};
+
+/// The TLS settings of a client, named like etcdctl's flags.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The trusted CAs. `None` selects the system's roots.
+    pub cacert: Option<PathBuf>,
+    /// The client certificate and its intermediates.
+    pub cert: Option<PathBuf>,
+    /// The client's private key.
+    pub key: Option<PathBuf>,
+    /// Do not verify the server's certificate.
+    pub skip_verify: bool,
+    /// Accept a `cacert` without any certificate, as Go does. No server is trusted then.
+    pub trusts_nobody: bool,
+}
+
+impl Settings {
+    /// Loads the files and builds a configuration that offers HTTP/2.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is invalid.
+    pub fn config(&self) -> Result<ClientConfig, FileError> {
+        Ok(self
+            .config_with(provider(), rustls::DEFAULT_VERSIONS)?
+            .expect("the provider knows the default versions"))
+    }
+
+    /// Like [`Settings::config`], with chosen cipher suites and versions. Returns `None` if no suite fits any of the
+    /// versions.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is invalid.
+    pub fn config_with(
+        &self,
+        provider: CryptoProvider,
+        versions: &[&'static rustls::SupportedProtocolVersion],
+    ) -> Result<Option<ClientConfig>, FileError> {
+        let provider = Arc::new(provider);
+        let identity = self.identity()?;
+        let verifier = match (self.anchors()?, self.skip_verify) {
+            (_, true) => trust::accept_any(&provider),
+            (anchors, false) => trust::signed_by(anchors, &provider),
+        };
+        let Ok(builder) = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)
+        else {
+            return Ok(None);
+        };
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let mut config = match identity {
+            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Some(config))
+    }
+
+    fn anchors(&self) -> Result<TrustAnchors, FileError> {
+        let Some(path) = &self.cacert else { return self.cas().map(TrustAnchors::skipping_malformed) };
+        TrustAnchors::new(self.cas()?).map_err(|why| FileError {
+            flag: "--cacert",
+            path: path.clone(),
+            why: why.to_string(),
+        })
+    }
+}
+
+/// The `ring` provider, extended with P-521 and with cipher suites in the order of Go's clients.
+pub fn provider() -> CryptoProvider {
+    let mut provider = ring::default_provider();
+    provider.signature_verification_algorithms =
+        p521::add_algorithms(provider.signature_verification_algorithms);
+    provider.cipher_suites.sort_by_key(|suite| {
+        let name = format!("{:?}", suite.suite());
+        ["AES_128", "AES_256"].iter().position(|cipher| name.contains(cipher)).unwrap_or(2)
+    });
+    provider
+}
+
+/// Verifies servers against these CAs, and skips malformed ones.
+pub fn server_verifier(
+    cas: Vec<CertificateDer<'static>>,
+) -> Arc<dyn rustls::client::danger::ServerCertVerifier> {
+    trust::signed_by(TrustAnchors::skipping_malformed(cas), &Arc::new(provider()))
+}
+
+/// Loads the system's root certificates, and skips unreadable ones.
+pub fn system_roots() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cipher_suites_are_in_go_order() {
+        let names: Vec<String> =
+            provider().cipher_suites.iter().map(|suite| format!("{:?}", suite.suite())).collect();
+        let of_13: Vec<&str> =
+            names.iter().filter(|name| name.starts_with("TLS13")).map(String::as_str).collect();
+        assert_eq!(
+            of_13,
+            ["TLS13_AES_128_GCM_SHA256", "TLS13_AES_256_GCM_SHA384", "TLS13_CHACHA20_POLY1305_SHA256"]
+        );
+    }
+}

@@ -1,0 +1,165 @@
+//! Loops that end, wake each other and pass connections on, under seeded schedules. The product's own source files are
+//! compiled against the scheduler's atomics and locks. The scheduler reports what is lost as a deadlock.
+
+#[path = "../../src/front/call/inbox/directory.rs"]
+mod directory;
+#[path = "../../src/front/call/inbox/parking.rs"]
+#[expect(dead_code, reason = "no thread is replaced here")]
+mod parking;
+#[path = "../../src/front/call/inbox/relay.rs"]
+mod relay;
+
+use std::panic::catch_unwind;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use net::front::loops::LoopId;
+use futures_util::FutureExt as _;
+use base::mutants::{DriverFault, LoopFault, plant_fault};
+use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use shuttle::sync::{Mutex, MutexGuard, mpsc};
+use test_size::sized;
+use base::threads::WakeRelay;
+
+use self::directory::Directory;
+use self::parking::Parking;
+use self::relay::Relay;
+
+const LOOPS: usize = 16;
+const SENDERS: usize = 2;
+const SEED: u64 = 1;
+const SCHEDULES: usize = 200;
+
+#[derive(Default)]
+struct Inbox {
+    items: AtomicUsize,
+    parking: Parking,
+}
+
+/// All threads of one loop, whose idle timeout is zero. Returns when each sender's item has arrived.
+fn run_loop(Inbox { items, parking }: &Inbox) {
+    let has_work = || items.load(Ordering::SeqCst) > 0;
+    let mut received = items.swap(0, Ordering::SeqCst);
+    while received < SENDERS {
+        parking.before_park(has_work);
+        let is_woken = parking.notified().now_or_never().is_some();
+        parking.after_unpark();
+        if !is_woken && parking.try_end(has_work) {
+            shuttle::future::block_on(parking.late_item());
+            assert!(parking.is_deferred(), "loop 0 would not take the item");
+            parking.set_started();
+        }
+        received += items.swap(0, Ordering::SeqCst);
+    }
+}
+
+fn run_loops() {
+    for _ in 0..LOOPS {
+        let inbox = Arc::<Inbox>::default();
+        for _ in 0..SENDERS {
+            let inbox = Arc::clone(&inbox);
+            shuttle::thread::spawn(move || {
+                // Otherwise most items would arrive before the loop first becomes idle.
+                (0..6).for_each(|_| shuttle::thread::yield_now());
+                inbox.items.fetch_add(1, Ordering::SeqCst);
+                inbox.parking.wake_if_parked();
+            });
+        }
+        shuttle::thread::spawn(move || run_loop(&inbox));
+    }
+}
+
+/// The first half of the loops block in a call, after the stage has seen them parked.
+fn relay_wakes() {
+    let loops: Vec<Arc<Parking>> = (0..LOOPS).map(|_| Arc::default()).collect();
+    let relay = Arc::new(Relay::new(&loops));
+    loops.iter().for_each(|parking| parking.before_park(|| false));
+    let parked: Vec<_> = (0..LOOPS).filter(|index| loops[*index].is_parked()).collect();
+    let start = |(index, parking): (usize, &Arc<Parking>)| {
+        let (parking, relay) = (parking.clone(), relay.clone());
+        shuttle::thread::spawn(move || {
+            if index >= LOOPS / 2 {
+                shuttle::future::block_on(parking.notified());
+            }
+            relay.after_unpark(index);
+        })
+    };
+    let _threads: Vec<_> = loops.iter().enumerate().map(start).collect();
+    parked.into_iter().for_each(|index| relay.mark(index));
+    relay.start();
+}
+
+enum Item {
+    /// With its remaining moves, and the calls that are complete.
+    Connection(usize, Vec<usize>),
+    /// With its call, and how often it was forwarded.
+    Completion(usize, usize),
+    Stop,
+}
+
+/// A connection moves among three loops, while each of them gets the completion of one of its calls.
+fn move_with_calls() {
+    const MOVES: usize = 5;
+    let directory = Arc::<Directory>::default();
+    let number = directory.open(LoopId(0));
+    let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel()).unzip();
+    inboxes[0].send(Item::Connection(MOVES, Vec::new())).unwrap();
+    for (at, inbox) in receivers.into_iter().enumerate() {
+        let (directory, inboxes, mut here) = (directory.clone(), inboxes.clone(), None);
+        shuttle::thread::spawn(move || {
+            let send = |to: LoopId, item| inboxes[to.index()].send(item).unwrap();
+            loop {
+                match (inbox.recv().unwrap(), &mut here) {
+                    (Item::Connection(0, complete), here) => *here = Some(complete),
+                    (Item::Connection(moves, complete), _) => {
+                        let to = LoopId((at as u16 + 1) % 3);
+                        directory.record_move(number, to, || send(to, Item::Connection(moves - 1, complete)));
+                    }
+                    (Item::Completion(call, _), Some(complete)) => complete.push(call),
+                    // Each forward reaches a later loop of the connection, so this one would circle forever.
+                    (Item::Completion(_, hops), None) if hops > MOVES => {}
+                    (Item::Completion(call, hops), None) => {
+                        send(directory.find(number).unwrap(), Item::Completion(call, hops + 1))
+                    }
+                    (Item::Stop, _) => return,
+                }
+                if let Some(mut complete) = here.take_if(|complete| complete.len() == 3) {
+                    complete.sort_unstable();
+                    assert_eq!(complete, [0, 1, 2]);
+                    directory.close(number);
+                    (0..3).for_each(|to| send(LoopId(to), Item::Stop));
+                }
+            }
+        });
+    }
+    (0..3).for_each(|call| inboxes[call].send(Item::Completion(call, 0)).unwrap());
+}
+
+/// No schedule fails, until the fault is planted.
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
+fn check(scenario: fn(), plant: fn()) {
+    let seed = test_size::seed(SEED);
+    println!("seed {seed}");
+    let explore = |seed, schedules| shuttle::check_random_with_seed(scenario, seed, schedules);
+    explore(seed, sized(SCHEDULES / 10, SCHEDULES));
+    plant();
+    let result = catch_unwind(|| explore(SEED, SCHEDULES));
+    plant_fault(None);
+    let panic = result.expect_err("the planted fault is not found");
+    assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("deadlock")));
+}
+
+#[test]
+fn no_schedule_leaves_an_item_with_an_ended_loop() {
+    check(run_loops, || DriverFault::LoopEndsWithItem.plant());
+}
+
+#[test]
+fn no_schedule_leaves_a_loop_waiting_for_a_blocked_one() {
+    check(relay_wakes, || LoopFault::ReliesOnRunningLoop.plant());
+}
+
+#[test]
+fn no_schedule_loses_or_doubles_a_completion_of_a_moving_connection() {
+    check(move_with_calls, || LoopFault::RecordsMoveLate.plant());
+}
