@@ -70,7 +70,7 @@ impl QuotaDecision {
             warn!(%error, path = %files::shown(&self.path), "can't remember whether the default quota holds");
         }
         if let Some(dir) = self.path.parent()
-            && let Err(error) = convert::record_quota(dir, self.flag)
+            && let Err(error) = etcd_store::convert::record_quota(dir, self.flag)
         {
             warn!(%error, path = %files::shown(dir), "cannot record the quota");
         }

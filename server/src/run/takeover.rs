@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result, ensure};
-use convert::{Directories, Release, Takeover, reported_version_file};
+use etcd_store::convert::{Directories, Release, Takeover, reported_version_file};
 use base::files::{Contents, OsDisk};
 use net::front::loops::Loops;
 use replication::Identity;

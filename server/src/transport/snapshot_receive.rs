@@ -1,5 +1,6 @@
 //! Receives a leader's snapshot into a new store. All validation happens here, where a failure only loses the snapshot.
 
+use etcd_store::etcd;
 use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 

@@ -4,6 +4,7 @@
 //! transfer. `server/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
 //! them with `snapshot_staging.rs`.
 
+use etcd_store::etcd;
 use state::snapshot;
 use std::sync::Arc;
 use std::time::Instant;

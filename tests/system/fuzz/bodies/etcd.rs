@@ -1,13 +1,13 @@
 //! An etcd WAL and snapshot file with arbitrary contents but valid checksums.
 //!
-//! The formats are documented in `server/store/etcd/src`. This file encodes them independently.
+//! The formats are documented in `server/store/src/etcd`. This file encodes them independently.
 
 use state::bolt;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
-use etcd::{Cluster, Directory, Identity, LogStart, LogWriter, Member, Position};
+use etcd_store::etcd::{Cluster, Directory, Identity, LogStart, LogWriter, Member, Position};
 
 const ENTRY: u8 = 2;
 const CHECKSUM: u8 = 4;

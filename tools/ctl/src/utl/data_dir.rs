@@ -161,7 +161,7 @@ pub(crate) fn contents(path: &Path, wal_dir: Option<&Path>) -> Result<Contents, 
 
 /// Such a directory has some files of etcd's and some of Graven's.
 pub(crate) fn reject_half_converted(path: &Path) -> Result<(), String> {
-    match convert::Directories::new(path, None).is_half_converted() {
+    match etcd_store::convert::Directories::new(path, None).is_half_converted() {
         true => Err(format!(
             "a conversion of {} was interrupted: start the member, or run `gravenutl export --in-place`",
             path.display()

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use convert::{Directories, Export, Exported, Release};
-use etcd::Cluster;
+use etcd_store::convert::{Directories, Export, Exported, Release};
+use etcd_store::etcd::Cluster;
 use base::files::{Contents, OsDisk};
 
 use super::data_dir::{DataDir, contents};
@@ -97,7 +97,7 @@ fn to_new_directory(
 ) -> Result<String, String> {
     let _member = lock(data_dir, wal_dir)?;
     let exported = export.create_directory(to, release, cluster).map_err(|error| match error {
-        convert::Error::Etcd(error) => with_advice(error),
+        etcd_store::convert::Error::Etcd(error) => with_advice(error),
         error => error.to_string(),
     })?;
     let (from, to, revision, advice) =
@@ -119,7 +119,7 @@ fn in_place(
         write_err("cleaned up after an interrupted conversion\n");
     }
     if matches!(contents(data_dir, wal_dir)?, Contents::Etcd { .. }) {
-        etcd::Directory::open(data_dir, wal_dir).map_err(|error| error.to_string())?;
+        etcd_store::etcd::Directory::open(data_dir, wal_dir).map_err(|error| error.to_string())?;
         return Ok(format!("{shown} holds etcd's data already\n"));
     }
     let mut member = lock(data_dir, wal_dir)?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use api::etcdserverpb::MemberAddRequest;
 use cluster_tests::{Cluster, Member, Role, eventually};
-use etcd::{Directory, RaftState};
+use etcd_store::etcd::{Directory, RaftState};
 use test_support::{Port, http};
 use tests::SeededRng;
 

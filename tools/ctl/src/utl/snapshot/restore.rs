@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Instant;
 
 use state::bolt::Reader;
-use convert::CountedFile;
+use etcd_store::convert::CountedFile;
 use engine::{OsFile, Store};
 use replication::InitialMember;
 use serde_json::Value;

@@ -1,0 +1,275 @@
+//! Converts a member's directory for etcd.
+//!
+//! The database holds the member's last checkpoint, and etcd applies the later log entries when it starts.
+
+mod log;
+mod members;
+mod quota;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use base::files;
+use std::fs::{File, OpenOptions};
+use std::io::BufWriter;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use engine::{Options, OsFile, Store, SystemBucket, View};
+use crate::etcd::{Cluster, LogStart, LogWriter, Position};
+use base::files::OsDisk;
+use replication::witness::is_witness;
+use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
+use base::text::{Counted, Progress, ProgressReport};
+
+use self::log::Log;
+use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};
+use self::quota::Forecast;
+pub use self::quota::record_quota;
+use self::target::Target;
+use crate::convert::members::member_of;
+use crate::convert::space::RequiredSpace;
+use crate::convert::{Directories, Error, Release, Swap};
+
+/// etcd extends the last file of its log to 64 MB, and preallocates the next.
+const ETCD_LOG_BYTES: u64 = 128_000_000;
+
+/// The files of a stopped member. The caller holds the lock on its marker.
+pub struct Export {
+    dirs: Directories,
+    database: PathBuf,
+    quota: Option<i64>,
+    max_learners: usize,
+    on_progress: fn(ProgressReport),
+}
+
+/// The result of an export.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Exported {
+    /// The revision of the database. The log may have later ones.
+    pub revision: i64,
+    /// The cluster version, if it is decided.
+    pub release: Option<Release>,
+    /// The directories in which Graven's files are kept.
+    pub replaced: Vec<PathBuf>,
+    /// The smallest `--quota-backend-bytes` with which etcd accepts writes.
+    pub min_quota_bytes: u64,
+    /// The names of the active alarms, which etcd keeps.
+    pub alarms: Vec<&'static str>,
+}
+
+impl Export {
+    /// Reads nothing yet.
+    pub fn of(dirs: &Directories) -> Export {
+        let database = files::database(dirs.data_dir());
+        Export {
+            dirs: dirs.clone(),
+            database,
+            quota: None,
+            max_learners: DEFAULT_MAX_LEARNERS,
+            on_progress: |_| (),
+        }
+    }
+
+    /// Sets the `--quota-backend-bytes` that etcd will have. By default it is that of the member's last start.
+    #[must_use]
+    pub fn with_quota(self, bytes: i64) -> Export {
+        Export { quota: Some(bytes), ..self }
+    }
+
+    /// Sets the `--max-learners` that etcd will have. By default it is 1.
+    #[must_use]
+    pub fn with_max_learners(self, max_learners: usize) -> Export {
+        Export { max_learners, ..self }
+    }
+
+    /// Sets the function that gets the reports while a large database is written.
+    #[must_use]
+    pub fn with_progress(self, on_progress: fn(ProgressReport)) -> Export {
+        Export { on_progress, ..self }
+    }
+
+    /// Creates the directory of a single-member cluster of version `release`. Fails if the data exceeds etcd's quota.
+    pub fn create_directory(&self, to: &Path, release: Release, cluster: Cluster) -> Result<Exported, Error> {
+        let target = Target::begin(to)?;
+        let view = match self.checkpoint()? {
+            Some(view) => view,
+            // Opening a file without a checkpoint writes to it.
+            None => {
+                let copy = target.scratch(&self.database)?;
+                self.view(OsFile::open(&copy).map_err(Error::io("open", &copy))?)?
+            }
+        };
+        let mut meta = SnapshotMeta::of(&view).map_err(Error::at(&self.database))?;
+        (meta.version, meta.leases) = (release.with_patch(), LeaseTimes::Whole);
+        let log = Log::read(&self.dirs.wal(), meta.applied)?;
+        meta.members = vec![log.sole_member(&meta.members, cluster)?];
+        if meta.applied.index == 0 {
+            // etcd's files cannot represent a state before the first entry, which adds a member.
+            meta.applied = log.first_entry()?;
+        }
+        let start = log_start(&log, &meta);
+        let (writer, exported) = self.measure(&view, meta, &log)?;
+        write_database(&writer, &target.snap(), self.on_progress)?;
+        let mut new = LogWriter::begin(&target.snap(), &target.wal(), &start)?;
+        log.copy_requests(start.at.index, &mut new)?;
+        new.finish()?;
+        target.complete()?;
+        Ok(Exported { release: Some(release), ..exported })
+    }
+
+    /// Replaces the member's files by etcd's, for the same member of the same cluster. Fails if an etcd of `release`
+    /// could not start on them, or if they exceed etcd's limits.
+    pub fn in_place(&self, release: Option<Release>) -> Result<Exported, Error> {
+        let not_listed = || {
+            let reason = "it does not list this member yet: run the member until it is ready, and stop it with SIGTERM";
+            Error::unusable(&self.database, reason)
+        };
+        let file = OsFile::open_read_only(&self.database).map_err(Error::io("open", &self.database))?;
+        let view = self.view(file)?;
+        let mut meta = SnapshotMeta::of(&view).map_err(Error::at(&self.database))?;
+        meta.leases = LeaseTimes::Whole;
+        let (log, removed) = (Log::read(&self.dirs.wal(), meta.applied)?, self.removed(&view)?);
+        if meta.applied.index == 0 {
+            self.check_restored(&view)?;
+            (meta.applied, meta.members) = members::founders(&log)?.ok_or_else(not_listed)?;
+        }
+        let membership = ExportedMembership::of(&log, meta.applied.index, &meta.members, &removed)?;
+        if membership.has_witness || self.stores_witness(&view)? {
+            let reason = "etcd cannot run with a witness: remove the witness first (gravenctl witness remove), and stop \
+                          the member with SIGTERM";
+            return Err(Error::unusable(self.dirs.data_dir(), reason));
+        }
+        if !membership.is_listed {
+            return Err(not_listed());
+        }
+        let stored = Release::parse(&meta.version);
+        let cluster = stored.max(log.release);
+        if let Some(release) = release {
+            [cluster, stored]
+                .into_iter()
+                .flatten()
+                .try_for_each(|found| self.check_release(release, found))?;
+        }
+        membership.check_learners(self.max_learners, cluster).map_err(Error::at(self.dirs.data_dir()))?;
+        let start = log_start(&log, &meta);
+        let (writer, exported) = self.measure(&view, meta, &log)?;
+        RequiredSpace { database_bytes: writer.file_bytes(), log_bytes: log.bytes + ETCD_LOG_BYTES }
+            .check(&self.dirs)?;
+
+        let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;
+        let snap_dir = swap.create_dir("snap")?;
+        write_database(&writer, &snap_dir, self.on_progress)?;
+        let mut new = LogWriter::begin_with_removed(&snap_dir, &swap.new_wal_dir(), &start, &removed)?;
+        log.copy_entries(start.at.index, &mut new)?;
+        new.finish_with(log.hard_state.covering(start.at.index, start.at.term))?;
+        Ok(Exported { release: cluster, replaced: swap.commit("graven")?, ..exported })
+    }
+
+    /// Prepares etcd's database, and checks that it stays within the quota when etcd applies the log.
+    fn measure(
+        &self,
+        view: &View,
+        meta: SnapshotMeta,
+        log: &Log,
+    ) -> Result<(SnapshotWriter, Exported), Error> {
+        let mut forecast = Forecast::of(view).map_err(Error::at(&self.database))?;
+        if log.bytes > 0 {
+            log.each_entry(meta.applied.index, |entry| match entry.is_membership {
+                true => Ok(()),
+                false => forecast.add(&entry.data).map_err(Error::at(&self.database)),
+            })?;
+        }
+        let writer = SnapshotWriter::with_meta(view.clone(), meta).map_err(Error::at(&self.database))?;
+        let (min_quota_bytes, alarms) = (forecast.quota_bytes(writer.file_bytes()), forecast.alarms());
+        quota::check(min_quota_bytes, self.quota, self.dirs.data_dir())?;
+        let revision = writer.revision();
+        Ok((writer, Exported { revision, release: None, replaced: Vec::new(), min_quota_bytes, alarms }))
+    }
+
+    /// Restored revisions are not in the log, so a database that has applied no entry must have exactly those.
+    fn check_restored(&self, view: &View) -> Result<(), Error> {
+        let (wal, revision) = (self.dirs.wal(), view.revision());
+        let restored = files::restored(&wal).map_err(Error::io("read", &wal.join(files::RESTORED)))?;
+        if files::is_of_another_restore(0, revision, restored) || restored > Some(revision) {
+            let reason = format!(
+                "it has revision {revision}, and the log begins at revision {}: they do not belong together",
+                restored.unwrap_or(1)
+            );
+            return Err(Error::unusable(&self.database, reason));
+        }
+        Ok(())
+    }
+
+    fn check_release(&self, release: Release, cluster: Release) -> Result<(), Error> {
+        if release.can_open(cluster) {
+            return Ok(());
+        }
+        let advice = match release < cluster {
+            true => "lower it first with `gravenctl downgrade enable`, and stop the member with SIGTERM",
+            false => "go back to that version of etcd, and upgrade from there",
+        };
+        let reason = format!("etcd {release} does not start in a cluster of version {cluster}: {advice}");
+        Err(Error::unusable(self.dirs.data_dir(), reason))
+    }
+
+    /// The last checkpoint, unless it has applied no entry.
+    fn checkpoint(&self) -> Result<Option<View>, Error> {
+        let file = OsFile::open_read_only(&self.database).map_err(Error::io("open", &self.database))?;
+        let applied = engine::applied(&file).map_err(Error::at(&self.database))?;
+        (applied.index > 0).then(|| self.view(file)).transpose()
+    }
+
+    fn view(&self, file: OsFile) -> Result<View, Error> {
+        let store = Store::open(Arc::new(file), Options::default()).map_err(Error::at(&self.database))?;
+        Ok(store.reader().view())
+    }
+
+    fn stores_witness(&self, view: &View) -> Result<bool, Error> {
+        let members =
+            view.contents().system_range(SystemBucket::Members).map_err(Error::at(&self.database))?;
+        Ok(members
+            .iter()
+            .any(|(id, _)| id.first_chunk().is_some_and(|id| is_witness(u64::from_be_bytes(*id)))))
+    }
+
+    fn removed(&self, view: &View) -> Result<Vec<u64>, Error> {
+        let mut removed = Vec::new();
+        let listed = view.system_entries::<engine::Error>(SystemBucket::MembersRemoved, |id, _| {
+            removed.extend(id.first_chunk().copied().map(u64::from_be_bytes));
+            Ok(())
+        });
+        listed.map(|()| removed).map_err(Error::at(&self.database))
+    }
+}
+
+fn log_start(log: &Log, meta: &SnapshotMeta) -> LogStart {
+    LogStart {
+        identity: crate::etcd::Identity { cluster_id: log.identity.cluster_id, member_id: log.identity.member_id },
+        members: meta.members.iter().map(member_of).collect(),
+        version: meta.version.clone(),
+        at: Position { index: meta.applied.index, term: meta.applied.term },
+    }
+}
+
+fn write_database(
+    writer: &SnapshotWriter,
+    snap_dir: &Path,
+    on_progress: fn(ProgressReport),
+) -> Result<(), Error> {
+    let path = snap_dir.join("db");
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+    let file: File = file.map_err(Error::io("create", &path))?;
+    let mut progress = Progress::new(writer.file_bytes(), Instant::now());
+    let counted =
+        Counted::new(&file, |done| progress.poll(done, Instant::now()).into_iter().for_each(on_progress));
+    let written =
+        writer.write(BufWriter::with_capacity(1 << 20, counted)).map_err(Error::at(&path))?.into_inner();
+    written
+        .map_err(|error| error.into_error())
+        .and_then(|_| file.sync_all())
+        .map_err(Error::io("write", &path))
+}
