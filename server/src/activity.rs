@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use base::mutants::fault;
 use tokio::sync::Notify;
-use usage::wall_ms;
+use features::usage::wall_ms;
 
 /// A member is idle after one to two of these without activity. At higher rates no request pays for a wake-up.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
 //! `graven`: one member, or a proxy.
 
+use features::proxy;
 use server_base::allocator;
 use std::io::{self, Write as _};
 use std::process::ExitCode;

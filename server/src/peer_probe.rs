@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use server_base::admin_api::gravenpb::MemberFacts;
 use api::graven::MemberRecord;
-use diagnosis::{PeerProbe, PeerState, ReplicaState};
+use features::diagnosis::{PeerProbe, PeerState, ReplicaState};
 use base::mutants::fault;
 use peers::{Client, Contact, Request, Response};
 use prost::Message as _;

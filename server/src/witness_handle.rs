@@ -9,7 +9,7 @@ use replication::witness::{Operation, Request, Response};
 use state::apply::Received;
 use base::threads::lock;
 use tokio::sync::Notify;
-use witness::Problem;
+use features::witness::Problem;
 
 /// A slower store leaves too little margin below the timeout of a request.
 pub(crate) const MAX_LATENCY: Duration = Duration::from_millis(2500);
@@ -34,7 +34,7 @@ pub(crate) struct WitnessHandle {
 /// What the task knows.
 #[derive(Clone, Default)]
 pub(crate) struct WitnessReport {
-    pub(crate) health: witness::Health,
+    pub(crate) health: features::witness::Health,
     /// The confirmed writes since the start.
     pub(crate) writes: u64,
     /// Why the member's files for the witness are not up to date.

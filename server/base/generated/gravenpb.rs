@@ -2380,7 +2380,7 @@ pub struct RecordedMember {
     #[prost(message, repeated, tag = "14")]
     pub backup_flags: ::prost::alloc::vec::Vec<Setting>,
 }
-/// server/features/usage/src/diagnostic_record/figures.rs lists the names.
+/// server/features/src/usage/diagnostic_record/figures.rs lists the names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordedSeries {
     #[prost(string, tag = "1")]

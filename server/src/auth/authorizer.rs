@@ -13,7 +13,7 @@ use engine::{KeyRange, Reader, View};
 use net::front::LogRateLimiter;
 use net::front::grpc::{self, Call, Metadata, Status};
 use net::front::loops::LoopId;
-use limiter::limit_roles;
+use features::limiter::limit_roles;
 use ring::rand::SystemRandom;
 use state::kv::{Failure, Header};
 use state::lease::Clock;

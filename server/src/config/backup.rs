@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use backup::{Location, MAX_BUFFER_BYTES, Options};
+use features::backup::{Location, MAX_BUFFER_BYTES, Options};
 
 use super::{ConfigError, Flags, reject};
 

@@ -119,7 +119,7 @@ pub struct Config {
     /// The continuous backup, if there is one.
     pub backup: Option<Backup>,
     /// The credentials for the store of a witness.
-    pub witness: ::witness::Credentials,
+    pub witness: features::witness::Credentials,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
     /// Whether the oldest history is compacted when the quota is nearly used up.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use witness::Credentials;
+use features::witness::Credentials;
 
 use super::{ConfigError, Flags, reject};
 

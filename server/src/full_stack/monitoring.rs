@@ -169,7 +169,7 @@ fn the_facts_of_a_member_agree_with_its_metrics() {
             loads: Vec::new(),
             ..facts
         };
-        let scrape = || comparable(diagnosis::Scrape::parse(&member.metrics.render()).facts(0));
+        let scrape = || comparable(features::diagnosis::Scrape::parse(&member.metrics.render()).facts(0));
         loop {
             let before = scrape();
             let mut response = doctor.diagnose(DiagnoseRequest {}).await.unwrap().into_inner();

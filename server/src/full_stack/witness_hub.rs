@@ -1,12 +1,13 @@
 //! This member as the hub: it holds the key of another cluster's witness.
 
+use features::witness;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::AuthUserChangePasswordRequest;
 use replication::witness::WitnessRecord;
 use test_support::MetricsPage;
-use witness::{Credentials, Identity, Problem, Store, Stored};
+use features::witness::{Credentials, Identity, Problem, Store, Stored};
 
 use super::member::{Running, run};
 use super::users::{Users, by};

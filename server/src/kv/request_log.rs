@@ -18,7 +18,7 @@ use prost::encoding::encoded_len_varint;
 use state::kv::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
 use state::kv::{Describe, Op, Operation, Txn, describe};
 use tracing::warn;
-use usage::RequestKey;
+use features::usage::RequestKey;
 
 use crate::logging::events;
 use crate::metrics::{Metrics, Request};

@@ -8,6 +8,7 @@ pub(crate) mod rotated;
 mod sinks;
 pub(crate) mod timestamp;
 
+use features::usage;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
@@ -106,7 +107,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         let line = Line::new(self.format, SystemTime::now(), event.metadata(), &fields);
         if let Some(record) = RECORD.get().filter(|_| line.level <= Level::WARN) {
             let kind = if line.level == Level::WARN { "warning" } else { "error" };
-            let source = diagnosis::LogCode::source(&line.caller, event.metadata().name());
+            let source = features::diagnosis::LogCode::source(&line.caller, event.metadata().name());
             record.add_event(kind, &source, fields.message(), || fields.without_keys());
         }
         if !self.writes(event.metadata()) {

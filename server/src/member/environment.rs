@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use peers::{Peers, Request, Response};
 use rustix::time::{ClockId, clock_gettime};
-use witness::{Location, Problem, Seen, Store};
+use features::witness::{Location, Problem, Seen, Store};
 
 use crate::Member;
 

@@ -41,7 +41,7 @@ pub(crate) struct Member {
 
     pub(crate) limits: RequestLimits,
     /// The limits of `gravenctl limit`.
-    pub(crate) limiter: Arc<limiter::Limiter>,
+    pub(crate) limiter: Arc<features::limiter::Limiter>,
     pub(crate) status: replication::Status,
     /// The watchers.
     pub(crate) hub: Arc<Hub>,

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use backup::{Backup, Health, Risk};
+use features::backup::{Backup, Health, Risk};
 
 use super::Metrics;
 

@@ -1,7 +1,7 @@
 //! The metrics that the member's record keeps.
 
 use prometheus::core::Collector;
-use usage::{Figure, Figures};
+use features::usage::{Figure, Figures};
 
 use super::{Metrics, process, requests};
 

@@ -21,7 +21,7 @@ pub(crate) fn render_limits(limits: &[LimitStatus], text: &mut String) {
         *text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
         for LimitStatus { id, usage, .. } in limits {
             for usage in usage {
-                let measure = limiter::measure_name(usage.bound.unwrap_or_default().measure());
+                let measure = features::limiter::measure_name(usage.bound.unwrap_or_default().measure());
                 *text += &format!("{name}{{id=\"{id}\",measure=\"{measure}\"}} {}\n", value(usage));
             }
         }

@@ -66,7 +66,7 @@ pub struct Metrics {
     pub(crate) traced: Traced,
     /// By cause.
     overload_logged_at: Mutex<[Option<Instant>; 4]>,
-    pub(crate) statistics: Arc<usage::Statistics>,
+    pub(crate) statistics: Arc<features::usage::Statistics>,
     pub(crate) transfers: Transfers,
     backup: OnceLock<backup_series::BackupReader>,
     slow_apply: Duration,

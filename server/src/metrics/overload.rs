@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use diagnosis::Overload;
+use features::diagnosis::Overload;
 use replication::RejectReason;
 
 use super::Metrics;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
-use usage::{Figure, Figures};
+use features::usage::{Figure, Figures};
 
 /// Writes the families in the text format, and omits those that cannot be read.
 pub(super) fn render(out: &mut String) {

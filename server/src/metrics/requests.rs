@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use net::front::loops::LoopId;
 pub use state::metrics::Request;
-use usage::{Figure, Figures};
+use features::usage::{Figure, Figures};
 
 use super::Metrics;
 use super::latencies::{self, Latencies};

@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use backup::{Backup, ChangeBuffer, HistoryRange, Key, Prepared, Role};
+use features::backup::{Backup, ChangeBuffer, HistoryRange, Key, Prepared, Role};
 use state::data_dir::DataDir;
 
 use crate::Member;
@@ -57,7 +57,7 @@ impl BackupSetup {
     pub(super) fn start(self, config: &Config, member: &Member) -> Result<Option<Backup>> {
         let Some(((prepared, _), tap)) = self.prepared.zip(self.tap) else { return Ok(None) };
         let status = member.status.clone();
-        let backed_up = backup::Member {
+        let backed_up = features::backup::Member {
             cluster_id: member.cluster_id(),
             member_id: member.member_id(),
             history_file: self.history_file,

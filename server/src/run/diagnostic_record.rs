@@ -13,7 +13,7 @@ use std::time::Duration;
 use server_base::admin_api::gravenpb::Setting;
 use base::files::Contents;
 use state::data_dir::DataDir;
-use usage::DiagnosticRecord;
+use features::usage::DiagnosticRecord;
 
 use super::{force, next_start};
 use crate::Member;

@@ -12,6 +12,7 @@
 //! A learner removes a witness that never existed. So it needs the format of a witness, until a checkpoint has that
 //! entry: each release that opens this format raises the revision too. Later members begin with a snapshot.
 
+use features::witness;
 use base::files;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -200,7 +200,7 @@ impl ForceRequests {
         let needs_root_password = !member.authorizer().policy().enabled;
         let restart = force_restart::check(&self.config, needs_root_password);
         restart.context("forcing restarts the member, and that start would fail").map_err(refuse)?;
-        let data = diagnosis::data_of_member(&view);
+        let data = features::diagnosis::data_of_member(&view);
         let loss = format!(
             "It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n{found}"
         );

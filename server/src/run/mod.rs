@@ -80,7 +80,7 @@ pub struct Server {
     // In shutdown order.
     loops: Loops,
     audit: Option<AuditWriter>,
-    backup: Option<backup::Backup>,
+    backup: Option<features::backup::Backup>,
     assembled: Assembled,
     exporter: Option<Exporter>,
     join: Option<Arc<AutoJoin>>,

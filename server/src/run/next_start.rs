@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use server_base::admin_api::gravenpb::StartCheck;
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::Location;
+use features::backup::Location;
 use rustix::fs::Access;
 
 use super::continuous_backup::BackupSetup;

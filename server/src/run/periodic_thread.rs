@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use server_base::allocator::Trimmer;
 use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
-use usage::StatisticsUpdater;
+use features::usage::StatisticsUpdater;
 
 use super::cpu_monitor::CpuMonitor;
 use super::force_requests::ForceRequests;

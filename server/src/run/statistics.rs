@@ -1,5 +1,6 @@
 //! Starts the statistics of the service `gravenpb.Usage`.
 
+use features::usage;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use net::front::tls::CertificateExpiry;
 use state::data_dir::{DataDir, DataDirError};
-use witness::{Credentials, Location, Problem, Seen, Store};
+use features::witness::{Credentials, Location, Problem, Seen, Store};
 
 use super::repair;
 use crate::member::WitnessHost;
@@ -41,7 +41,7 @@ impl ServerWitnessHost {
 
 impl WitnessHost for ServerWitnessHost {
     fn open(&self, location: &Location) -> Arc<dyn Store> {
-        witness::open(location, &self.credentials)
+        features::witness::open(location, &self.credentials)
     }
 
     fn credentials_version(&self, url: &str, unix_time: Duration) -> Result<u64, Problem> {

@@ -1,5 +1,7 @@
 //! The validation and the handler of each of Graven's own RPCs. Their messages are in `server/base/proto/`.
 
+use features::console;
+use features::usage;
 use net::front::grpc::{Outcome, Status};
 use state::auth::Access;
 

@@ -3,6 +3,7 @@
 
 mod stream;
 
+use features::usage;
 use std::mem;
 use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use console::{Site, security_headers};
+use features::console::{Site, security_headers};
 use net::front::http::{GatewayRpc, HttpRequest, HttpResponse};
 
 use super::{Router, http};

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
-use diagnosis::NO_RECORDER;
+use features::diagnosis::NO_RECORDER;
 use net::front::grpc::{Call, CallId, Metadata, Outcome};
 use net::front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;
 use tokio::task::JoinSet;
-use usage::{Scope, restrict_record};
+use features::usage::{Scope, restrict_record};
 
 use super::admission::Admitted;
 use crate::Member;
@@ -72,7 +72,7 @@ pub(super) async fn records(
 /// This member's encoded record, for its peer port. `None` if the request is invalid.
 pub(super) async fn record_for_peer(member: &Arc<Member>, http: &HttpRequest) -> Option<Vec<u8>> {
     let request = RecordRequest::decode(&http.body[..]).ok()?;
-    usage::check_record(&request).ok()?;
+    features::usage::check_record(&request).ok()?;
     let mut record = own_record(member, &request).await;
     if !peer_may_see_names(member, http) {
         restrict_record(&mut record, &Scope::new(Some(Vec::new())));

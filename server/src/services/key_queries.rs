@@ -79,7 +79,7 @@ pub(super) fn decode_object(
 ) -> Outcome {
     let Admitted { request, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |_, _, pacer, _| {
-        Ok(console::decode_paced(&request, pacer).await)
+        Ok(features::console::decode_paced(&request, pacer).await)
     })
 }
 

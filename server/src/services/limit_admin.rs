@@ -6,7 +6,7 @@ use std::time::Duration;
 use server_base::admin_api::gravenpb as pb;
 use api::etcdserverpb::{AuthRoleAddRequest, AuthRoleDeleteRequest};
 use net::front::grpc::{self, Call, Code, Outcome, Status};
-use limiter::{Limit, StoredLimit, Target, limit_roles};
+use features::limiter::{Limit, StoredLimit, Target, limit_roles};
 use state::auth::Access;
 use state::kv::Operation;
 

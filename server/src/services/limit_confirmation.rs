@@ -7,10 +7,10 @@ use server_base::admin_api::gravenpb::TrafficRequest;
 use engine::{Error, KeyRange, View};
 use net::front::grpc::{self, Code, Status};
 use server_base::kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
-use limiter::Target;
+use features::limiter::Target;
 use state::auth::Principal;
 use base::text::quote;
-use usage::Scope;
+use features::usage::Scope;
 
 use crate::Member;
 

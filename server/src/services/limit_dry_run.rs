@@ -1,5 +1,5 @@
 //! The RPC `Limits.DryRun`: the recent requests and the sizes that a limit would cover. The caller adds up the requests
-//! of all members, and passes them to [`limiter::dry_run`].
+//! of all members, and passes them to [`features::limiter::dry_run`].
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use server_base::admin_api::gravenpb as pb;
 use net::front::Pacer;
 use net::front::grpc::{self, Call, Code, Outcome, Status};
-use limiter::{Limit, largest_sizes};
-use usage::MAX_SAMPLED_KEY_BYTES;
+use features::limiter::{Limit, largest_sizes};
+use features::usage::MAX_SAMPLED_KEY_BYTES;
 
 use super::admission::Admitted;
 use super::limit_confirmation::check_kubernetes;

@@ -18,7 +18,7 @@ use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
 use net::front::grpc::{self, Call, CallId, Frame, Method, Reservation, Status, StreamOut, StreamWaker, Timeout};
-use limiter::{LimitedRead, Read, Turn};
+use features::limiter::{LimitedRead, Read, Turn};
 use prost::Message;
 use net::spans::Span;
 use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};

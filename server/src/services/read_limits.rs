@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use net::front::grpc::Call;
-use limiter::Read;
+use features::limiter::Read;
 
 use super::admission::{Admitted, Attempt};
 use super::auth_retry::retry_of;

@@ -39,7 +39,7 @@ use crate::config::HttpOptions;
 pub struct Router {
     pub(super) member: Arc<Member>,
     pub(super) http_options: Arc<HttpOptions>,
-    pub(super) console: Option<Arc<console::Site>>,
+    pub(super) console: Option<Arc<features::console::Site>>,
     pub(crate) call_log: Option<grpc::CallLog>,
 }
 

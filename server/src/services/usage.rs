@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use net::front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use prost::Message;
 use tokio::sync::oneshot;
-use usage::{ConnectionId, Scope, Watchers};
+use features::usage::{ConnectionId, Scope, Watchers};
 
 use super::admission::Admitted;
 use crate::Member;
@@ -27,7 +27,7 @@ pub(super) fn usage_space(
     if admitted.request.count_only {
         return report(member, call, admitted, |member, request, scope| {
             let view = member.reader().view().for_random_reads();
-            let response = usage::count_children(&view, request, scope);
+            let response = features::usage::count_children(&view, request, scope);
             let response = response.map_err(|error| member.status_of(error.into()))?;
             Ok(pb::SpaceResponse { header: Some(member.header(view.revision())), ..response })
         });

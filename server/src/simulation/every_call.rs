@@ -11,7 +11,7 @@ use std::sync::Arc;
 use api::etcdserverpb::WatchResponse;
 use api::schema::{self, Kind};
 use bytes::{Bytes, BytesMut};
-use console::Site;
+use features::console::Site;
 use net::front::grpc::{self, Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services, Status};
 use net::front::http::{HttpOutcome, HttpRequest};
 use net::front::testing::FakeStreamClient;

@@ -11,7 +11,7 @@ use std::{io, mem};
 use rand::RngExt as _;
 use replication::witness::{WitnessRecord, is_witness};
 use tokio::sync::oneshot;
-use witness::{Document, Location, Problem, Seen, Store, Stored, async_trait};
+use features::witness::{Document, Location, Problem, Seen, Store, Stored, async_trait};
 
 use super::host::Host;
 use super::plan::{ELECTION, Kind, Millis};

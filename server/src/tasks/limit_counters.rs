@@ -39,7 +39,7 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
         // Sleeping must delay neither the end of a reservation nor that of a bound.
         let idle_interval = match measurement {
             Some(_) => INTERVAL,
-            None if swept_at <= active_at + limiter::RESERVATION_TIME => SWEEP_INTERVAL,
+            None if swept_at <= active_at + features::limiter::RESERVATION_TIME => SWEEP_INTERVAL,
             None => member.idle_interval_with_peers(),
         };
         let expires_in = member.limiter.time_to_expiry(member.environment.unix_time());

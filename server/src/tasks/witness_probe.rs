@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use base::mutants::fault;
 use state::cluster::Witness;
-use witness::Problem;
+use features::witness::Problem;
 
 use crate::Member;
 use crate::member::WitnessHost;
@@ -62,7 +62,7 @@ async fn probe(member: &Member, witness: &Witness) -> Result<Duration, Problem> 
         member.sleep(LEADER_POLL_INTERVAL).await;
     }
     let store = member.open_witness(&witness.url)?;
-    let time = witness::probe(&*store, member.witness_identity(witness), || member.now()).await?;
+    let time = features::witness::probe(&*store, member.witness_identity(witness), || member.now()).await?;
     if time > MAX_LATENCY { Err(Problem::TooSlow(MAX_LATENCY)) } else { Ok(time) }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::mutants::fault;
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
-use witness::{Client, Health, Seen};
+use features::witness::{Client, Health, Seen};
 
 use super::witness_probe::probe_store;
 use crate::Member;

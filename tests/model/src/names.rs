@@ -56,7 +56,7 @@ fn the_code_and_the_models_name_the_same_rules() {
     let mut in_code = BTreeSet::new();
     for dir in [
         "replication/src",
-        "server/features/witness/src",
+        "server/features/src/witness",
         "server/peers/src",
         "engine/state/src/maintenance",
     ] {

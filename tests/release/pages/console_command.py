@@ -18,7 +18,7 @@ from graven_harness.member import TIMEOUTS, Member, b64
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import TIMEOUT, run, temp_dir
 
-CALLS = re.findall(r'\("([\w-]+)", "/v3/', (REPOSITORY / "server/features/console/src/site.rs").read_text())
+CALLS = re.findall(r'\("([\w-]+)", "/v3/', (REPOSITORY / "server/features/src/console/site.rs").read_text())
 READS = set(CALLS) - {"login"}
 BODIES = {"range": RANGE, "history": RANGE, "search": {"text": b64("text")}}
 

@@ -1,4 +1,4 @@
-//! Limits and `--auto-compaction-before-quota` on several members. The rules of limits are tested in `server/features/limiter`.
+//! Limits and `--auto-compaction-before-quota` on several members. The rules of limits are tested in `server/features/src/limiter`.
 
 use std::process::Command;
 

@@ -4,7 +4,7 @@ use clap::{Arg, ArgAction, Command};
 use server_base::pflag::{Flag, Kind};
 
 pub(crate) fn definitions() -> impl Iterator<Item = Command> {
-    proxy::DEFINITIONS.iter().map(|proxy| {
+    features::proxy::DEFINITIONS.iter().map(|proxy| {
         let start = Command::new("start").about(proxy.about).args(proxy.flags.iter().map(argument));
         Command::new(proxy.name).about(proxy.about).subcommand_required(true).subcommand(start)
     })

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use server_base::admin_api::gravenpb::WitnessView;
-use diagnosis::WitnessState;
+use features::diagnosis::WitnessState;
 use tracing::{error, info, warn};
 
 /// A member that refuses may serve no client, so the end of its log must have the reason.

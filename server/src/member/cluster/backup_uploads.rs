@@ -1,6 +1,6 @@
 //! Brings the continuous backup up to date when another member may soon lead, so that it continues the same history.
 
-use backup::{Upload, Uploader};
+use features::backup::{Upload, Uploader};
 use tokio::time::sleep;
 
 use crate::Member;

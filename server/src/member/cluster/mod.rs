@@ -17,7 +17,7 @@ mod witness_status;
 
 use std::sync::OnceLock;
 
-use backup::Uploader;
+use features::backup::Uploader;
 
 use crate::descriptors;
 use leadership::StallTransfers;

@@ -1,6 +1,7 @@
 //! Adds and removes the witness, and checks that a member can carry on with it. These checks need the network, so they
 //! precede the proposal. `state::cluster` repeats those of the membership when the entry is applied.
 
+use features::witness;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use peers::Request;
 use replication::Position;
 use replication::witness::WitnessRecord;
 use state::cluster::{GRAVEN_HEADER, Witness, validate_with_witness};
-use witness::{Identity, Location, Problem, Store};
+use features::witness::{Identity, Location, Problem, Store};
 
 use super::witness_status::WITNESS_VIEW_PATH;
 use crate::Member;

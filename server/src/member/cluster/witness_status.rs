@@ -7,7 +7,7 @@ use server_base::admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, Witn
 use base::mutants::fault;
 use peers::Request;
 use prost::Message as _;
-use witness::{Document, Problem};
+use features::witness::{Document, Problem};
 
 use crate::Member;
 use crate::witness_handle::WitnessReport;

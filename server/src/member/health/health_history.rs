@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use server_base::admin_api::gravenpb::{MemberDetails, RecentFacts};
-use diagnosis::{Counters, FailureCounts};
+use features::diagnosis::{Counters, FailureCounts};
 use base::threads::lock;
 use tokio::sync::Semaphore;
 

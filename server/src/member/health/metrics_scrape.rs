@@ -21,7 +21,7 @@ impl Member {
         init_for_member(metrics, &id);
         metrics.server_quota_backend_bytes.set(self.quota().bytes());
         self.show_membership(id);
-        for cause in diagnosis::Overload::ALL {
+        for cause in features::diagnosis::Overload::ALL {
             metrics.private.writes_delayed_total.with_label_values(&[cause.label()]);
             metrics.private.writes_rejected_total.with_label_values(&[cause.label()]);
         }

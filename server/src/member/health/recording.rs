@@ -1,5 +1,6 @@
 //! Feeds the member's diagnostic record (`usage::DiagnosticRecord`) from the counters that exist anyway.
 
+use features::limiter;
 use base::threads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -11,7 +12,7 @@ use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
 use base::threads::lock;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
-use usage::{DiagnosticRecord, Figure, Figures};
+use features::usage::{DiagnosticRecord, Figure, Figures};
 
 use crate::Member;
 

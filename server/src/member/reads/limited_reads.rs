@@ -11,7 +11,7 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use net::front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
-use limiter::{LimitedRead, Turn};
+use features::limiter::{LimitedRead, Turn};
 use base::threads::lock;
 
 use crate::Member;

@@ -14,7 +14,7 @@ use std::io;
 
 use net::front::grpc::CallId;
 use replication::{ReadGate, Reads};
-use usage::SpaceWorker;
+use features::usage::SpaceWorker;
 
 use crate::call_queue::CallQueue;
 use crate::limits::MAX_HASHES;

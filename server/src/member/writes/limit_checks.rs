@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
 use net::front::grpc::{Call, Status};
-use limiter::{ClientLimit, Put, Write, limit_roles};
+use features::limiter::{ClientLimit, Put, Write, limit_roles};
 use state::kv::{Op, QuotaCost, Txn};
 
 use crate::Member;

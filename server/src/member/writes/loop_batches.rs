@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
 use bytes::Buf;
-use diagnosis::Overload;
+use features::diagnosis::Overload;
 use net::front::grpc::CallId;
 use net::front::loops::LoopId;
 use base::mutants::fault;

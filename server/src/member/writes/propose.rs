@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
-use diagnosis::Overload;
+use features::diagnosis::Overload;
 use net::front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
 use base::mutants::fault;
 use prost::Message;

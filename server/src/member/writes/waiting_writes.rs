@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use diagnosis::Overload;
+use features::diagnosis::Overload;
 use net::front::grpc::{self, CallId, Status};
 use replication::RejectReason;
 use state::apply::rejection;

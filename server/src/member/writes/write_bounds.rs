@@ -15,7 +15,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use diagnosis::Overload;
+use features::diagnosis::Overload;
 use replication::{LARGE_PROPOSAL_BYTES, SpaceEffect};
 use state::kv::Operation;
 use state::maintenance::{MemoryEffect, MemoryPressure};

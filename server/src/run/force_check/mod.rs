@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use diagnosis::PeerProbe;
+use features::diagnosis::PeerProbe;
 use base::mutants::fault;
 use peers::Client;
 use replication::witness::is_witness;

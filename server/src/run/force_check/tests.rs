@@ -9,7 +9,7 @@ use std::sync::Arc;
 use server_base::admin_api::gravenpb::MemberFacts;
 use anyhow::ensure;
 use api::graven::MemberRecord;
-use diagnosis::{PeerState, ReplicaState};
+use features::diagnosis::{PeerState, ReplicaState};
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
 use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls, Version};

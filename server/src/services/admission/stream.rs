@@ -140,7 +140,7 @@ impl<M: Decode, H: Handler<M>> Stream for AdmittedStream<M, H> {
             Ok(caller) => {
                 self.handler.admitted(&caller);
                 if caller.is_authenticated() {
-                    usage::note_user(*id, caller.name());
+                    features::usage::note_user(*id, caller.name());
                     self.caller = caller;
                 }
                 self.handler.request(request, out);

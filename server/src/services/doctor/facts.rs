@@ -9,13 +9,13 @@ use server_base::admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, PeerFacts,
     TrafficRequest, WatcherFacts,
 };
-use backup::{Health, Risk};
-use diagnosis::{BackupRisk, ReplicaState, WitnessState, summarize_loads};
+use features::backup::{Health, Risk};
+use features::diagnosis::{BackupRisk, ReplicaState, WitnessState, summarize_loads};
 use prometheus::IntGauge;
 use replication::Lag;
 use rustix::io::Errno;
 use state::alarm::AlarmName;
-use usage::Scope;
+use features::usage::Scope;
 use wal::NextSegment;
 
 use super::field_manager::with_field_manager;
@@ -193,5 +193,5 @@ fn slow_watchers(member: &Member) -> Vec<WatcherFacts> {
 }
 
 fn client_name(name: Option<&ClientName>) -> String {
-    name.map(diagnosis::client_name).unwrap_or_default()
+    name.map(features::diagnosis::client_name).unwrap_or_default()
 }

@@ -14,7 +14,7 @@ pub(super) fn with_field_manager(mut loads: Vec<LoadFacts>, view: &View) -> Vec<
     if let Some(load) = loads.iter_mut().find(|load| load.write_bytes >= MIN_WRITE_BYTES_PER_SECOND)
         && let Some(name) = last_manager(view, &load.prefix)
     {
-        load.client += &format!("{}{name}", diagnosis::FIELD_MANAGER);
+        load.client += &format!("{}{name}", features::diagnosis::FIELD_MANAGER);
     }
     loads
 }

@@ -10,6 +10,7 @@ mod peer_facts;
 mod repeated_reads;
 mod transfers;
 
+use features::diagnosis;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -18,14 +19,14 @@ use server_base::admin_api::gravenpb::{
     MemberReport,
 };
 use api::graven::MemberRecord;
-use diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
+use features::diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
 use net::front::grpc::{Call, Outcome};
 use net::front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;
 use tokio::task::JoinSet;
-use usage::Scope;
+use features::usage::Scope;
 
 use super::admission::Admitted;
 use crate::Member;

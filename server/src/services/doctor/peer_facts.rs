@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts};
 use api::graven::MemberRecord;
-use diagnosis::PeerProbe;
+use features::diagnosis::PeerProbe;
 use peers::Request;
 use prost::Message as _;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{LoadFacts, TrafficRequest, TrafficResponse};
 use engine::{KeyRange, View};
-use usage::Scope;
+use features::usage::Scope;
 
 use crate::Member;
 
@@ -22,7 +22,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Removes the reads of the loads that do not repeat them.
 pub(super) async fn only_repeated_reads(member: &Member, mut loads: Vec<LoadFacts>) -> Vec<LoadFacts> {
     let started = member.now();
-    for load in loads.iter_mut().filter(|load| diagnosis::has_large_reads(load)) {
+    for load in loads.iter_mut().filter(|load| features::diagnosis::has_large_reads(load)) {
         let time_left = MEASURE_TIMEOUT.saturating_sub(member.elapsed(started));
         if load.read_bytes < MIN_BYTES_PER_SECOND || !is_repeated(member, load, time_left).await {
             (load.reads, load.read_bytes) = (0, 0);

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{Finding, MemberReport};
-use diagnosis::{SNAPSHOT_TRANSFER, display_name};
+use features::diagnosis::{SNAPSHOT_TRANSFER, display_name};
 
 use crate::metrics::Transfers;
 
@@ -55,7 +55,7 @@ mod tests {
         let stated = vec![(1, finding("9 MB")), (2, finding("4 MB"))];
         let members = [MemberReport { id: 2, name: "m2".to_owned(), ..MemberReport::default() }];
         let mut findings = Vec::new();
-        diagnosis::add_transfers(&mut findings, transfer_notes(stated, &members));
+        features::diagnosis::add_transfers(&mut findings, transfer_notes(stated, &members));
         let [note] = &findings[..] else { panic!("not one note") };
         assert_eq!(note.finding.cause, "m2: 4 MB.");
     }

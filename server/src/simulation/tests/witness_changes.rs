@@ -2,7 +2,7 @@
 
 use server_base::admin_api::gravenpb::witness_view::Problem;
 use api::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
-use witness::{Document, Identity};
+use features::witness::{Document, Identity};
 
 use super::Result;
 use super::snapshots::fill;

@@ -7,6 +7,7 @@
 //! GRAVEN_SEEDS=200 cargo test -p graven-server --lib witness_promise::the_loss -- --nocapture
 //! ```
 
+use features::diagnosis;
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering;
 

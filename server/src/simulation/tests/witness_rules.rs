@@ -6,7 +6,7 @@ use std::panic::catch_unwind;
 use base::mutants::WitnessFault;
 use replication::witness::{Outcome, Response, WitnessRecord};
 use replication::{Message, MessageKind, Position};
-use witness::{Document, Problem};
+use features::witness::{Document, Problem};
 
 use super::Result;
 use crate::simulation::disk_faults::Disk;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use server_base::admin_api::gravenpb::{
     MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember, RecordedSeries, TrafficSums,
 };
-use diagnosis::{Cluster, Observations, Scrape};
+use features::diagnosis::{Cluster, Observations, Scrape};
 
 pub(super) fn pages() -> Vec<Vec<u8>> {
     let page = r#"etcd_server_id{server_id="a"} 1
@@ -40,7 +40,7 @@ pub(super) fn metrics(bytes: &[u8]) {
     let failed_requests = scrape.failures().since(&Default::default());
     let details =
         vec![MemberDetails { member_id: scrape.member_id(), failed_requests, ..Default::default() }];
-    let (records, since) = (vec![record(scrape.member_id(), bytes)], diagnosis::MAX_SINCE);
+    let (records, since) = (vec![record(scrape.member_id(), bytes)], features::diagnosis::MAX_SINCE);
     let observations = Observations { details, records, since, ..Default::default() };
     let findings =
         Cluster::new(members, Vec::new()).with_observations(observations).diagnose_before_migration(&[]);

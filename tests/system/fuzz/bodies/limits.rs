@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use engine::{Options, OsFile, Store};
-use limiter::{ClientLimit, Limiter, Read, StoredLimit};
+use features::limiter::{ClientLimit, Limiter, Read, StoredLimit};
 
 const ROLE: &str = "graven-limit:each-child=/a%20/,depth=2,separator=/,read-bytes=10,keys=5,version=1";
 const TEMPORARY_ROLE: &str = "graven-limit:client=a@b,writes=1@1767225600,read-bytes=10@1767229200,version=2";

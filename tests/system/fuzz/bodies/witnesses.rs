@@ -1,6 +1,6 @@
 //! The URL of a witness, its record, and a member's file about that record.
 
-use witness::{Document, Location, Seen};
+use features::witness::{Document, Location, Seen};
 
 pub(super) fn examples() -> Vec<Vec<u8>> {
     let document = Document { generation: 12, ..Document::default() };

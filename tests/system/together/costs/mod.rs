@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use api::etcdserverpb::*;
 use engine::{PageCounts, count_pages};
-use limiter::Limiter;
+use features::limiter::Limiter;
 use test_size::sized;
 use tests::twin::Request;
 

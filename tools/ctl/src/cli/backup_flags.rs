@@ -1,6 +1,6 @@
 //! The flags that name a continuous backup, for all commands that read one.
 
-use backup::{Archive, Key, Location};
+use features::backup::{Archive, Key, Location};
 
 use super::exit::Exit;
 use super::flags::{Flag, Kind};
@@ -40,6 +40,6 @@ pub(crate) fn open_for_times(invocation: &Invocation<'_>) -> Result<Archive, Exi
     Ok(if invocation.flags.bool("ignore-clock-jumps") { archive.ignoring_clock_jumps() } else { archive })
 }
 
-pub(crate) fn bad_flag(flag: &str) -> impl Fn(backup::Error) -> Exit {
+pub(crate) fn bad_flag(flag: &str) -> impl Fn(features::backup::Error) -> Exit {
     move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
 }

@@ -1,6 +1,6 @@
 //! Finds this cluster's log in a continuous backup, for the changes that a compaction has removed.
 
-use backup::{Archive, ChangeLog};
+use features::backup::{Archive, ChangeLog};
 
 use super::super::exit::Exit;
 use super::super::flags::Flags;

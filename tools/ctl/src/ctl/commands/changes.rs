@@ -4,7 +4,7 @@ use server_base::kubernetes;
 use server_base::admin_api::gravenpb::TimeBounds;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
-use backup::{ChangeLog, Time};
+use features::backup::{ChangeLog, Time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};

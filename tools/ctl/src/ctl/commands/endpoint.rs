@@ -17,7 +17,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use bytes::Bytes;
-use diagnosis::ReplicaState;
+use features::diagnosis::ReplicaState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::io::IsTerminal;
 use std::time::Instant;

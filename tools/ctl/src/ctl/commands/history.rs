@@ -10,7 +10,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::mvccpb::Event;
-use backup::Time;
+use features::backup::Time;
 use bytes::Bytes;
 use tonic::transport::Channel;
 
@@ -39,7 +39,7 @@ pub(super) fn retry_rate_limited<T>(call: impl Fn() -> Result<T, CallError>) -> 
     loop {
         match call() {
             Err(CallError::Status(status))
-                if limiter::is_rate_rejection(status.code.into(), &status.message)
+                if features::limiter::is_rate_rejection(status.code.into(), &status.message)
                     && started.elapsed() < RATE_LIMIT_TIMEOUT =>
             {
                 std::thread::sleep(RATE_LIMIT_BACKOFF);

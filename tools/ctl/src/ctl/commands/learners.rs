@@ -1,6 +1,6 @@
 //! The gRPC metadata that Graven's learners and replicas add to etcd's calls.
 
-use diagnosis::ReplicaState;
+use features::diagnosis::ReplicaState;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
 

@@ -9,7 +9,7 @@ use super::{doctor, du, endpoint};
 use crate::cli::columns::align;
 use crate::cli::output::{note, printable};
 use server_base::admin_api::gravenpb::{self as pb, witness_client::WitnessClient};
-use diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
+use features::diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use backup::{Archive, HistoryRange, Point, Restored, Target};
+use features::backup::{Archive, HistoryRange, Point, Restored, Target};
 use serde_json::json;
 use base::text::Progress;
 

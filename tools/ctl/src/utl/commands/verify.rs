@@ -1,6 +1,6 @@
 //! The `verify` command: checks a continuous backup without restoring it.
 
-use backup::{Point, Verified};
+use features::backup::{Point, Verified};
 use serde_json::{Value, json};
 use base::text::byte_size;
 

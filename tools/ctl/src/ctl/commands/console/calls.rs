@@ -77,7 +77,7 @@ async fn exchange(session: &Session, call: &Call, body: Bytes) -> Result<String,
     let response = if call.path == "/gravenpb.Kubernetes/Decode" {
         let request = DecodeRequest::decode(&request[..])
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        console::decode(&request).encode_to_vec().into()
+        features::console::decode(&request).encode_to_vec().into()
     } else {
         send(session, call.path, request.into()).await?
     };

@@ -6,7 +6,7 @@
 use super::super::super::session::Session;
 use super::calls;
 use bytes::Bytes;
-use console::{Site, security_headers};
+use features::console::{Site, security_headers};
 use net::front::http::{HttpRequest, HttpResponse};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
-use diagnosis::DataReading;
+use features::diagnosis::DataReading;
 use futures_util::future::join_all;
 use tonic::{Code, Response, Status};
 

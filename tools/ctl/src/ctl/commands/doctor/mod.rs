@@ -14,7 +14,7 @@ mod survey;
 use std::time::Duration;
 
 use server_base::admin_api::gravenpb::finding::Severity;
-use diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
+use features::diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
@@ -112,7 +112,7 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         drop(ports);
         let cluster = cluster.with_observations(observations);
         let mut troubles = cluster.troubles(is_before_migration.then_some(&settings[..]), &ignored);
-        diagnosis::add_transfers(&mut troubles, survey.findings_of_members());
+        features::diagnosis::add_transfers(&mut troubles, survey.findings_of_members());
         troubles.retain(|trouble| !ignored.contains(&trouble.finding.code));
         Ok::<_, Exit>((cluster, troubles))
     })?;

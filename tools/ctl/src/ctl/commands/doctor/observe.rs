@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
-use diagnosis::{ClientUrlCheck, DataReading};
+use features::diagnosis::{ClientUrlCheck, DataReading};
 use futures_util::future::join_all;
 
 use super::super::super::client::Client;

@@ -2,7 +2,7 @@
 
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
-use diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
+use features::diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
 use serde_json::{Value, json};
 use base::text::byte_size;
 

@@ -18,7 +18,7 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
-use diagnosis::{Endpoint, EtcdSettings, Scrape};
+use features::diagnosis::{Endpoint, EtcdSettings, Scrape};
 use futures_util::future::join;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -248,7 +248,7 @@ impl Probe {
         let connection = self.client.dial().await?;
         let mut recorder =
             RecorderClient::new(connection.channel.clone()).max_decoding_message_size(self.client.limits().1);
-        let request = self.client.request(diagnosis::record_request(since), None);
+        let request = self.client.request(features::diagnosis::record_request(since), None);
         match self.within(recorder.read(request)).await? {
             Ok(response) => Ok(response.into_inner().members),
             Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
-use diagnosis::{Cluster, Endpoint, EtcdSettings};
+use features::diagnosis::{Cluster, Endpoint, EtcdSettings};
 use futures_util::future::{join_all, try_join_all};
 
 use super::super::super::client::Client;

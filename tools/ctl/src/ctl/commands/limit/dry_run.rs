@@ -1,5 +1,6 @@
 //! `limit set --dry-run`: who would be affected by a limit, from the recent requests of all members.
 
+use features::limiter;
 use base::text;
 use super::super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::super::exit::Exit;
@@ -10,7 +11,7 @@ use super::{amount, explain, is_unimplemented};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
 use server_base::admin_api::gravenpb::{self as pb, limit_bound::Measure, limits_client::LimitsClient};
-use limiter::{Affected, Limit};
+use features::limiter::{Affected, Limit};
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -41,7 +41,7 @@ impl Row {
     fn expiry(&self) -> String {
         let Some(seconds) = self.remaining_seconds else { return "never".to_owned() };
         let then = self.permanent_max.map(|max| format!(", then {}", amount::show(self.kind, max)));
-        format!("in {}{}", diagnosis::duration(seconds.saturating_mul(1_000_000)), then.unwrap_or_default())
+        format!("in {}{}", features::diagnosis::duration(seconds.saturating_mul(1_000_000)), then.unwrap_or_default())
     }
 }
 

@@ -31,7 +31,7 @@ mod source;
 
 use std::collections::HashSet;
 
-use backup::Target;
+use features::backup::Target;
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};

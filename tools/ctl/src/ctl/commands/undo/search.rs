@@ -7,7 +7,7 @@ use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
 use server_base::admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
-use backup::{ChangeLog, Target, Time};
+use features::backup::{ChangeLog, Target, Time};
 use bytes::Bytes;
 use server_base::kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
-use backup::{Target, Time};
+use features::backup::{Target, Time};
 use engine::{OsFile, Store, View};
 use state::snapshot::Compacted;
 

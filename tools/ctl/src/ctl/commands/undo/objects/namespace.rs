@@ -5,7 +5,7 @@
 
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
-use backup::Target;
+use features::backup::Target;
 use server_base::kubernetes::DeletionId;
 use prost::Message as _;
 

@@ -1,0 +1,129 @@
+//! Writes checkpoints and deletes expired objects.
+//!
+//! The writer lists its history periodically, and writes a checkpoint if none reaches the log's end or is recent.
+//!
+//! A checkpoint holds a view, for which a requested defragmentation would wait. So it starts again after that.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tracing::info;
+
+use crate::backup::catalog::{Catalog, Listed};
+use crate::backup::checkpoint;
+use crate::backup::clock::micros;
+use crate::backup::error::{Error, Result};
+use crate::backup::point::Time;
+use crate::backup::remote::Remote;
+use crate::backup::retention;
+use crate::backup::shared::{BackupState, Task, WriterSession};
+
+/// Maximum time between two rounds.
+const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// The backoff doubles with each consecutive failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A log larger than both its checkpoint and this size triggers a new checkpoint, to keep restores short.
+const MAX_LOG_BYTES: u64 = 256 << 20;
+/// The next checkpoint is not abandoned, or frequent defragmentations would prevent all of them.
+const MAX_ABANDONED: u32 = 3;
+
+pub(crate) struct Checkpointer {
+    shared: Arc<BackupState>,
+    remote: Remote,
+    /// The session in which the last round ran.
+    session_id: Option<u64>,
+    /// An uptime.
+    due: Time,
+    backoff: Duration,
+    /// The consecutive checkpoints that were abandoned.
+    abandoned: Cell<u32>,
+}
+
+impl Checkpointer {
+    pub(crate) fn new(shared: Arc<BackupState>, remote: Remote) -> Checkpointer {
+        Checkpointer {
+            shared,
+            remote,
+            session_id: None,
+            due: Time(0),
+            backoff: INITIAL_BACKOFF,
+            abandoned: Cell::new(0),
+        }
+    }
+
+    /// Runs a round if one is due or a new session has started.
+    pub(crate) fn poll(&mut self) {
+        let Some(session) = self.shared.session() else { return self.shared.report(Task::Checkpoints, None) };
+        if self.shared.buffer.reader.is_erasing() {
+            return;
+        }
+        let clock = &self.shared.buffer.clock;
+        if self.session_id.replace(session.id) == Some(session.id) && clock.uptime() < self.due {
+            return;
+        }
+        let result = self.round(&session);
+        self.shared.report(Task::Checkpoints, result.as_ref().err());
+        self.backoff = if result.is_ok() { INITIAL_BACKOFF } else { MAX_BACKOFF.min(2 * self.backoff) };
+        self.due = clock.uptime().plus(micros(result.unwrap_or(self.backoff)));
+    }
+
+    /// Returns the time until the next round.
+    pub(crate) fn round(&self, session: &WriterSession) -> Result<Duration> {
+        let (options, clock) = (&self.shared.options, &*self.shared.buffer.clock);
+        let interval = options.checkpoint_interval.min(options.retention);
+        let catalog = Catalog::read(&self.remote, &session.history)?;
+        let newest = catalog.complete().next_back().filter(|newest| {
+            newest.at.index >= session.digest.since
+                && catalog.reachable_end(newest.at).index >= session.stored.index
+        });
+        self.shared.update_session(session, |session| session.has_checkpoint = newest.is_some());
+        // Delete first to free space, but still write checkpoints if the store forbids deletes.
+        let deleted = retention::delete_expired(&self.remote, &catalog, session, options.retention, clock);
+        self.shared.report(Task::Retention, deleted.err().as_ref());
+        let recent = newest.filter(|newest| {
+            bytes(catalog.chain(newest.at)) <= bytes(newest.parts.iter().copied()).max(MAX_LOG_BYTES)
+        });
+        let left = recent.and_then(|newest| {
+            let age = Duration::from_micros(session.timeline.now(clock).0.abs_diff(newest.at.time.0));
+            // An unchanged store is copied only once in each retention period.
+            let is_unchanged = newest.at.index >= self.shared.buffer.recent().end().index;
+            if is_unchanged { options.retention } else { interval }
+                .checked_sub(age)
+                .filter(|left| !left.is_zero())
+        });
+        if left.is_none() {
+            let (reader, abandoned) = (self.shared.buffer.reader.clone(), self.abandoned.take());
+            let is_abandoned = move || abandoned < MAX_ABANDONED && reader.is_erasing();
+            match self.remote.abandoning_if(is_abandoned.clone(), || self.write_checkpoint(session)) {
+                Err(Error::Remote { .. }) if is_abandoned() => {
+                    info!("the checkpoint of the backup starts again after the defragmentation");
+                    self.abandoned.set(abandoned + 1);
+                    return Ok(Duration::ZERO);
+                }
+                result => result?,
+            }
+        }
+        Ok(left.unwrap_or(interval).min(interval).min(MAX_ROUND_INTERVAL))
+    }
+
+    fn write_checkpoint(&self, session: &WriterSession) -> Result<()> {
+        let (started, history) = (Instant::now(), &session.history);
+        let at = checkpoint::write(&self.shared.buffer, &session.timeline, |name, part| {
+            let name = name.path(history);
+            match self.shared.session() {
+                Some(now) if now.history == *history => self.shared.put(&self.remote, &name, part),
+                _ => Err(Error::object(&name, "was abandoned: this member no longer writes that history")),
+            }
+        })?;
+        info!(history, revision = at.revision, took = ?started.elapsed(), "wrote a checkpoint of the backup");
+        self.shared.state().health.checkpoints += 1;
+        self.shared.update_session(session, |session| session.has_checkpoint = true);
+        Ok(())
+    }
+}
+
+fn bytes(objects: impl Iterator<Item = Listed>) -> u64 {
+    objects.map(|(_, bytes)| bytes).fold(0, u64::saturating_add)
+}

@@ -1,0 +1,268 @@
+//! One small object with conditional writes, for the record of a witness. It shares the backup's endpoints, credentials
+//! and TLS, but has short timeouts and leaves retries to its caller.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, Either, select};
+use object_store::client::HttpConnector;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use base::threads::lock;
+
+use crate::backup::backoff::{RetryPolicy, Transient, causes};
+use crate::backup::clock::Clock;
+use crate::backup::location::{Backend, Cloud, Location};
+use crate::backup::pools::Pools;
+use crate::backup::retrying_client::RetryingConnector;
+use crate::backup::settings::{Settings, error_code};
+use crate::backup::transport::Transport;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The first request also connects, and may have to fetch credentials.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Some stores accept one write a second for each object, and reject more with status 429.
+const THROTTLE_BACKOFF: Duration = Duration::from_secs(1);
+/// S3 may reject all of several concurrent writes with status 409. Each waits a random part of this, which doubles.
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_WRITE_RETRIES: u32 = 4;
+/// Enough for a response with credentials.
+const MAX_RESPONSE_BYTES: u64 = 256 << 10;
+
+/// The object that a bucket's [`Location`] names. Its calls need a tokio runtime.
+pub struct ConditionalObject {
+    location: Location,
+    ca_flag: &'static str,
+    ca_file: Option<PathBuf>,
+    variables: Vec<(String, String)>,
+    clock: Arc<dyn Clock>,
+    /// Replaces the network in tests.
+    transport: Option<Arc<dyn HttpConnector>>,
+    connection: Mutex<Option<Arc<Connection>>>,
+}
+
+/// Why a request has failed. No text contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObjectError {
+    /// A variable or a profile is invalid.
+    Setting(String),
+    /// The store rejects the credentials.
+    Denied(String),
+    /// The bucket or container does not exist.
+    NoBucket(String),
+    /// Any other failure. A write may have taken effect.
+    Failed(String),
+    /// The object is longer than the caller accepts.
+    TooLong,
+    /// The store did not name the object's version.
+    NoVersion,
+}
+
+struct Connection {
+    store: Box<dyn ObjectStore>,
+    cloud: Cloud,
+    path: Path,
+    settings: Settings,
+    /// That of its [`Pools`], and the last one that has got a response.
+    generation: Arc<AtomicU64>,
+    served_generation: AtomicU64,
+}
+
+/// What a request has found or written.
+enum Reply {
+    Object { bytes: Vec<u8>, version: UpdateVersion },
+    Nothing,
+    TooLong,
+    Throttled,
+    Conflict,
+}
+
+impl ConditionalObject {
+    /// Does no I/O. `ca_flag` is the name of `ca_file` in messages.
+    pub fn new(location: Location, ca_flag: &'static str, ca_file: Option<PathBuf>) -> ConditionalObject {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+        let clock = crate::backup::clock::system();
+        let connection = Mutex::default();
+        ConditionalObject { location, ca_flag, ca_file, variables, clock, transport: None, connection }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn simulated(
+        self,
+        variables: Vec<(String, String)>,
+        clock: Arc<dyn Clock>,
+        transport: Arc<dyn HttpConnector>,
+    ) -> ConditionalObject {
+        ConditionalObject { variables, clock, transport: Some(transport), ..self }
+    }
+
+    /// Returns the contents and the version, or `None` if there is no object.
+    pub async fn read(&self, max_bytes: u64) -> Result<Option<(Vec<u8>, String)>, ObjectError> {
+        let connection = self.connection()?;
+        match self.send(&connection, Box::pin(connection.get(max_bytes))).await? {
+            Reply::Object { bytes, version } => Ok(Some((bytes, connection.version(version)?))),
+            Reply::TooLong => Err(ObjectError::TooLong),
+            Reply::Nothing | Reply::Throttled | Reply::Conflict => Ok(None),
+        }
+    }
+
+    /// Writes if the object has the `expected` version, where `None` means that there is no object. Returns the new
+    /// version, or `None` if the condition has failed.
+    ///
+    /// Only a write that the store has rejected as too frequent or as concurrent is repeated.
+    pub async fn write(&self, bytes: &[u8], expected: Option<&str>) -> Result<Option<String>, ObjectError> {
+        let connection = self.connection()?;
+        let mut retries = 0;
+        loop {
+            let (backoff, why) =
+                match self.send(&connection, Box::pin(connection.put(bytes, expected))).await? {
+                    Reply::Object { version, .. } => return connection.version(version).map(Some),
+                    Reply::Throttled => (THROTTLE_BACKOFF, "too frequent (status 429)"),
+                    Reply::Conflict => {
+                        let jitter = u32::from(RandomState::new().hash_one(()) as u8);
+                        (CONFLICT_BACKOFF * (jitter << retries) / 256, "conflicting (status 409)")
+                    }
+                    Reply::Nothing | Reply::TooLong => {
+                        // MinIO closes the connection after a failed condition, and does not announce that.
+                        connection.generation.fetch_add(1, Ordering::Relaxed);
+                        return Ok(None);
+                    }
+                };
+            if retries == MAX_WRITE_RETRIES {
+                return Err(ObjectError::Failed(format!("the store rejects writes as {why}")));
+            }
+            retries += 1;
+            self.clock.sleep(backoff).await;
+        }
+    }
+
+    /// Deletes the object, if there is one.
+    pub async fn delete(&self) -> Result<(), ObjectError> {
+        let connection = self.connection()?;
+        self.send(&connection, Box::pin(connection.delete())).await.map(drop)
+    }
+
+    async fn send(
+        &self,
+        connection: &Connection,
+        request: BoxFuture<'_, object_store::Result<Reply>>,
+    ) -> Result<Reply, ObjectError> {
+        let generation = connection.generation.load(Ordering::Relaxed);
+        let is_connected = connection.served_generation.load(Ordering::Relaxed) == generation;
+        let timeout = if is_connected { REQUEST_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
+        let error = match select(request, self.clock.sleep(timeout)).await {
+            Either::Left((Ok(reply), _)) => {
+                connection.served_generation.store(generation, Ordering::Relaxed);
+                return Ok(reply);
+            }
+            Either::Left((Err(error), _)) => {
+                // The keys may have been rotated. S3 reports an expired token with status 400.
+                if !causes(&error).any(|cause| cause.is::<Transient>()) {
+                    *lock(&self.connection) = None;
+                }
+                let why = connection.settings.describe(&error).replace("--backup-ca-file", self.ca_flag);
+                match error {
+                    object_store::Error::PermissionDenied { .. }
+                    | object_store::Error::Unauthenticated { .. } => ObjectError::Denied(why),
+                    _ if lacks_bucket(&error) => ObjectError::NoBucket(why),
+                    _ => ObjectError::Failed(why),
+                }
+            }
+            Either::Right(_) => ObjectError::Failed(format!("no response within {timeout:?}")),
+        };
+        // Other pooled connections may be dead too.
+        connection.generation.fetch_add(1, Ordering::Relaxed);
+        Err(error)
+    }
+
+    fn connection(&self) -> Result<Arc<Connection>, ObjectError> {
+        let mut cached = lock(&self.connection);
+        if let Some(connection) = &*cached {
+            return Ok(Arc::clone(connection));
+        }
+        let Backend::Bucket { cloud, bucket, prefix } = &self.location.backend else {
+            return Err(ObjectError::Setting("a directory has no conditional writes".to_owned()));
+        };
+        let invalid = |error: crate::backup::error::Error| ObjectError::Setting(error.to_string());
+        let settings =
+            Settings::of(*cloud, self.variables.iter().cloned()).with_profile().map_err(invalid)?;
+        let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", PathBuf::from(file)));
+        let ca_file = self.ca_file.clone().map(|file| (self.ca_flag, file)).or_else(by_variable);
+        let transport = self.transport.clone().unwrap_or_else(|| Arc::new(Transport { ca_file }));
+        let (generation, served_generation) = (Arc::default(), AtomicU64::new(u64::MAX));
+        let transport = Arc::new(Pools { transport, generation: Arc::clone(&generation) });
+        let mut policy = RetryPolicy::new(Arc::clone(&self.clock), Duration::ZERO, |_| {});
+        policy.max_response_bytes = MAX_RESPONSE_BYTES;
+        let policy = Arc::new(policy);
+        let store =
+            settings.connect(*cloud, bucket, RetryingConnector { transport, policy }).map_err(invalid)?;
+        let (cloud, path) = (*cloud, prefix.clone());
+        let connection = Connection { store, cloud, path, settings, generation, served_generation };
+        Ok(Arc::clone(cached.insert(Arc::new(connection))))
+    }
+}
+
+impl Connection {
+    async fn get(&self, max_bytes: u64) -> object_store::Result<Reply> {
+        let found = match self.store.get(&self.path).await {
+            Err(object_store::Error::NotFound { .. }) => return Ok(Reply::Nothing),
+            found => found?,
+        };
+        if found.meta.size > max_bytes {
+            return Ok(Reply::TooLong);
+        }
+        let version = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: found.meta.version.clone() };
+        Ok(Reply::Object { bytes: found.bytes().await?.to_vec(), version })
+    }
+
+    async fn put(&self, bytes: &[u8], expected: Option<&str>) -> object_store::Result<Reply> {
+        // Each cloud reads only its own field.
+        let mode = match expected.map(str::to_owned) {
+            None => PutMode::Create,
+            version => PutMode::Update(UpdateVersion { e_tag: version.clone(), version }),
+        };
+        match self.store.put_opts(&self.path, bytes.to_vec().into(), mode.into()).await {
+            Ok(written) => Ok(Reply::Object { bytes: Vec::new(), version: written.into() }),
+            // This is status 409, or wraps the failed condition of a creation. For that, Azure itself uses 409.
+            Err(object_store::Error::AlreadyExists { source, .. })
+                if expected.is_some() || (self.cloud == Cloud::S3 && !source.is::<object_store::Error>()) =>
+            {
+                Ok(Reply::Conflict)
+            }
+            Err(object_store::Error::Precondition { .. } | object_store::Error::AlreadyExists { .. }) => {
+                Ok(Reply::Nothing)
+            }
+            Err(error) if is_throttled(&error) => Ok(Reply::Throttled),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn delete(&self) -> object_store::Result<Reply> {
+        match self.store.delete(&self.path).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(Reply::Nothing),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The name that this cloud's conditions use. It must fit into a header.
+    fn version(&self, version: UpdateVersion) -> Result<String, ObjectError> {
+        let name = if self.cloud == Cloud::Google { version.version } else { version.e_tag };
+        let is_valid = |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic());
+        name.filter(is_valid).ok_or(ObjectError::NoVersion)
+    }
+}
+
+/// The library quotes the store's error document.
+fn lacks_bucket(error: &object_store::Error) -> bool {
+    causes(error)
+        .any(|cause| matches!(error_code(&cause.to_string()), Some("NoSuchBucket" | "ContainerNotFound")))
+}
+
+fn is_throttled(error: &object_store::Error) -> bool {
+    let failure = causes(error).find_map(|cause| cause.downcast_ref::<Transient>());
+    failure.is_some_and(|failure| failure.is_throttled)
+}

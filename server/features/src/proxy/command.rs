@@ -1,0 +1,96 @@
+//! The command line: picks a proxy, starts it and stops it.
+
+use base::text;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use server_base::pflag::{FlagError, Flags};
+
+use crate::proxy::config::{DEFINITIONS, Definition, GATEWAY};
+use crate::proxy::gateway::Gateway;
+use crate::proxy::grpc::GrpcProxy;
+use crate::proxy::{Error, io_thread};
+
+/// What a command line asks for.
+#[derive(Debug)]
+pub enum Parsed {
+    /// The first argument does not name a proxy.
+    NoProxy,
+    /// Print this text to standard output.
+    Help(String),
+    /// Print this text to standard error, and fail.
+    Invalid(String),
+    /// Start a proxy.
+    Run(Command),
+}
+
+/// A proxy and its flags.
+#[derive(Debug)]
+pub struct Command {
+    definition: &'static Definition,
+    flags: Flags,
+}
+
+/// A running proxy.
+pub struct Proxy(Running);
+
+enum Running {
+    Gateway(Gateway),
+    Grpc(GrpcProxy),
+}
+
+/// Parses the arguments after the name of the binary.
+pub fn parse(args: impl IntoIterator<Item = OsString>) -> Parsed {
+    let mut args = args.into_iter().map(OsString::into_vec);
+    let name = args.next().unwrap_or_default();
+    let Some(definition) = DEFINITIONS.iter().find(|known| known.name.as_bytes() == name) else {
+        return Parsed::NoProxy;
+    };
+    let mut flags = Flags::new(definition.flags);
+    let reason = match flags.parse(&args.collect::<Vec<_>>()).as_deref() {
+        Ok([word]) if word == b"start" => return Parsed::Run(Command { definition, flags }),
+        Ok([]) => "the command \"start\" is missing".to_owned(),
+        Ok([word, extra, ..]) if word == b"start" => format!("unexpected argument {}", text::quote(extra)),
+        Ok([word, ..]) => format!("unknown command {}", text::quote(word)),
+        Err(FlagError::Bad(reason)) => reason.clone(),
+        Err(FlagError::Help) => return Parsed::Help(help(definition)),
+    };
+    Parsed::Invalid(format!("Error: {reason}\nRun 'graven {} start --help' for usage.", definition.name))
+}
+
+fn help(Definition { name, about, flags }: &Definition) -> String {
+    let table = server_base::pflag::flag_table(&flags.iter().collect::<Vec<_>>(), Some("help for start"));
+    format!("{about}\n\nUsage:\n  graven {name} start [flags]\n\nFlags:\n{table}")
+}
+
+impl Command {
+    /// The level at which the caller starts the log.
+    pub fn log_level(&self) -> &'static str {
+        if self.definition.name != GATEWAY && self.flags.bool("debug") { "debug" } else { "info" }
+    }
+
+    /// Returns when the proxy accepts clients. It does not wait for a member.
+    pub fn start(&self) -> Result<Proxy, Error> {
+        self.start_with(net::front::loops::Loops::cores(), &|| {})
+    }
+
+    /// Like [`Command::start`]. A gRPC proxy gets this many event loops, instead of one for each core of the machine.
+    /// It calls `on_ready` before it opens a port, and so before any probe can pass.
+    pub fn start_with(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
+        let runtime = io_thread::start()?;
+        Ok(Proxy(match self.definition.name {
+            GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime, on_ready)?),
+            _ => Running::Grpc(GrpcProxy::start(&self.flags, &runtime, loops, on_ready)?),
+        }))
+    }
+}
+
+impl Proxy {
+    /// Stops accepting clients. The gRPC proxy also waits for the calls in flight. The process must exit afterward.
+    pub fn stop(self) {
+        match self.0 {
+            Running::Gateway(gateway) => gateway.stop(),
+            Running::Grpc(proxy) => proxy.stop(),
+        }
+    }
+}

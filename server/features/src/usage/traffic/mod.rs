@@ -1,0 +1,156 @@
+//! Recent reads and writes by prefix.
+//!
+//! The statistics keep weighted samples of requests, and no table of prefixes. So their memory does not depend on the
+//! number of prefixes, and each report can choose its own prefix, separator and rights.
+
+mod intervals;
+mod rows;
+mod sampler;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::sync::{Arc, Mutex};
+
+use server_base::admin_api::gravenpb as pb;
+use base::threads::lock;
+
+use intervals::Intervals;
+pub(crate) use sampler::Sampler;
+
+use crate::usage::limits::{MAX_TRAFFIC_SECONDS, or_default};
+use crate::usage::request_key::RequestKey;
+use crate::usage::scope::Scope;
+
+const DEFAULT_SECONDS: usize = 10;
+const SHORT_STEP_MS: u64 = 2000;
+const LONG_STEP_MS: u64 = MAX_TRAFFIC_SECONDS as u64 * 1000 / Intervals::KEPT;
+/// The samples in a step. An eighth of a step's load is known to 3%, or better.
+const SHORT_STEP_SAMPLES: usize = 256;
+/// The samples in a new long step, and in all of them. So the memory stops growing after eight minutes, and after an
+/// hour each step has about 128.
+const LONG_STEP_SAMPLES: usize = 1024;
+const ALL_LONG_STEP_SAMPLES: usize = 8 * LONG_STEP_SAMPLES;
+/// Further samples are lost if nothing collects them.
+const MAX_UNCOLLECTED: usize = 32 << 10;
+/// The bytes that load a member as much as one request.
+const BYTES_PER_REQUEST: f64 = 4096.0;
+
+/// Reads, writes, read bytes and written bytes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Sums([f64; 4]);
+
+impl Sums {
+    pub(crate) fn of_requests(count: u32, is_write: bool, bytes_each: usize) -> Sums {
+        let (count, bytes) = (f64::from(count), f64::from(count) * bytes_each as f64);
+        Sums(if is_write { [0.0, count, 0.0, bytes] } else { [count, 0.0, bytes, 0.0] })
+    }
+
+    fn load(&self) -> f64 {
+        let [reads, writes, read_bytes, write_bytes] = self.0;
+        reads + writes + (read_bytes + write_bytes) / BYTES_PER_REQUEST
+    }
+
+    fn add(&mut self, other: &Sums) {
+        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
+    }
+
+    fn scale(&mut self, factor: f64) {
+        self.0 = self.0.map(|sum| sum * factor);
+    }
+
+    pub(crate) fn to_message(self) -> pb::TrafficSums {
+        let [reads, writes, read_bytes, write_bytes] = self.0.map(|sum| sum.round() as u64);
+        pb::TrafficSums { reads, writes, read_bytes, write_bytes }
+    }
+}
+
+/// Requests of one client for one key.
+#[derive(Clone)]
+pub(crate) struct Sample {
+    pub(crate) key: Arc<RequestKey>,
+    pub(crate) client: Arc<pb::ClientName>,
+    pub(crate) sums: Sums,
+}
+
+impl Sample {
+    fn identity(&self) -> (&RequestKey, &str, &str) {
+        (&self.key, &self.client.address, &self.client.user)
+    }
+}
+
+/// Times are milliseconds since the statistics were created.
+pub(crate) struct Traffic {
+    /// The only lock that the event loops take.
+    uncollected: Mutex<Vec<Sample>>,
+    /// The same samples in short and in long steps.
+    intervals: Mutex<[Intervals; 2]>,
+    /// The same samples until the next frame of the record takes them.
+    pub(crate) unrecorded: Mutex<Vec<Sample>>,
+}
+
+impl Default for Traffic {
+    fn default() -> Traffic {
+        let intervals = [
+            Intervals::new(SHORT_STEP_MS, SHORT_STEP_SAMPLES, SHORT_STEP_SAMPLES * Intervals::KEPT as usize),
+            Intervals::new(LONG_STEP_MS, LONG_STEP_SAMPLES, ALL_LONG_STEP_SAMPLES),
+        ];
+        Traffic {
+            uncollected: Mutex::default(),
+            intervals: Mutex::new(intervals),
+            unrecorded: Mutex::default(),
+        }
+    }
+}
+
+impl Traffic {
+    pub(crate) fn record(&self, sample: Sample) {
+        let mut uncollected = lock(&self.uncollected);
+        if uncollected.len() < MAX_UNCOLLECTED {
+            uncollected.push(sample);
+        }
+    }
+
+    /// Assigns the recorded samples to the current time.
+    pub(crate) fn collect(&self, now_ms: u64) {
+        let mut intervals = lock(&self.intervals);
+        let samples = std::mem::take(&mut *lock(&self.uncollected));
+        intervals.iter_mut().for_each(|intervals| intervals.add(&samples, now_ms));
+        let mut unrecorded = lock(&self.unrecorded);
+        unrecorded.extend(samples);
+        if unrecorded.len() > 4 * SHORT_STEP_SAMPLES {
+            intervals::reduce(&mut unrecorded, SHORT_STEP_SAMPLES, &Cell::new(now_ms));
+        }
+    }
+
+    /// The response without its header and `start_ms`.
+    pub(crate) fn report(
+        &self,
+        request: &pb::TrafficRequest,
+        scope: &Scope,
+        now_ms: u64,
+    ) -> pb::TrafficResponse {
+        self.collect(now_ms);
+        let window_ms = or_default(request.seconds, DEFAULT_SECONDS) as u64 * 1000;
+        let both = lock(&self.intervals);
+        let intervals = &both[usize::from(window_ms > SHORT_STEP_MS * Intervals::KEPT)];
+        let (step_ms, first) = (intervals.step_ms, now_ms.saturating_sub(window_ms) / intervals.step_ms);
+        let steps = (now_ms / step_ms - first + 1) as usize;
+        let below =
+            intervals.since(first).filter(|(_, sample)| sample.key.bytes.starts_with(&request.prefix));
+        // Another thread may have collected at a later time.
+        let mut samples: Vec<_> = below.map(|(step, sample)| (step.min(steps - 1), sample.clone())).collect();
+        drop(both);
+        samples.retain(|(_, sample)| sample.key.is_visible(scope));
+        let (rows, total) = rows::group(&samples, request, scope, steps);
+        let duration_ms = (now_ms - first * step_ms).max(1);
+        pb::TrafficResponse {
+            rows,
+            total: Some(total),
+            duration_ms,
+            step_ms,
+            ..pb::TrafficResponse::default()
+        }
+    }
+}
