@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use measure::Stop;
+use crate::measure::Stop;
 
 use crate::client::{Client, Events, Failure, Method, Outcome, Until};
 use crate::error::{Error, Result};

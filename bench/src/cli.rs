@@ -1,14 +1,15 @@
 //! The command line.
 
+use crate::measure;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use measure::note;
+use crate::measure::note;
 
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
 use crate::recording::record;
-use crate::{cold, compare, etcd_flags, local_cluster, preset, report, server, ssd, storage};
+use crate::{cold, compare, etcd_flags, local_cluster, preset, report, server, ssd_command, storage};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -60,7 +61,7 @@ enum Command {
     /// Drives an SSD through the engine: durable commits and uncached reads, their share of the device's ceilings, and
     /// the limit of each.
     #[command(after_help = SSD_HELP)]
-    Ssd(Box<::ssd::Arguments>),
+    Ssd(Box<crate::ssd::Arguments>),
     /// Measures the WAL and the engine without a network, and compares the results with their goals.
     #[command(after_help = storage::rows_help())]
     Storage(Box<storage::Arguments>),
@@ -163,7 +164,7 @@ pub fn run() -> ExitCode {
         Command::Replay(load) => Plan::replay(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
-        Command::Ssd(arguments) => ssd::run(&arguments),
+        Command::Ssd(arguments) => ssd_command::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => local_cluster::run(&arguments),

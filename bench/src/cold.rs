@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use clap::{Args, ValueEnum, value_parser};
-use measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
+use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
 use prost::Message;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use measure::report::Page;
-use measure::{Timeline, hdr_log, write_output};
+use crate::measure::report::Page;
+use crate::measure::{Timeline, hdr_log, write_output};
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};

@@ -1,5 +1,6 @@
 //! The errors of `graven-bench`. Each message is one line with the problem and a remedy.
 
+use crate::measure;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -58,7 +59,7 @@ impl Error {
         matches!(self, Error::Interrupted | Error::Measure(measure::Error::Interrupted))
     }
 
-    /// Builds an [`measure::Error::Io`] in `map_err`.
+    /// Builds an [`crate::measure::Error::Io`] in `map_err`.
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.to_owned();
         move |source| measure::Error::Io { what, path, source }.into()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use measure::Stop;
+use crate::measure::Stop;
 use rustls::ClientConfig;
 
 use crate::client::{Endpoint, Target, log_in};

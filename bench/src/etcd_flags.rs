@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use measure::note;
+use crate::measure::note;
 
 use crate::error::{Error, Result};
 use crate::etcd_defaults::{is_for_etcd, missing, value_of};

@@ -1,5 +1,7 @@
 //! The `graven-bench` binary, and the loads that `gravenctl` and `graven-disk` share with it.
 
+pub mod measure;
+pub mod ssd;
 mod activity;
 mod calls;
 mod cli;
@@ -24,7 +26,7 @@ mod recording;
 mod report;
 mod scrape;
 mod server;
-mod ssd;
+mod ssd_command;
 mod stages;
 mod storage;
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{DirOwner, Reserve, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
+use crate::measure::{DirOwner, Reserve, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
 
 use crate::client::Target;
 use crate::error::{Error, Result};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use measure::machine::status_bytes;
+use crate::measure::machine::status_bytes;
 use rustix::process::Pid;
 
 /// The resource usage of a process, or the sum over several.

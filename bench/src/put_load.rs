@@ -1,11 +1,12 @@
 //! `graven-bench put --clients N` as a library, so that `graven-disk` makes the same measurement. Connections, keys,
 //! values and all other settings are that command's defaults.
 
+use crate::measure;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Parser;
-use measure::{Latencies, Progress, Stop};
+use crate::measure::{Latencies, Progress, Stop};
 
 use crate::error::{Error, Result};
 use crate::load::{self, Ending, Kind, LoadArguments, Plan, Process};
@@ -53,7 +54,7 @@ impl PutLoad {
     /// Runs the load for its whole duration.
     ///
     /// # Errors
-    /// [`measure::Error::Interrupted`] after a stop signal. Any failure during the load is also an error, because
+    /// [`crate::measure::Error::Interrupted`] after a stop signal. Any failure during the load is also an error, because
     /// partial results are not comparable.
     pub fn run(&self, stop: &Stop, progress: &mut Progress) -> measure::Result<PutFigures> {
         let plan = self.plan().map_err(to_measure_error)?;

@@ -1,9 +1,10 @@
 //! `report`: shows the results in a file that `--json` wrote.
 
+use crate::ssd;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use measure::{Format, SavedReport, check_outputs_beside, read_text};
+use crate::measure::{Format, SavedReport, check_outputs_beside, read_text};
 
 use crate::document::{Document, FORMAT, VERSION, write_json, write_log, write_page};
 use crate::error::{Error, Result};

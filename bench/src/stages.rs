@@ -3,7 +3,7 @@
 //! Only one core at a time runs a stage. So a stage that needs 2 us for a write allows at most 500,000 writes a second,
 //! on any number of such cores.
 
-use measure::{median, units};
+use crate::measure::{median, units};
 use serde::{Deserialize, Serialize};
 use base::text::Series;
 

@@ -1,8 +1,8 @@
 //! The top of the page of `endure`: the steady IOPS, the other key figures, and every reason to doubt them.
 
-use measure::Tone;
-use measure::report::{Fact, Verdict as Banner};
-use measure::units::{bytes, micros, rounded};
+use bench::measure::Tone;
+use bench::measure::report::{Fact, Verdict as Banner};
+use bench::measure::units::{bytes, micros, rounded};
 
 use crate::document::{Document, Verdict};
 use crate::endurance::{AMPLIFICATION_NOTE, Endurance, LoadResult, years_text};

@@ -41,6 +41,7 @@ mod terminal;
 mod verdict;
 mod watch;
 
+use bench::measure;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -48,7 +49,7 @@ use arguments::{Cli, Command};
 use clap::{CommandFactory, Parser};
 use document::Fitness;
 use honesty::Judgment;
-use measure::note;
+use bench::measure::note;
 use outcome::Outcome;
 
 /// Runs one command line. The first of `args` is the name of the binary.

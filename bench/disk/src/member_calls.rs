@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use engine::{File as _, OsFile};
-use measure::{BLOCK, Error, Result};
+use bench::measure::{BLOCK, Error, Result};
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 

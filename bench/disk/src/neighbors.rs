@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant, SystemTime};
 
-use measure::disks::DeviceStack;
-use measure::{DirLocation, printable, read_trimmed, units};
+use bench::measure::disks::DeviceStack;
+use bench::measure::{DirLocation, printable, read_trimmed, units};
 use rustix::fs::{major, minor};
 
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -1,5 +1,6 @@
 //! Exit codes.
 
+use bench::measure;
 use std::process::ExitCode;
 
 /// The shell's exit code for SIGINT.

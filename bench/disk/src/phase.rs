@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use measure::{Stop, WorkDir};
+use bench::measure::{Stop, WorkDir};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use measure::report::{Block, Fact, Page, Section};
-use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
+use bench::measure::report::{Block, Fact, Page, Section};
+use bench::measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
 use super::outcome::Outcome;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use honesty::Durability;
-use measure::{
+use bench::measure::{
     Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Storage, Table,
     WorkDir, free_bytes, guard, note, parse_duration, print_line, public_path, units,
 };
@@ -162,7 +162,7 @@ fn measure_rates(dir: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -
     for offset in (0..file_bytes).step_by(CHUNK_BYTES) {
         stop.check()?;
         // No two blocks are equal, in case the device deduplicates.
-        for block in chunk.as_mut_slice().chunks_mut(measure::BLOCK) {
+        for block in chunk.as_mut_slice().chunks_mut(bench::measure::BLOCK) {
             block[..8].copy_from_slice(&offset.to_le_bytes());
         }
         file.write_all_at(chunk.as_slice(), offset).map_err(Error::io("write", path))?;

@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use measure::disks::DeviceStack;
-use measure::units::seconds;
-use measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
+use bench::measure::disks::DeviceStack;
+use bench::measure::units::seconds;
+use bench::measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
 use crate::document::{Kind, Measurement, Verdict};
 use crate::neighbors::io_counter;

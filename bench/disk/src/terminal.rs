@@ -1,6 +1,6 @@
 //! Text formatting for the terminal.
 
-use measure::units::number;
+use bench::measure::units::number;
 
 /// Formats a duration roughly, in seconds or minutes.
 pub(crate) fn time_text(time: std::time::Duration) -> String {

@@ -3,6 +3,6 @@
 use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
-    measure::install_cleanup_hook();
+    bench::measure::install_cleanup_hook();
     bench::run()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
-use measure::check_outputs_beside;
+use crate::measure::check_outputs_beside;
 
 use super::command::{Command, check_dir, make_names_unique};
 use super::cores::Cores;

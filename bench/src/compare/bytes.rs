@@ -12,7 +12,7 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, StatusRequest,
     StatusResponse,
 };
-use measure::{Stop, Table, median, units};
+use crate::measure::{Stop, Table, median, units};
 use serde::{Deserialize, Serialize};
 
 use super::disks::Disks;

@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use measure::machine::{Counters, Device, Machine, WriteCache};
-use measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, guard};
+use crate::measure::machine::{Counters, Device, Machine, WriteCache};
+use crate::measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, guard};
 
 use super::arguments::Arguments;
 use super::layer::Layer;

@@ -1,7 +1,7 @@
 //! The results of a comparison as JSON. The table and the HTML page are rendered from it.
 
-use measure::machine::Machine;
-use measure::{Latencies, Probe, Timeline, median};
+use crate::measure::machine::Machine;
+use crate::measure::{Latencies, Probe, Timeline, median};
 use serde::{Deserialize, Serialize};
 
 use super::bytes::ReplayBytes;
@@ -299,7 +299,7 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
         median(&values).unwrap_or_default()
     };
     let median_of_some = |of: fn(&Sample) -> Option<f64>| {
-        measure::median(&Vec::from_iter(samples.iter().filter_map(|sample| of(sample))))
+        crate::measure::median(&Vec::from_iter(samples.iter().filter_map(|sample| of(sample))))
     };
     let per_second = median(&|sample| sample.per_second);
     let distance = |sample: &Sample| (sample.per_second - per_second).abs();

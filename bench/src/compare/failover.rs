@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
-use measure::{Stop, Table, median, units};
+use crate::measure::{Stop, Table, median, units};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 

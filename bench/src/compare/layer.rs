@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use measure::machine::Counters;
-use measure::{PanicCleanup, Stop};
+use crate::measure::machine::Counters;
+use crate::measure::{PanicCleanup, Stop};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 

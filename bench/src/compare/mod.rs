@@ -39,10 +39,10 @@ use command::{Command, check_dir};
 use disks::Disks;
 pub(crate) use document::{Document, KIND};
 use document::{Load, RoundResult, Sample, Server, Settings, load_of};
-use measure::machine::WriteCache;
-use measure::report::Page;
-use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, guard, median, units};
-use measure::{note, print_line};
+use crate::measure::machine::WriteCache;
+use crate::measure::report::Page;
+use crate::measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, guard, median, units};
+use crate::measure::{note, print_line};
 use placement::ClientsAt;
 use rounds::{Rounds, Version};
 

@@ -1,10 +1,10 @@
 //! The HTML page of a comparison.
 
-use measure::report::{
+use crate::measure::report::{
     Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load as Point, Page, Percentiles, Scale,
     Section, Verdict,
 };
-use measure::{Tone, units};
+use crate::measure::{Tone, units};
 
 use super::document::{Document, KindLatency, Load, Server};
 use super::{bytes, failover, maintenance, sustained, table};

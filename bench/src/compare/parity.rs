@@ -10,7 +10,7 @@
 //! not counted, the verdict is "unknown". Without a block device (tmpfs, network storage), latency can only disprove
 //! durability: no server syncs faster than its storage.
 
-use measure::machine::{Counters, WriteCache};
+use crate::measure::machine::{Counters, WriteCache};
 use serde::{Deserialize, Serialize};
 
 /// The device operations per put that count as durable. Less than 1, because the block layer merges concurrent flushes.

@@ -1,5 +1,6 @@
 //! One server's turn in a round: probe, start, parity check, loads, stop, probe.
 
+use crate::measure;
 use std::cell::Cell;
 use std::path::Path;
 use std::process;
@@ -7,8 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use measure::machine::Counters;
-use measure::{Progress, Stop};
+use crate::measure::machine::Counters;
+use crate::measure::{Progress, Stop};
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::bytes::{Meter, ReplayBytes};

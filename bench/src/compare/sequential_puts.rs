@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use api::etcdserverpb::PutRequest;
-use measure::Latencies;
+use crate::measure::Latencies;
 use prost::Message;
 
 use crate::calls::{CallResult, CallSource, NextCall};

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use api::etcdserverpb::{CompactionRequest, CompactionResponse, StatusRequest, StatusResponse};
-use measure::{Table, Timeline, median, units};
+use crate::measure::{Table, Timeline, median, units};
 
 use super::document::Document;
 use super::table::{each, name_of};

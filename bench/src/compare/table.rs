@@ -1,6 +1,6 @@
 //! The tables of a comparison, for the terminal and the HTML page.
 
-use measure::{Align, Cell, Table, Tone, units};
+use crate::measure::{Align, Cell, Table, Tone, units};
 
 use super::document::{Document, KINDS, KindLatency, Load, Server};
 use super::parity::Verdict;

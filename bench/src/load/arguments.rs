@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-pub(crate) use measure::{parse_duration, parse_duration_or_zero};
+pub(crate) use crate::measure::{parse_duration, parse_duration_or_zero};
 
 use super::keys::{Distribution, KeyFormat};
 use super::part::{Part, parse_time};

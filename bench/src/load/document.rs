@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use measure::machine::Machine;
-use measure::{Latencies, Summary, Timeline, units};
+use crate::measure::machine::Machine;
+use crate::measure::{Latencies, Summary, Timeline, units};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::driver::Ending;
@@ -36,7 +36,7 @@ pub(crate) struct Document {
     pub(crate) results: Results,
     /// The pauses of the client's machine, if they can affect the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) pauses: Option<measure::Pauses>,
+    pub(crate) pauses: Option<crate::measure::Pauses>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) search: Option<Search>,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use measure::Stop;
+use crate::measure::Stop;
 
 use super::keys::Distribution;
 use super::plan::Plan;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use measure::units;
+use crate::measure::units;
 use serde_json::{Value, json};
 
 use super::document::{Count, Document, Ending, Settings};

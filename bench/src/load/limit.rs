@@ -3,7 +3,7 @@
 //! CPU time is checked before the disk: with group commit, a sync is in flight most of the time even if the disk could
 //! take much larger ones.
 
-use measure::units::{bytes, micros, number, percent};
+use crate::measure::units::{bytes, micros, number, percent};
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;

@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use measure::Latencies;
+use crate::measure::Latencies;
 
 /// The handoff slot of one thread.
 pub(super) struct LiveLatencies {

@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use measure::Stop;
+use crate::measure::Stop;
 use prost::Message;
 
 use super::plan::Plan;

@@ -1,9 +1,9 @@
 //! The HTML page of a load.
 
-use measure::report::{
+use crate::measure::report::{
     Block, Curve, Fact, Figure, HeatMap, Line, Lines, Page, Percentiles, Section, Verdict,
 };
-use measure::{Align, Table, Timeline, Tone, units};
+use crate::measure::{Align, Table, Timeline, Tone, units};
 
 use super::document::{Document, Ending};
 use super::plan::Kind;

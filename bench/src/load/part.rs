@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use measure::units;
+use crate::measure::units;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};

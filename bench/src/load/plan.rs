@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use measure::{check_outputs, note};
+use crate::measure::{check_outputs, note};
 
 use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments, TxnMixedArguments};
 use super::keys::{Distribution, KeyFormat};
@@ -109,7 +109,7 @@ impl Kind {
 
     /// The parameters specific to this load, as text.
     pub(crate) fn details(&self) -> String {
-        let reads = |reads: f64| format!("{} reads", measure::units::percent(reads));
+        let reads = |reads: f64| format!("{} reads", crate::measure::units::percent(reads));
         let operations = |count: u64| format!("{count} operation{} each", if count == 1 { "" } else { "s" });
         let (mut parts, options) = match self {
             Kind::Put => (Vec::new(), None),

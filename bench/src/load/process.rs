@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::process::{self, Usage};
-use measure::note;
+use crate::measure::note;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process {

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
-use measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
+use crate::measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
 
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{Driver, ThreadResult, ThreadShare};

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use measure::Arrivals;
+use crate::measure::Arrivals;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

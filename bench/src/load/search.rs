@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use measure::report::{Figure, Line, Lines, Scale, Section, Threshold};
-use measure::{Align, Table, units};
+use crate::measure::report::{Figure, Line, Lines, Scale, Section, Threshold};
+use crate::measure::{Align, Table, units};
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;

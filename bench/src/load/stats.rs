@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use measure::{Latencies, Timeline};
+use crate::measure::{Latencies, Timeline};
 
 use super::limit::ThreadUsage;
 use super::live::LiveLatencies;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use measure::Stop;
+use crate::measure::Stop;
 
 use super::schedule::Clock;
 use super::stats::Stats;

@@ -1,6 +1,6 @@
 //! Prints the results of a load.
 
-use measure::{Align, Latencies, Table, print_line, units};
+use crate::measure::{Align, Latencies, Table, print_line, units};
 
 use super::document::{Count, Document, Results, Settings, Verified};
 use super::plan::Kind;

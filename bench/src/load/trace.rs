@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
-use measure::Timeline;
+use crate::measure::Timeline;
 
 /// The kind of a successful request, and the time from when it was due to its response.
 type Request = (&'static str, Range<Instant>);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use measure::check_outputs;
+use crate::measure::check_outputs;
 
 use super::config::CheckConfig;
 use super::document::Document;

@@ -4,7 +4,7 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, DeleteRangeRequest,
     DeleteRangeResponse, RangeRequest, RangeResponse,
 };
-use measure::{PanicCleanup, Stop, print_line};
+use crate::measure::{PanicCleanup, Stop, print_line};
 use prost::Message;
 
 use super::config::CheckConfig;

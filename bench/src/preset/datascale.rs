@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use measure::{Progress, Stop, note, print_line};
+use crate::measure::{Progress, Stop, note, print_line};
 
 use super::arguments::{Datascale, DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
@@ -65,7 +65,7 @@ pub(crate) fn check(
     }
     cleaned?;
     let after = after?;
-    note(format_args!("{}/s; {}", measure::units::rounded(stats.per_second()), stats.percentiles()));
+    note(format_args!("{}/s; {}", crate::measure::units::rounded(stats.per_second()), stats.percentiles()));
     let mut lines = stats.error_lines();
     let passed = lines.is_empty();
     if passed {

@@ -2,10 +2,10 @@
 
 use std::time::SystemTime;
 
-use measure::machine::Machine;
-use measure::print_line;
-use measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
-use measure::{Latencies, Table, Tone, units};
+use crate::measure::machine::Machine;
+use crate::measure::print_line;
+use crate::measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
+use crate::measure::{Latencies, Table, Tone, units};
 use serde::{Deserialize, Serialize};
 
 use crate::document::{self, FORMAT, VERSION};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use measure::{Progress, Stop, note, print_line};
+use crate::measure::{Progress, Stop, note, print_line};
 
 use super::arguments::{Perf, PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};

@@ -1,10 +1,11 @@
 //! The puts of both checks: random fixed-size keys under a prefix, with values of zeros.
 
+use crate::measure;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
-use measure::{Latencies, Progress};
+use crate::measure::{Latencies, Progress};
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

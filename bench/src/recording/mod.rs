@@ -16,7 +16,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use measure::units;
+use crate::measure::units;
 
 use crate::error::{Error, Result};
 

@@ -14,7 +14,7 @@ use api::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchRe
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use clap::Args;
-use measure::{Stop, note, parse_duration_or_zero, print_line, units};
+use crate::measure::{Stop, note, parse_duration_or_zero, print_line, units};
 use prost::Message;
 
 use super::write_change;

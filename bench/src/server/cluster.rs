@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
-use measure::Stop;
+use crate::measure::Stop;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use super::{EXIT_GRACE, POLL_INTERVAL, Relay, START_TIMEOUT, Server};

@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use measure::{PanicCleanup, ScratchDir, Stop};
+use crate::measure::{PanicCleanup, ScratchDir, Stop};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
 pub(crate) use self::cluster::{Cluster, MemberAddresses};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use engine::CheckpointPolicy;
-use measure::WalMethod;
+use crate::measure::WalMethod;
 use state::local;
 
 /// Options of `graven-bench storage`.
@@ -109,7 +109,7 @@ impl Sizes {
             probe: Duration::from_millis(500),
             baseline_bytes: 64 << 20,
             segment_bytes: 64 << 20,
-            dirty_bytes: CheckpointPolicy::dirty_bytes_for(measure::machine::memory_bytes()),
+            dirty_bytes: CheckpointPolicy::dirty_bytes_for(crate::measure::machine::memory_bytes()),
             million: 1_000_000,
             ten_million: 10_000_000,
             minute: Duration::from_secs(60),

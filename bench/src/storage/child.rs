@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use engine::{CheckpointPolicy, KeyRange};
-use measure::{WalMethod, cpu, print_line};
+use crate::measure::{WalMethod, cpu, print_line};
 use serde::{Deserialize, Serialize};
 use state::local::LocalMember;
 
@@ -21,7 +21,7 @@ use super::drive::{Pace, drive};
 use super::fill::{fill, random_puts};
 use super::load;
 use crate::error::{Error, Result};
-use measure::Stop;
+use crate::measure::Stop;
 
 /// Options of the hidden `storage-child`.
 #[derive(Args, Clone, Debug)]

@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use measure::{Latencies, Stop, cpu};
+use crate::measure::{Latencies, Stop, cpu};
 use state::local::{self, LocalMember};
 
 use super::load::Arrivals;

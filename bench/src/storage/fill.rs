@@ -8,7 +8,7 @@ use super::drive::{LoadResult, Pace, drive, for_requests};
 use super::load::{self, Values};
 use super::request::RequestBuffer;
 use crate::error::Result;
-use measure::Stop;
+use crate::measure::Stop;
 
 /// The requests in flight while filling, where latency does not matter.
 const CALLERS: usize = 256;

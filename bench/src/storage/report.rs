@@ -6,9 +6,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use measure::machine::Machine;
-use measure::units::number;
-use measure::{Align, Probe, Table, median};
+use crate::measure::machine::Machine;
+use crate::measure::units::number;
+use crate::measure::{Align, Probe, Table, median};
 
 /// The version of the JSON format. Readers reject newer versions.
 pub(crate) const FORMAT: u32 = 1;
@@ -143,7 +143,7 @@ impl Measure {
 impl Report {
     pub(crate) fn read(path: &Path) -> Result<Report> {
         let rejected = |why: String| Error::Usage(format!("{}: {why}", path.display()));
-        let text = measure::read_text(path)?;
+        let text = crate::measure::read_text(path)?;
         let report: Report = serde_json::from_str(&text)
             .map_err(|error| rejected(format!("is not a report of this graven-bench: {error}")))?;
         if report.format > FORMAT {

@@ -6,7 +6,7 @@ use super::Bench;
 use super::report::{BaselineProbes, Measure, Rounds, Row, Spec};
 use super::rows::RowKind;
 use crate::error::Result;
-use measure::Probe;
+use crate::measure::Probe;
 
 pub(crate) struct RowBuilder<'b, const N: usize> {
     bench: &'b mut Bench,

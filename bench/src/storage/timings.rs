@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use engine::SliceKind;
-use measure::cpu;
+use crate::measure::cpu;
 use state::local::{MaintenanceStep, Options};
 
 /// More than the clock readings of one step.

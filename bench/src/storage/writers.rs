@@ -8,7 +8,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{Latencies, Mailbox, Received, Stop};
+use crate::measure::{Latencies, Mailbox, Received, Stop};
 
 use crate::error::{Error, Result};
 

@@ -80,7 +80,7 @@ fn json_html_and_hdr_files_agree() {
     assert!(document["results"]["client_cpu_us"].as_f64().unwrap() > 0.0);
     let page = std::fs::read_to_string(html).unwrap();
     assert!(page.contains("<svg") && page.contains("3.7.1-fake") && !page.contains("<script"));
-    let log = measure::hdr_log::read(&std::fs::read(hdr).unwrap()).unwrap();
+    let log = bench::measure::hdr_log::read(&std::fs::read(hdr).unwrap()).unwrap();
     let counted: u64 = log.iter().map(|interval| interval.latencies.count()).sum();
     assert_eq!(counted, 2000);
     let tags: std::collections::BTreeSet<_> = log.iter().map(|interval| interval.tag.clone()).collect();

@@ -113,7 +113,7 @@ fn reproduces_the_output_of_a_load() {
     let again = report(Path::new(&json), &["--html", &html_again, "--hdr", &hdr_again]);
     assert!(again.status.success() && again.stdout.is_empty());
     assert!(fs::read(html).unwrap() == fs::read(html_again).unwrap(), "the pages differ");
-    let read = |path| measure::hdr_log::read(&fs::read(path).unwrap()).unwrap();
+    let read = |path| bench::measure::hdr_log::read(&fs::read(path).unwrap()).unwrap();
     let counts =
         |path| read(path).iter().map(|one| (one.tag.clone(), one.latencies.count())).collect::<Vec<_>>();
     assert_eq!(counts(hdr), counts(hdr_again));

@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 
-use measure::disks::DeviceStack;
+use bench::measure::disks::DeviceStack;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use test_support::{memory_dir, poll};

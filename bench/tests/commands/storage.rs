@@ -98,7 +98,7 @@ fn check_measure(name: &str, measure: &Value) {
         assert_eq!(values.is_empty(), verdict == "not_measured", "{what}");
     }
     if values.is_empty() {
-        if what.contains("fio") && !measure::fio::is_installed() {
+        if what.contains("fio") && !bench::measure::fio::is_installed() {
             test_size::skip("fio is not installed");
         }
         return assert!(depends_on_the_machine(&what), "{what} has no value");

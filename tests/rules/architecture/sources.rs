@@ -75,7 +75,7 @@ fn unsafe_code_is_in_the_listed_modules() {
     assert_eq!(
         modules,
         [
-            "bench/ssd/src/bus_error.rs",
+            "bench/src/ssd/bus_error.rs",
             "engine/src/btree/address_space.rs",
             "engine/src/btree/page/",
             "engine/src/btree/pager/held.rs",

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use measure::{Error, Format, HOST, Result, Setup, note, print_line, public_command};
+use bench::measure::{Error, Format, HOST, Result, Setup, note, print_line, public_command};
 
 use super::Judgment;
 use super::cut::location::{Uptime, location, public_location};

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use measure::{Error, Format, Result, guard, parse_duration};
+use bench::measure::{Error, Format, Result, guard, parse_duration};
 
 pub use check::{Durability, examine};
 use conclusion::{VerifyOptions, judge};

@@ -1,6 +1,6 @@
 //! The requests of a turn: random arrivals for each kind of write of the control plane.
 
-use measure::Arrivals;
+use bench::measure::Arrivals;
 
 /// The due time and the size of each request, in order. `model` has the rate and the size of each kind.
 pub(super) fn requests(

@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use measure::{Error, PauseMonitor, Result, Stop, WorkDir};
+use bench::measure::{Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::Method;
 
 use super::load::Clock;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use measure::{Cgroups, IoLimit, IoResource, Root, Storage, read_trimmed};
+use bench::measure::{Cgroups, IoLimit, IoResource, Root, Storage, read_trimmed};
 
 use super::load::lock;
 

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use measure::{PauseMonitor, Progress, Stop};
+use bench::measure::{PauseMonitor, Progress, Stop};
 
 use super::files::{Files, MAX_BATCH_BYTES, Writer};
 use super::summary::Span;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use measure::{
+use bench::measure::{
     DirOwner, Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration,
     units,
 };

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use honesty::Durability;
-use measure::disks::DeviceStack;
-use measure::{BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
+use bench::measure::disks::DeviceStack;
+use bench::measure::{BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
 use super::arrivals::requests;

@@ -8,7 +8,7 @@
 //! | read at the leader | the round trips to the nearest quorum |
 //! | read at a follower | a round trip to the leader, plus the above unless the two are a quorum |
 
-use measure::Latencies;
+use bench::measure::Latencies;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::Serialize;

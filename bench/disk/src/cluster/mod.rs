@@ -7,8 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use measure::units::micros;
-use measure::{Error, Result, Table, check_outputs_beside, print_line};
+use bench::measure::units::micros;
+use bench::measure::{Error, Result, Table, check_outputs_beside, print_line};
 use serde::Serialize;
 
 use crate::document::{Document, FORMAT, Timeouts};

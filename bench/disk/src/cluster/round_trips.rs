@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use measure::{Error, Result, parse_duration_or_zero};
+use bench::measure::{Error, Result, parse_duration_or_zero};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct RoundTrip {

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{Arrivals, Latencies, Mailbox, Progress, Received, Result, Stop, Timeline};
+use bench::measure::{Arrivals, Latencies, Mailbox, Progress, Received, Result, Stop, Timeline};
 
 use super::cpu_wait::CpuWait;
 use super::test_log::{MAX_BATCH_RECORDS, MAX_BYTES_PER_SECOND, TestLog};

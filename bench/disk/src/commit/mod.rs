@@ -14,8 +14,8 @@ mod test_log;
 
 use std::time::Duration;
 
-use measure::units::rounded;
-use measure::{Latencies, Progress, Result};
+use bench::measure::units::rounded;
+use bench::measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use knee::MIN_ACHIEVED;

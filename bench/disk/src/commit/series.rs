@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use measure::{Latencies, PauseMonitor, Timeline};
+use bench::measure::{Latencies, PauseMonitor, Timeline};
 use serde::{Deserialize, Serialize};
 
 use super::cpu_wait::CpuWait;

@@ -1,8 +1,8 @@
 //! Renders the results of the `log` phase as a table and as an HTML section.
 
-use measure::Table;
-use measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section};
-use measure::units::{bytes, micros, number, rounded};
+use bench::measure::Table;
+use bench::measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section};
+use bench::measure::units::{bytes, micros, number, rounded};
 
 use super::{Commit, Knee, Point};
 use crate::terminal::counted;
@@ -185,7 +185,7 @@ pub(crate) fn section(commit: &Commit) -> Section {
 mod tests {
     use std::time::Duration;
 
-    use measure::Latencies;
+    use bench::measure::Latencies;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
-use measure::{Error, Result, ScratchDir, WalMethod};
+use bench::measure::{Error, Result, ScratchDir, WalMethod};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Entry, HardState, Metadata, Method, OsIo, Start, Wal};

@@ -1,7 +1,7 @@
 //! The reports to compare, their names, and where their settings differ.
 
-use measure::printable;
-use measure::units::{number, percent};
+use bench::measure::printable;
+use bench::measure::units::{number, percent};
 
 use super::ranking::{self, Better, Row, Value};
 use crate::document::Document;
@@ -84,7 +84,7 @@ pub(super) fn endure_settings(document: &Document) -> Option<String> {
     let load = endurance.main_load()?;
     let files = endurance.files.map_or(String::new(), |files| match files.fill_percent {
         Some(percent) => format!(", {} % full", number(percent.round())),
-        None => format!(", in {}", measure::units::bytes(files.bytes)),
+        None => format!(", in {}", bench::measure::units::bytes(files.bytes)),
     });
     let cached = if load.direct == Some(false) { ", without O_DIRECT" } else { "" };
     Some(format!("{}{files}{cached}", load.title()))

@@ -1,8 +1,8 @@
 //! The rows and the charts for reports of `endure`.
 
-use measure::Tone;
-use measure::report::{Curve, Figure, Line, Lines, Percentiles, Section};
-use measure::units::{bytes, rounded};
+use bench::measure::Tone;
+use bench::measure::report::{Curve, Figure, Line, Lines, Percentiles, Section};
+use bench::measure::units::{bytes, rounded};
 
 use super::disks::{Disk, difference, endure_settings, node_difference, row, text_row};
 use super::ranking::Better::{Higher, Lower};

@@ -15,7 +15,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
-use measure::{Error, Result, Table, check_outputs_beside, print_line};
+use bench::measure::{Error, Result, Table, check_outputs_beside, print_line};
 
 use super::outcome::Outcome;
 use super::overtime::Finding;

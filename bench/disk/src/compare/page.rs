@@ -1,11 +1,11 @@
 //! Renders the comparison as an HTML page.
 
-use measure::Tone;
-use measure::report::{
+use bench::measure::Tone;
+use bench::measure::report::{
     Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold,
     Verdict,
 };
-use measure::units::{number, rounded};
+use bench::measure::units::{number, rounded};
 
 use super::disks::{Disk, warnings};
 use super::ranking::Value;

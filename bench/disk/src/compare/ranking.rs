@@ -1,6 +1,7 @@
 //! A row of figures, each with its error, and which of them is the best.
 
-use measure::{Cell, Latencies, Table, Tone, printable};
+use bench::measure;
+use bench::measure::{Cell, Latencies, Table, Tone, printable};
 
 /// Repeated runs on one disk differ by less than this factor, beyond the error of their samples.
 const NOISE: f64 = 1.1;

@@ -1,7 +1,7 @@
 //! The rows of the comparison.
 
-use measure::Tone;
-use measure::units::{micros, rounded};
+use bench::measure::Tone;
+use bench::measure::units::{micros, rounded};
 
 use super::disks::{Disk, difference, fact, node_difference, row, text_row};
 use super::endurance;

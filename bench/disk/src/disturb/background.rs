@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{AlignedBuffer, Error, Result, Stop};
+use bench::measure::{AlignedBuffer, Error, Result, Stop};
 use rustix::fs::Advice;
 use wal::{Access, Io, Method, OsIo};
 

@@ -12,7 +12,7 @@ mod show;
 
 use std::time::Duration;
 
-use measure::{Latencies, Progress, Result};
+use bench::measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::commit::{Knee, Load, TestLog, load_cost};

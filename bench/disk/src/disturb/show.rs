@@ -1,8 +1,8 @@
 //! Renders the results of the `disturbance` phase as a table and as an HTML section.
 
-use measure::Table;
-use measure::report::{Bar, Bars, Figure, Picture, Scale, Section};
-use measure::units::{bytes, micros, rounded};
+use bench::measure::Table;
+use bench::measure::report::{Bar, Bars, Figure, Picture, Scale, Section};
+use bench::measure::units::{bytes, micros, rounded};
 
 use super::{Disturbance, Slices};
 

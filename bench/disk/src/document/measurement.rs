@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use measure::Pauses;
+use bench::measure::Pauses;
 use serde::{Deserialize, Serialize};
 
 use crate::phase::Program;

@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use measure::report::Fact;
-use measure::{Error, Format, Result, Setup, printable, public_command, public_path, read_text, run_facts};
+use bench::measure::report::Fact;
+use bench::measure::{Error, Format, Result, Setup, printable, public_command, public_path, read_text, run_facts};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use measurement::{Figures, LongestWaits, Measurement};

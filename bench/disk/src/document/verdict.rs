@@ -1,6 +1,6 @@
 //! The verdict as stored in a report: fit or unfit for each program, with the measurements behind it.
 
-use measure::Tone;
+use bench::measure::Tone;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

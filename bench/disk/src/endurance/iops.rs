@@ -1,7 +1,7 @@
 //! The first section of the page of `endure`: the IOPS over time, with the steady window and its band.
 
-use measure::report::{Figure, Line, Lines, Scale, Section, Span, Threshold};
-use measure::units::{percent, rounded, seconds};
+use bench::measure::report::{Figure, Line, Lines, Scale, Section, Span, Threshold};
+use bench::measure::units::{percent, rounded, seconds};
 
 use super::level::{MAX_RANGE, rounds};
 use super::{LoadResult, last, rate};

@@ -6,7 +6,7 @@ mod page;
 mod show;
 mod years;
 
-use measure::{Latencies, Summary};
+use bench::measure::{Latencies, Summary};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use level::{Level, MIN_SAMPLE_SHARE, Sample, cache_end, is_at_rate, last, rate};

@@ -1,8 +1,8 @@
 //! Renders the results of `endure` as the sections of an HTML page.
 
-use measure::report::{Block, Curve, Fact, Figure, Line, Lines, Percentiles, Scale, Section, Span};
-use measure::units::micros;
-use measure::{Summary, Table};
+use bench::measure::report::{Block, Curve, Fact, Figure, Line, Lines, Percentiles, Scale, Section, Span};
+use bench::measure::units::micros;
+use bench::measure::{Summary, Table};
 
 use super::{Endurance, Load, LoadResult, MIB, Sample, iops, last, written_axis};
 

@@ -1,7 +1,7 @@
 //! States the results of `endure` in sentences, for the terminal and the page.
 
-use measure::Summary;
-use measure::units::{bytes, micros, number, rounded, seconds};
+use bench::measure::Summary;
+use bench::measure::units::{bytes, micros, number, rounded, seconds};
 
 use super::{
     AMPLIFICATION_NOTE, EndedBy, Endurance, Load, LoadResult, Reads, Recovery, Sample, TestFiles, Wear, last,

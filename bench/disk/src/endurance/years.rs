@@ -1,6 +1,6 @@
 //! States a drive's life with no more digits than the estimate has.
 
-use measure::units::number;
+use bench::measure::units::number;
 
 /// Stands beside the years wherever they are shown.
 pub(crate) const AMPLIFICATION_NOTE: &str = "The years leave out the drive's own write amplification: small durable \

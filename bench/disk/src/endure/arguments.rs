@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{BLOCK, Error, number_and_unit, parse_bytes, parse_duration};
+use bench::measure::{BLOCK, Error, number_and_unit, parse_bytes, parse_duration};
 
 use crate::endurance::Load;
 use crate::phase::Target;

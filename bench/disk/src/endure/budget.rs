@@ -1,7 +1,7 @@
 //! Decides beforehand how much a run writes and how much space it takes.
 
-use measure::units::{bytes, seconds};
-use measure::{Error, Reserve, Result, Space, public_path};
+use bench::measure::units::{bytes, seconds};
+use bench::measure::{Error, Reserve, Result, Space, public_path};
 
 use super::arguments::Arguments;
 use crate::endurance::Load;

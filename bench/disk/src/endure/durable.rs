@@ -3,8 +3,8 @@
 //! A load runs until its rate has fallen and is steady, because the rate before a fall is steady too. The verdict
 //! follows at once, before the disk recovers. Of two verdicts, the worse one counts.
 
-use measure::disks::{DeviceStack, WriteCache};
-use measure::{DeviceCounter, Result};
+use bench::measure::disks::{DeviceStack, WriteCache};
+use bench::measure::{DeviceCounter, Result};
 
 use super::arguments::Arguments;
 use super::budget::SYNCS_SPACE_BYTES;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
+use bench::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};

@@ -12,7 +12,7 @@ mod recording;
 mod session;
 mod writers;
 
-use measure::{Error, Result, Setup, check_outputs, guard};
+use bench::measure::{Error, Result, Setup, check_outputs, guard};
 
 pub(crate) use arguments::Arguments;
 use session::Session;

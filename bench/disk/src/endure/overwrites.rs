@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage};
+use bench::measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

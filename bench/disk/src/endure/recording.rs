@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use measure::Latencies;
+use bench::measure::Latencies;
 
 use crate::endurance::{MIN_SAMPLE_SHARE, Sample, last};
 

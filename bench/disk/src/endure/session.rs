@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::disks::{DeviceStack, WriteCache};
-use measure::units::{bytes, seconds};
-use measure::{
+use bench::measure::disks::{DeviceStack, WriteCache};
+use bench::measure::units::{bytes, seconds};
+use bench::measure::{
     DirOwner, DirectIo, DriveSensors, Error, Progress, Result, Space, SpaceGuard, SpaceNeed, Stop, WorkDir,
     free_bytes, note,
 };

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{DeviceCounter, Error, Result};
+use bench::measure::{DeviceCounter, Error, Result};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

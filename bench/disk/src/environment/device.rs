@@ -1,6 +1,6 @@
 //! Describes the block device stack under a file system in one line.
 
-use measure::disks::DeviceStack;
+use bench::measure::disks::DeviceStack;
 
 use super::{Fact, Level};
 

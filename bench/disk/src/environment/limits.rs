@@ -1,8 +1,8 @@
 //! The cgroup limits of this process.
 
-use measure::disks::DeviceStack;
-use measure::units::bytes;
-use measure::{Cgroups, Root};
+use bench::measure::disks::DeviceStack;
+use bench::measure::units::bytes;
+use bench::measure::{Cgroups, Root};
 
 use super::{Fact, Level};
 

@@ -1,7 +1,7 @@
 //! Facts about the machine: virtualization, processors, memory and kernel.
 
-use measure::Root;
-use measure::units::{bytes, percent};
+use bench::measure::Root;
+use bench::measure::units::{bytes, percent};
 
 use super::{Fact, Level};
 

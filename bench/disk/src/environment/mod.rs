@@ -16,7 +16,7 @@ mod tests;
 
 use std::time::Duration;
 
-use measure::{DirLocation, Result, Root, Storage, printable, virtualization};
+use bench::measure::{DirLocation, Result, Root, Storage, printable, virtualization};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use show::{section, table};

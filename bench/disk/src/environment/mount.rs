@@ -1,6 +1,6 @@
 //! Facts about the file system and its mount options.
 
-use measure::Mount;
+use bench::measure::Mount;
 
 use super::{Fact, Level};
 

@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Instant;
 
-use measure::units::{micros, number};
-use measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop, read_trimmed as read};
+use bench::measure::units::{micros, number};
+use bench::measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop, read_trimmed as read};
 use rustix::io::ReadWriteFlags;
 use wal::{RingSync, RingWriter};
 

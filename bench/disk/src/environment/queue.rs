@@ -1,6 +1,6 @@
 //! Facts about a disk and its request queue, from sysfs.
 
-use measure::disks::Disk;
+use bench::measure::disks::Disk;
 
 use super::{Fact, Level};
 

@@ -1,7 +1,7 @@
 //! Renders the facts as a table and as an HTML section.
 
-use measure::Tone;
-use measure::report::{self, Section};
+use bench::measure::Tone;
+use bench::measure::report::{self, Section};
 
 use super::{Environment, Fact, Level};
 use crate::terminal::wrapped;

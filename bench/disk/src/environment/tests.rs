@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use measure::{DirLocation, Root};
+use bench::measure::{DirLocation, Root};
 use tempfile::TempDir;
 
 use super::{Environment, Fact, Level, read_facts};

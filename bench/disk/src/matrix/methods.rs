@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::{AlignedBuffer, DirectIo};
+use bench::measure::{AlignedBuffer, DirectIo};
 use rustix::fs::OFlags;
 use rustix::io::ReadWriteFlags;
 use serde::{Deserialize, Serialize};

@@ -19,8 +19,8 @@ mod tokio_writer;
 
 use std::time::{Duration, Instant};
 
-use measure::units::micros;
-use measure::{Result, note};
+use bench::measure::units::micros;
+use bench::measure::{Result, note};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use wal::OsIo;

@@ -1,6 +1,6 @@
 //! The results of the `matrix` phase, as stored in the report.
 
-use measure::units::percent;
+use bench::measure::units::percent;
 use serde::{Deserialize, Serialize};
 use wal::{Method, Probe};
 

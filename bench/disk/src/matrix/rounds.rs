@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use measure::{Latencies, Result, Stop};
+use bench::measure::{Latencies, Result, Stop};
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 use rustix::io::Errno;

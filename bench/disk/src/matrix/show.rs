@@ -1,7 +1,7 @@
 //! Renders the matrix as tables and as an HTML section.
 
-use measure::report::{self, Better, Figure, MatrixCell, MatrixRow, Section};
-use measure::units::{micros, number};
+use bench::measure::report::{self, Better, Figure, MatrixCell, MatrixRow, Section};
+use bench::measure::units::{micros, number};
 
 use super::results::{Cell, Extents, Matrix, Measured, Outcome};
 use super::statistics::CONFIDENCE;

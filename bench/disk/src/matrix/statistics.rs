@@ -18,7 +18,7 @@ pub(super) fn estimate(values: &[f64]) -> Option<Estimate> {
     sorted.sort_by(f64::total_cmp);
     let (&first, &last) = (sorted.first()?, sorted.last()?);
     let count = sorted.len();
-    let median = measure::median(values)?;
+    let median = bench::measure::median(values)?;
     // Narrow the interval from both ends while it keeps the confidence level.
     let mut widest = Estimate { median, low: first, high: last, coverage: coverage(count, 1) };
     for rank in 2..=count / 2 {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use measure::units::rounded;
-use measure::{Latencies, PauseMonitor, Pauses, Progress, Result, Timeline};
+use bench::measure::units::rounded;
+use bench::measure::{Latencies, PauseMonitor, Pauses, Progress, Result, Timeline};
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, findings};

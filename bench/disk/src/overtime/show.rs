@@ -1,8 +1,8 @@
 //! Renders the results of the `time` phase as text and as an HTML section.
 
-use measure::Tone;
-use measure::report::{Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan};
-use measure::units::{micros, percent, rounded};
+use bench::measure::Tone;
+use bench::measure::report::{Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan};
+use bench::measure::units::{micros, percent, rounded};
 
 use super::OverTime;
 use super::levels::MIN_SECONDS;

@@ -1,5 +1,6 @@
 //! Tests the detectors on seeded series, with and without injected anomalies.
 
+use bench::measure;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 

@@ -3,7 +3,7 @@
 //! The disk's idle time alone cannot tell: with group commit, a write is in flight most of the time even if the disk
 //! could take much larger ones. So the CPU is checked first.
 
-use measure::units::percent;
+use bench::measure::units::percent;
 
 use super::Puts;
 use crate::terminal::counted;

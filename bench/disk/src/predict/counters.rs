@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use bench::StageTotals;
-use measure::{Error, Result};
+use bench::measure::{Error, Result};
 
 /// Totals since the member started.
 #[derive(Clone, Debug, PartialEq)]

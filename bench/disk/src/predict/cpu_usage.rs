@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use measure::cpu;
+use bench::measure::cpu;
 
 /// CPU seconds of the machine since boot, and of this process since its start.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,7 +1,7 @@
 //! Runs one load against the member and combines client and server measurements.
 
 use bench::PutLoad;
-use measure::{Progress, Result, Stop};
+use bench::measure::{Progress, Result, Stop};
 
 use super::Puts;
 use super::counters::Counters;

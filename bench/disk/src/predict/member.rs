@@ -10,7 +10,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{Error, Result, Stop, WalMethod};
+use bench::measure::{Error, Result, Stop, WalMethod};
 
 use super::serve::COMMAND;
 

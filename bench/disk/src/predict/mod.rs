@@ -23,7 +23,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bench::{PutLoad, Stages};
-use measure::{Latencies, Progress, Result, WalMethod};
+use bench::measure::{Latencies, Progress, Result, WalMethod};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use serve::{Arguments as ServeArguments, run as serve};
@@ -144,7 +144,7 @@ pub(crate) fn run(
 ) -> Result<Prediction> {
     let (time, warm_up) = (time(&context.settings), warm_up(&context.settings));
     if cfg!(debug_assertions) {
-        measure::note(format_args!("the member of a debug build is slow: build with --release"));
+        bench::measure::note(format_args!("the member of a debug build is slow: build with --release"));
     }
     sync_file_system(context.dir.path())?;
     let stop = &context.stop;

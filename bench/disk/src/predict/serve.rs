@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use measure::{Error, Result, WalMethod, print_line};
+use bench::measure::{Error, Result, WalMethod, print_line};
 use server::{Flags, MemberConfig, Parsed, Server};
 
 use crate::outcome::Outcome;

@@ -1,8 +1,8 @@
 //! Renders the results of the `prediction` phase as a table and as an HTML section.
 
-use measure::report::{Curve, Figure, Percentiles, Picture, Section};
-use measure::units::{micros, number, percent, rounded};
-use measure::{Align, Table};
+use bench::measure::report::{Curve, Figure, Percentiles, Picture, Section};
+use bench::measure::units::{micros, number, percent, rounded};
+use bench::measure::{Align, Table};
 
 use super::{Prediction, Puts, bottleneck};
 use crate::terminal::counted;

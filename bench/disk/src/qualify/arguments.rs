@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{WalMethod, parse_duration};
+use bench::measure::{WalMethod, parse_duration};
 
 use super::phases::PHASES;
 use crate::phase::{Settings, Target};

@@ -6,8 +6,8 @@ mod phases;
 use std::path::Path;
 use std::time::Duration;
 
-use measure::units::bytes;
-use measure::{DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path};
+use bench::measure::units::bytes;
+use bench::measure::{DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path};
 
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};

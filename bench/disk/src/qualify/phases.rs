@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use measure::Result;
+use bench::measure::Result;
 
 use crate::commit::{Knee, TestLog};
 use crate::document::Document;
@@ -142,7 +142,7 @@ impl Session {
     /// Runs `phase`, unless the user has interrupted the run.
     pub(super) fn run(&mut self, phase: &Phase) -> Result<()> {
         self.context.stop.check()?;
-        measure::note(format_args!("{}: {}", phase.name, phase.about));
+        bench::measure::note(format_args!("{}: {}", phase.name, phase.about));
         (phase.run)(self)
     }
 

@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::{Error, Latencies, Result, Stop};
+use bench::measure::{Error, Latencies, Result, Stop};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fdatasync};
 use rustix::io::write;
 

@@ -9,8 +9,8 @@ mod show;
 
 use std::time::Duration;
 
-use measure::units::micros;
-use measure::{Latencies, Result, note};
+use bench::measure::units::micros;
+use bench::measure::{Latencies, Result, note};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use beside_fio::{Arguments as BesideFioArguments, run as run_beside_fio};

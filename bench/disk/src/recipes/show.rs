@@ -1,8 +1,8 @@
 //! Renders the results of the `recipes` phase as a table and as an HTML section.
 
-use measure::report::Section;
-use measure::units::{micros, rounded};
-use measure::{Align, Cell, Table, Tone};
+use bench::measure::report::Section;
+use bench::measure::units::{micros, rounded};
+use bench::measure::{Align, Cell, Table, Tone};
 
 use super::Recipes;
 use crate::terminal::wrapped;

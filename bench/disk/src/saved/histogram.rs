@@ -1,6 +1,6 @@
 //! A histogram of latencies from a member's metrics, of which lines may be missing.
 
-use measure::units::micros;
+use bench::measure::units::micros;
 
 use super::results::{Bounds, Doubt, Syncs};
 use crate::verdict::rules::{STALL_US, wait_p99_us};

@@ -3,7 +3,7 @@
 //! They have the latencies of syncs, not of requests. A write is taken to wait for the sync in progress and then for its
 //! own. In etcd it may also wait for a backend commit, which is taken to be two more syncs unless the text has commits.
 
-use measure::units::{micros, number};
+use bench::measure::units::{micros, number};
 
 use super::results::{Bounds, Doubt, LeftOut, MEASURE, Results, Source, Syncs, worst};
 use crate::document::{Fitness, Judgment, Program, Requirement, Size};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use measure::units::micros;
+use bench::measure::units::micros;
 use base::text::Series;
 
 use super::histogram::{COMMIT_INTERVAL_US, Histogram};

@@ -19,8 +19,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use measure::units::number;
-use measure::{Error, Result};
+use bench::measure::units::number;
+use bench::measure::{Error, Result};
 
 use crate::document::{Program, Timeouts, Verdict};
 use crate::verdict::judgment_lines;

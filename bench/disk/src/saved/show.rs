@@ -1,6 +1,6 @@
 //! The lines that `check --from` prints around the verdicts.
 
-use measure::units::number;
+use bench::measure::units::number;
 
 use super::judge::bounds_text;
 use super::metrics::COMMITS;

@@ -9,8 +9,8 @@ mod timeouts;
 
 use std::time::Duration;
 
-use measure::Latencies;
-use measure::units::{micros, number, rounded};
+use bench::measure::Latencies;
+use bench::measure::units::{micros, number, rounded};
 
 pub(crate) use nodes::{conclude_search, count_text};
 pub(crate) use rules::judge;
@@ -221,7 +221,7 @@ mod tests {
             time.sync.clear();
             time.sync.record_many(Duration::from_millis(1), 20_000);
             (0..slow_syncs).for_each(|_| time.sync.record(Duration::from_millis(200)));
-            time.steady = measure::Timeline::new();
+            time.steady = bench::measure::Timeline::new();
             for at in 0..30 {
                 time.steady
                     .record_at(Duration::from_secs(at), Duration::from_millis(if at < 20 { 2 } else { 300 }));

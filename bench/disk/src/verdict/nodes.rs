@@ -2,9 +2,9 @@
 
 use std::cmp::Ordering;
 
-use measure::report::{Block, Fact, Figure, Line, Lines, Scale, Section, Threshold};
-use measure::units::{micros, number};
-use measure::{Cell, Table, Tone};
+use bench::measure::report::{Block, Fact, Figure, Line, Lines, Scale, Section, Threshold};
+use bench::measure::units::{micros, number};
+use bench::measure::{Cell, Table, Tone};
 
 use super::rules::{P99_US, STALL_US, judge};
 use super::{program_size, show};

@@ -1,6 +1,7 @@
 //! Replays the rules on measurements of simulated disks, against what real members did there.
 //! `bench/scripts/disk/judge --record` writes the file.
 
+use bench::measure;
 use serde_json::Value;
 
 use super::judge;

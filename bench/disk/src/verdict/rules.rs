@@ -1,6 +1,6 @@
 //! Decides whether a disk is fit for a program, and why not. The rules are a pure function of a [`Measurement`].
 
-use measure::units::{bytes, micros, number};
+use bench::measure::units::{bytes, micros, number};
 
 use crate::document::{Fitness, Judgment, Measurement, Program};
 use crate::member_calls;

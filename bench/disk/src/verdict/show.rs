@@ -1,10 +1,10 @@
 //! Renders the verdict as a few lines, a table, an HTML section and the headline of the HTML page.
 
-use measure::report::{
+use bench::measure::report::{
     Bar, Bars, Fact, Figure, Line, Lines, Scale, Section, Threshold, Verdict as PageVerdict,
 };
-use measure::units::{bytes, micros, number, rounded};
-use measure::{Align, Cell, Table};
+use bench::measure::units::{bytes, micros, number, rounded};
+use bench::measure::{Align, Cell, Table};
 
 use super::nodes;
 use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
-use measure::units::micros;
-use measure::{
+use bench::measure::units::micros;
+use bench::measure::{
     DirOwner, Error, Latencies, Result, Stop, WalMethod, WorkDir, guard, note, parse_duration, print_line,
 };
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use measure::{AlignedBuffer, Error, Result, WalMethod};
+use bench::measure::{AlignedBuffer, Error, Result, WalMethod};
 use wal::{Access, File, Io, Method, OsIo};
 
 use super::Arguments;

@@ -6,7 +6,7 @@ use std::{io, thread};
 
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
-use measure::{Error, Result};
+use bench::measure::{Error, Result};
 
 use super::metrics::Metrics;
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use measure::{Error, Result, guard};
+use bench::measure::{Error, Result, guard};
 
 use super::metrics::{Metrics, PREFIX};
 

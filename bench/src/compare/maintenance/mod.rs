@@ -4,7 +4,7 @@ mod periodic;
 mod report;
 mod tasks;
 
-use measure::Timeline;
+use crate::measure::Timeline;
 use serde::{Deserialize, Serialize};
 
 pub(super) use report::{section, table};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use measure::Stop;
+use crate::measure::Stop;
 use base::text::metric_value;
 
 use super::tasks::{Finished, POLL_INTERVAL};
@@ -61,7 +61,7 @@ fn wait_for(
     stop: &Stop,
     mut period_of: impl FnMut(Instant, &str) -> Option<Range<Instant>>,
 ) -> Result<Finished> {
-    measure::note(format_args!(
+    crate::measure::note(format_args!(
         "{}: waiting up to {} s for the log line \"{message}\"; {flag} sets how often it appears",
         server.name,
         TIMEOUT.as_secs()

@@ -1,7 +1,7 @@
 //! The table and the chart of the latency beside maintenance.
 
-use measure::report::{Figure, Line, Lines, Scale, Section, Span};
-use measure::{Table, median, units};
+use crate::measure::report::{Figure, Line, Lines, Scale, Section, Span};
+use crate::measure::{Table, median, units};
 
 use super::super::document::{Document, KINDS, KindSample, Server};
 use super::Beside;

@@ -7,7 +7,7 @@ use api::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MemberAddRequest, MemberListRequest, MemberListResponse,
     MemberRemoveRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
-use measure::{Progress, Stop, cpu};
+use crate::measure::{Progress, Stop, cpu};
 use prost::Message;
 
 use super::super::arguments::LIST_PAGE;

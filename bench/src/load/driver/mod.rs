@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use measure::{Arrivals, Stop, cpu};
+use crate::measure::{Arrivals, Stop, cpu};
 use serde::{Deserialize, Serialize};
 
 use super::live::LiveLatencies;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use measure::units;
+use crate::measure::units;
 
 use super::super::arguments::{LoadArguments, parse_duration};
 use super::super::plan::{Pace, Plan};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use measure::Stop;
+use crate::measure::Stop;
 
 use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::response;

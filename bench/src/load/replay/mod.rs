@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{Stop, check_outputs_beside, units};
+use crate::measure::{Stop, check_outputs_beside, units};
 
 use self::copies::Letters;
 use super::arguments::LoadArguments;

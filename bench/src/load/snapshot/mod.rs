@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use measure::units;
+use crate::measure::units;
 
 use super::plan::End;
 

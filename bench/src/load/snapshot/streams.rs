@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use measure::{Stop, cpu};
+use crate::measure::{Stop, cpu};
 
 use super::super::driver::{Ending, ThreadResult, Transport};
 use super::super::live::LiveLatencies;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use measure::Stop;
+use crate::measure::Stop;
 use prost::Message;
 
 use super::super::response::Malformed;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use bytes::Bytes;
-use measure::Stop;
+use crate::measure::Stop;
 use prost::Message;
 use rand_chacha::ChaCha8Rng;
 

@@ -1,7 +1,7 @@
 //! Writes the history that the watches catch up on.
 
 use bytes::Bytes;
-use measure::Stop;
+use crate::measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
 use super::super::response;

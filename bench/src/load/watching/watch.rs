@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
-use measure::Stop;
+use crate::measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
 use super::super::keys::Keys;

@@ -12,7 +12,7 @@ use crate::storage::drive::{Pace, Progress, drive, flush};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use measure::machine::own_written_bytes;
+use crate::measure::machine::own_written_bytes;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "bytes",
@@ -90,7 +90,7 @@ fn until_checkpoint(member: &LocalMember, min_duration: Duration) -> impl FnMut(
 }
 
 fn written(bench: &Bench, dir: &Path, value_bytes: usize) -> Result<Written> {
-    let dir = measure::ScratchDir::create(dir.join("member"))?;
+    let dir = crate::measure::ScratchDir::create(dir.join("member"))?;
     let keys = bench.sizes.million;
     let member = bench.open_member(dir.path())?;
     fill(&bench.stop, &member, 0, keys, value_bytes)?;

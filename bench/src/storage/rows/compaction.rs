@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{RowKind, Space};
-use measure::Latencies;
+use crate::measure::Latencies;
 
 use crate::error::Result;
 use crate::storage::Bench;

@@ -13,8 +13,8 @@ use crate::storage::report::{Row, Spec};
 use crate::storage::request::RequestBuffer;
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::{Bench, load};
-use measure::fio;
-use measure::machine::own_written_bytes;
+use crate::measure::fio;
+use crate::measure::machine::own_written_bytes;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "defragment",

@@ -9,7 +9,7 @@ use crate::storage::drive::{LoadResult, Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use measure::machine::status_bytes;
+use crate::measure::machine::status_bytes;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "large",

@@ -13,7 +13,7 @@ use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::writers::{Written, inline, with_handoff};
-use measure::ScratchDir;
+use crate::measure::ScratchDir;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-64",

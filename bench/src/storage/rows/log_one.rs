@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use measure::Latencies;
+use crate::measure::Latencies;
 use wal::{Entry, Metadata, OsIo, Start, Wal};
 
 use super::{RowKind, Space};
@@ -16,9 +16,9 @@ use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::writers::inline;
-use measure::Probe;
-use measure::ScratchDir;
-use measure::fio;
+use crate::measure::Probe;
+use crate::measure::ScratchDir;
+use crate::measure::fio;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-1",

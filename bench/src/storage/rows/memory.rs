@@ -13,7 +13,7 @@ use crate::storage::Bench;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder, skipped};
 use crate::{load, put_load};
-use measure::{Progress, ScratchDir, Stop};
+use crate::measure::{Progress, ScratchDir, Stop};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "memory",

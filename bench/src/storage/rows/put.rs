@@ -9,7 +9,7 @@ use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use measure::machine::own_major_faults;
+use crate::measure::machine::own_major_faults;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "put",

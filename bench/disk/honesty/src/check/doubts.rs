@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use measure::disks::WriteCache;
+use bench::measure::disks::WriteCache;
 
 use super::evidence::{Device, Evidence};
 use super::judge::{MAX_FOREIGN_FLUSHES, micros};

@@ -1,8 +1,8 @@
 //! Collects device properties and I/O counters from the kernel.
 
-use measure::disks::{Counts, Disk};
-use measure::units::number;
-use measure::{DirLocation, Root, Storage, printable, virtualization};
+use bench::measure::disks::{Counts, Disk};
+use bench::measure::units::number;
+use bench::measure::{DirLocation, Root, Storage, printable, virtualization};
 
 use super::judge::micros;
 use super::probe::{IoCounts, Probe};

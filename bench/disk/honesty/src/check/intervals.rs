@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use measure::Result;
-use measure::disks::Counts;
+use bench::measure::Result;
+use bench::measure::disks::Counts;
 
 /// The counters of each device, always in the same order.
 pub(super) type DeviceCounts = Vec<Option<Counts>>;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use measure::{opaque_reason, units};
+use bench::measure::{opaque_reason, units};
 
 use super::doubts;
 use super::evidence::{Cache, Device, Evidence, Link};

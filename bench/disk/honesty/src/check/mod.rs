@@ -19,7 +19,7 @@ mod tests;
 use std::path::Path;
 use std::time::Duration;
 
-use measure::{
+use bench::measure::{
     DirLocation, DirOwner, Result, Root, Setup, Stop, WorkDir, guard, note, print_line, public_path,
 };
 

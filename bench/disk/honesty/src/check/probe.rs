@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop};
+use bench::measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop};
 
 use super::evidence::Evidence;
 use super::intervals::Intervals;

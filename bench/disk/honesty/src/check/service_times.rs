@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use measure::disks::{Disk, WriteCache};
+use bench::measure::disks::{Disk, WriteCache};
 
 /// The positions in `/sys/block/*/stat` of a count of requests. Their milliseconds are in the second position.
 const WRITES: [usize; 2] = [4, 7];

@@ -9,7 +9,7 @@ use super::evidence::Evidence;
 use super::judge::{Plausibility, Verdict, judge};
 use super::probe::{Calls, IoCounts, Probe};
 use super::service_times::ServiceTime;
-use measure::{DirLocation, Root};
+use bench::measure::{DirLocation, Root};
 
 const SYNCS: u64 = 400;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use measure::{AlignedBuffer, WalMethod};
+use bench::measure::{AlignedBuffer, WalMethod};
 use wal::{Access, Io, Method, OsIo};
 
 use super::plan::{Lane, Pattern, Sync};

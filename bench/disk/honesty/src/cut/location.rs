@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use measure::{Mount, public_path};
+use bench::measure::{Mount, public_path};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 
 /// The path of a directory and the identity of its file system.

@@ -1,6 +1,6 @@
 //! The writes of each lane, as a function of the seed and the sequence number, so that `verify` can recompute them.
 
-use measure::{Error, Result};
+use bench::measure::{Error, Result};
 
 use super::sector::SECTOR;
 

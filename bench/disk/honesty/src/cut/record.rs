@@ -5,7 +5,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use measure::{Error, Result};
+use bench::measure::{Error, Result};
 use rustix::fs::{FlockOperation, flock};
 
 use super::protocol::{Ack, Line, MAX_LINE_BYTES, Run, read_line};

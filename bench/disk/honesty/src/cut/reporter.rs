@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use measure::{Error, Result};
+use bench::measure::{Error, Result};
 
 use super::plan::WINDOW;
 use super::protocol::{Ack, Line, Run, read_line};

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use measure::{Error, Result};
+use bench::measure::{Error, Result};
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use serde::Serialize;

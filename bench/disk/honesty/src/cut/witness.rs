@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use measure::{Error, Result, Stop, note, print_line};
+use bench::measure::{Error, Result, Stop, note, print_line};
 
 use super::protocol::{Line, Run, read_line};
 use super::record::RecordFile;

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use measure::units::{bytes, number};
-use measure::{Error, Result, Stop, guard, note, print_line};
+use bench::measure::units::{bytes, number};
+use bench::measure::{Error, Result, Stop, guard, note, print_line};
 
 use super::lane::LaneWriter;
 use super::location::{Uptime, location};

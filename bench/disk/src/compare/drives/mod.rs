@@ -3,8 +3,8 @@
 mod page;
 mod rows;
 
-use measure::{Table, printable};
-use ssd::report::{Ending, Report};
+use bench::measure::{Table, printable};
+use bench::ssd::report::{Ending, Report};
 
 pub(super) use page::page;
 
@@ -48,7 +48,7 @@ fn warnings(drives: &[Drive]) -> Vec<String> {
     let mut lines = Vec::new();
     for drive in drives {
         let Drive { name, report } = drive;
-        lines.extend(ssd::page::warnings(report).iter().map(|line| format!("{name}: {line}")));
+        lines.extend(bench::ssd::page::warnings(report).iter().map(|line| format!("{name}: {line}")));
         lines.extend(drive.unreliability().map(|why| format!("{name} {why}, so it is not ranked.")));
     }
     let callers = difference(drives, fixed_callers);

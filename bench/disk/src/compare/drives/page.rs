@@ -1,9 +1,9 @@
 //! Renders a comparison of drives as an HTML page.
 
-use measure::Tone;
-use measure::report::{Bar, Bars, Block, Fact, Figure, Line, Lines, Page, Section, Verdict};
-use measure::units::bytes;
-use ssd::report::{Ending, Load, Row as Measured};
+use bench::measure::Tone;
+use bench::measure::report::{Bar, Bars, Block, Fact, Figure, Line, Lines, Page, Section, Verdict};
+use bench::measure::units::bytes;
+use bench::ssd::report::{Ending, Load, Row as Measured};
 
 use super::{Drive, rows, table, warnings};
 use crate::compare::STAR;
@@ -26,7 +26,7 @@ pub(in crate::compare) fn page(drives: &[Drive]) -> Page {
     ];
     let setups = drives.iter().enumerate().map(|(number, drive)| {
         Section::new(format!("setup-{number}"), format!("What was measured: {}", drive.name))
-            .with(ssd::page::facts(&drive.report))
+            .with(bench::ssd::page::facts(&drive.report))
     });
     Page {
         title: "Drives side by side".to_owned(),

@@ -1,8 +1,8 @@
 //! The rows of a comparison of drives, and which of their figures may be ranked.
 
-use measure::Tone;
-use measure::units::{bytes, micros, percent, rounded};
-use ssd::report::{Ceiling, DeviceLoad, Limit, Load, MIN_RELIABLE_SECONDS, Report, Row as Measured};
+use bench::measure::Tone;
+use bench::measure::units::{bytes, micros, percent, rounded};
+use bench::ssd::report::{Ceiling, DeviceLoad, Limit, Load, MIN_RELIABLE_SECONDS, Report, Row as Measured};
 
 use super::{Drive, difference, fixed_callers};
 use crate::compare::ranking::{Better, Row, Value};
@@ -88,7 +88,7 @@ pub(super) fn ceilings(drives: &[Drive]) -> Vec<Row> {
     let of_kind = |kind: &Ceiling| {
         row(drives, format!("device: {}, depth {}", kind.name(), kind.depth), |report| {
             let ceiling = report.ceilings.iter().find(|ceiling| key(ceiling) == key(kind))?;
-            let text = if kind.block_bytes <= measure::BLOCK as u64 {
+            let text = if kind.block_bytes <= bench::measure::BLOCK as u64 {
                 rounded(ceiling.operations_per_second) + " IOPS"
             } else {
                 bytes(ceiling.bytes_per_second as u64) + "/s"

@@ -1,6 +1,6 @@
 //! Decides what a job of fio says about syncs. A job is never idle, so its latencies must explain its rate.
 
-use measure::units::{micros, rounded};
+use bench::measure::units::{micros, rounded};
 
 use super::latencies::Latencies;
 use crate::saved::results::{Doubt, LeftOut, Source, Syncs};

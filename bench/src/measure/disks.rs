@@ -1,0 +1,418 @@
+//! Finds the disks below a file system, and below its journal, through partitions, device mapper and RAID, and reads
+//! their I/O counters.
+//!
+//! Only the bottom disks show the effect of a sync: the kernel counts flushes only on devices with a queue,
+//! and the I/O of other partitions only on the whole disk.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use crate::measure::journal::Journal;
+use crate::measure::mount::Mount;
+use crate::measure::overlay::upper_file_system;
+use crate::measure::public_text::public_path;
+use crate::measure::root::{DirLocation, read_trimmed as read};
+use crate::measure::sysfs::{entries, named_device};
+
+/// Bounds the descent, in case sysfs has a cycle.
+const MAX_DEPTH: usize = 8;
+/// The unit of the block layer's counters, on every device.
+const SECTOR_BYTES: u64 = 512;
+
+/// The block device of a file system, and the devices below it.
+#[derive(Clone, Debug, Default)]
+pub struct DeviceStack {
+    /// A description from the top down: `vda1 (partition) on vda`.
+    pub text: String,
+    /// The `/sys` path of the file system's device. `None` for tmpfs, FUSE and the like.
+    pub top: Option<PathBuf>,
+    /// The devices at the bottom.
+    pub disks: Vec<Disk>,
+}
+
+/// A disk in `/sys`.
+#[derive(Clone, Debug)]
+pub struct Disk {
+    /// For example `vda`.
+    pub name: String,
+    /// For example `/sys/devices/.../block/vda`.
+    pub path: PathBuf,
+    /// The major and minor number as cgroup limits write them: `254:0`.
+    pub number: String,
+}
+
+/// A device's counters since boot, for all processes, from `/sys/block/*/stat`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Completed writes, including FUA writes.
+    pub writes: u64,
+    /// Bytes written.
+    pub written_bytes: u64,
+    /// Cache flushes. Linux counts them since 5.5.
+    pub flushes: Option<u64>,
+}
+
+impl Counts {
+    /// The increase since `before`.
+    #[must_use]
+    pub fn since(self, before: Counts) -> Counts {
+        let flushes = self.flushes.zip(before.flushes);
+        Counts {
+            writes: self.writes.saturating_sub(before.writes),
+            written_bytes: self.written_bytes.saturating_sub(before.written_bytes),
+            flushes: flushes.map(|(after, before)| after.saturating_sub(before)),
+        }
+    }
+}
+
+/// The kind of write cache, which determines how a durable write appears in [`Counts`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteCache {
+    /// A volatile cache without FUA: every sync ends with a flush.
+    Volatile,
+    /// A volatile cache with FUA: a sync may be a single write, which is counted like a cached write.
+    Forced,
+    /// No volatile cache: every completed write is durable.
+    Safe,
+    /// The kernel does not report the cache mode, or does not count flushes.
+    Unknown,
+}
+
+impl DeviceStack {
+    /// The stack below a directory on this machine. For an overlay, it is that of the upper directory.
+    pub fn below(dir: &Path) -> DeviceStack {
+        let root = Path::new("/");
+        let place = DirLocation::of(dir);
+        let upper = Mount::of(root, &place.path).and_then(|mount| upper_file_system(root, &mount, dir));
+        let DirLocation { path, device } = upper.map_or(place, |upper| DirLocation::of(&upper));
+        DeviceStack::of(root, device, Mount::of(root, &path).as_ref())
+    }
+
+    /// `device` comes from `stat`. For a file system with synthetic device numbers (btrfs), the device is taken from
+    /// `mount`. `root` is `/` except in tests.
+    pub fn of(root: &Path, device: (u32, u32), mount: Option<&Mount>) -> DeviceStack {
+        let numbered = root.join(format!("sys/dev/block/{}:{}", device.0, device.1));
+        let found = numbered.canonicalize().ok().or_else(|| named_device(root, &mount?.source));
+        let mut stack = DeviceStack::default();
+        if let Some(path) = found {
+            stack.text = stack.descend(&path, MAX_DEPTH);
+            for other in mount.map(|mount| other_devices(root, mount, &path)).unwrap_or_default() {
+                let text = stack.descend(&other, MAX_DEPTH);
+                stack.text += &format!(" and {text}");
+            }
+            if let Some(Journal::On(journal)) = mount.map(|mount| Journal::of(root, mount, &path)) {
+                let text = stack.descend(&journal, MAX_DEPTH);
+                stack.text += &format!(" with its journal on {text}");
+            }
+            stack.top = Some(path);
+        }
+        stack
+    }
+
+    /// Describes a device and those below it, and collects the bottom disks.
+    fn descend(&mut self, path: &Path, depth: usize) -> String {
+        let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
+        if depth == 0 {
+            return name;
+        }
+        if path.join("partition").exists()
+            && let Some(whole) = path.parent()
+        {
+            return format!("{name} (partition) on {}", self.descend(whole, depth - 1));
+        }
+        let kind = kind(path);
+        let below = entries(&path.join("slaves"));
+        if below.is_empty() {
+            let number = read(&path.join("dev")).unwrap_or_default();
+            if !self.disks.iter().any(|disk| disk.name == name) {
+                self.disks.push(Disk { name: name.clone(), path: path.to_owned(), number });
+            }
+            return name + &kind;
+        }
+        let below: Vec<_> = below.iter().map(|path| self.descend(path, depth - 1)).collect();
+        match below.as_slice() {
+            [one] => format!("{name}{kind} on {one}"),
+            several => format!("{name}{kind} on [{}]", several.join(", ")),
+        }
+    }
+
+    /// The counters of each disk. `None` if there is no disk, or if one has no counters.
+    pub fn counts(&self) -> Option<Vec<Counts>> {
+        let counts: Option<Vec<Counts>> = self.disks.iter().map(Disk::counts).collect();
+        counts.filter(|counts| !counts.is_empty())
+    }
+
+    /// The cache mode that applies to the whole stack: the weakest of its disks.
+    pub fn write_cache(&self) -> WriteCache {
+        let caches: Vec<WriteCache> = self.disks.iter().map(Disk::write_cache).collect();
+        let first = [WriteCache::Unknown, WriteCache::Volatile, WriteCache::Forced, WriteCache::Safe];
+        first.into_iter().find(|cache| caches.contains(cache)).unwrap_or(WriteCache::Unknown)
+    }
+}
+
+impl Disk {
+    /// The current counters, if the kernel reports them.
+    pub fn counts(&self) -> Option<Counts> {
+        let own = counts_of(&self.path)?;
+        // A multipath NVMe disk counts its flushes on the paths.
+        let devices = self.nvme_paths();
+        // The counters then exist, but never change.
+        let is_disabled = |device: &PathBuf| read(&device.join("queue/iostats")).as_deref() == Some("0");
+        if devices.iter().any(is_disabled) || (devices.is_empty() && is_disabled(&self.path)) {
+            return None;
+        }
+        let mut paths = Counts::default();
+        for found in devices.iter().filter_map(|device| counts_of(device)) {
+            paths.writes += found.writes;
+            paths.written_bytes += found.written_bytes;
+            paths.flushes = found.flushes.map(|flushes| flushes + paths.flushes.unwrap_or(0));
+        }
+        Some(Counts {
+            writes: own.writes.max(paths.writes),
+            written_bytes: own.written_bytes.max(paths.written_bytes),
+            flushes: own.flushes.max(paths.flushes),
+        })
+    }
+
+    /// A multipath NVMe disk is in the directory of its subsystem, beside links to the controllers that have its paths.
+    pub(crate) fn nvme_paths(&self) -> Vec<PathBuf> {
+        let Some(subsystem) = self.path.parent().filter(|_| self.name.starts_with("nvme")) else {
+            return Vec::new();
+        };
+        let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+        list(subsystem)
+            .filter(|entry| entry.file_name().as_bytes().starts_with(b"nvme"))
+            .flat_map(|controller| list(&controller.path()))
+            .filter(|entry| is_path_of(&entry.file_name().to_string_lossy(), &self.name))
+            .map(|entry| entry.path())
+            .collect()
+    }
+
+    /// Reads and trims a file in the disk's `/sys` directory. `None` if it is missing or empty.
+    pub fn read(&self, name: &str) -> Option<String> {
+        read(&self.path.join(name))
+    }
+
+    pub(crate) fn bytes(&self) -> Option<u64> {
+        self.read("size")?.parse::<u64>().ok()?.checked_mul(SECTOR_BYTES)
+    }
+
+    pub(crate) fn is_loop(&self) -> bool {
+        self.path.join("loop").exists()
+    }
+
+    pub(crate) fn backing_file(&self) -> Option<PathBuf> {
+        backing_file(&self.path)
+    }
+
+    /// The cache mode of this disk.
+    pub fn write_cache(&self) -> WriteCache {
+        match (self.read("queue/write_cache").as_deref(), self.read("queue/fua").as_deref()) {
+            // A driver without a request queue does not count flushes, so its counter stays at zero.
+            (Some("write back"), Some("0")) => match self.counts().and_then(|counts| counts.flushes) {
+                Some(1..) => WriteCache::Volatile,
+                _ => WriteCache::Unknown,
+            },
+            (Some("write back"), Some(_)) => WriteCache::Forced,
+            (Some("write through" | "none"), _) => WriteCache::Safe,
+            _ => WriteCache::Unknown,
+        }
+    }
+}
+
+/// The devices for data besides `first`: the rest of a btrfs, or the realtime device of an XFS.
+fn other_devices(root: &Path, mount: &Mount, first: &Path) -> Vec<PathBuf> {
+    if mount.kind == "btrfs" {
+        let mut all =
+            entries(&root.join("sys/fs/btrfs")).into_iter().map(|dir| entries(&dir.join("devices")));
+        let own = all.find(|devices| devices.iter().any(|device| device == first));
+        return own.into_iter().flatten().filter(|device| device != first).collect();
+    }
+    Vec::from_iter(mount.value("rtdev").and_then(|node| named_device(root, &String::from_utf8_lossy(&node))))
+}
+
+/// The path of a loop device's file. The kernel appends ` (deleted)` to that of a deleted file.
+fn backing_file(device: &Path) -> Option<PathBuf> {
+    let line = fs::read(device.join("loop/backing_file")).ok()?;
+    Some(OsStr::from_bytes(line.strip_suffix(b"\n").unwrap_or(&line)).into())
+}
+
+/// The type of a virtual device, in parentheses. Empty for other devices.
+fn kind(path: &Path) -> String {
+    // The name is left out: installers name volume groups after the host, and multipath uses serial numbers.
+    if path.join("dm").exists() {
+        let uuid = read(&path.join("dm/uuid")).unwrap_or_default();
+        let made_by = match uuid.split('-').next() {
+            Some("LVM") => "LVM",
+            Some("CRYPT") => "encrypted",
+            Some("mpath") => "multipath",
+            _ => "device mapper",
+        };
+        return format!(" ({made_by})");
+    }
+    if let Some(level) = read(&path.join("md/level")) {
+        return format!(" ({level})");
+    }
+    if let Some(file) = backing_file(path) {
+        // Its directories can name a user or a customer.
+        return format!(" (the file {})", public_path(Path::new(file.file_name().unwrap_or_default())));
+    }
+    String::new()
+}
+
+/// Whether `name` is a multipath path of `disk`, as `nvme0c1n1` is of `nvme0n1`.
+fn is_path_of(name: &str, disk: &str) -> bool {
+    let numbers = |text: &str| {
+        let (controller, namespace) = text.strip_prefix("nvme")?.rsplit_once('n')?;
+        Some((controller.to_owned(), namespace.to_owned()))
+    };
+    let (Some((path, path_space)), Some((head, head_space))) = (numbers(name), numbers(disk)) else {
+        return false;
+    };
+    path_space == head_space && path.split_once('c').is_some_and(|(controller, _)| controller == head)
+}
+
+/// Reads the counters from a device's `/sys` directory.
+pub(crate) fn counts_of(device: &Path) -> Option<Counts> {
+    parse(&fs::read_to_string(device.join("stat")).ok()?)
+}
+
+/// The fields are: four for reads and four for writes (requests, merges, sectors, time), three for the queue, four for
+/// discards, then flushes.
+fn parse(stat: &str) -> Option<Counts> {
+    let numbers: Vec<Option<u64>> = stat.split_whitespace().map(|word| word.parse().ok()).collect();
+    let number = |at: usize| numbers.get(at).copied().flatten();
+    Some(Counts { writes: number(4)?, written_bytes: number(6)? * SECTOR_BYTES, flushes: number(15) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn parses_block_statistics() {
+        let whole = "1 2 3 4 500 6 7 8 9 10 11 12 13 14 15 1600 17";
+        assert_eq!(parse(whole), Some(Counts { writes: 500, written_bytes: 3584, flushes: Some(1600) }));
+        let old = "1 2 3 4 500 6 7 8 9 10 11";
+        assert_eq!(parse(old), Some(Counts { writes: 500, written_bytes: 3584, flushes: None }));
+        assert_eq!(parse("1 2 x"), None);
+        assert!(is_path_of("nvme0c1n1", "nvme0n1"));
+        for other in ["nvme0n1", "nvme1c1n1", "nvme0c1n2", "sda", "nvme"] {
+            assert!(!is_path_of(other, "nvme0n1"), "{other}");
+        }
+    }
+
+    /// A fake sysfs with a logical volume on partitions of two disks.
+    struct Machine(tempfile::TempDir);
+
+    impl Machine {
+        fn new() -> Machine {
+            let machine = Machine(tempfile::tempdir().unwrap());
+            for disk in ["sda", "sdb"] {
+                machine.write(&format!("{disk}/dev"), "8:0");
+                machine.write(&format!("{disk}/queue/write_cache"), "write back\n");
+                machine.write(&format!("{disk}/queue/fua"), "0\n");
+                machine.write(&format!("{disk}/{disk}2/partition"), "2");
+                machine.stat(&format!("{disk}/{disk}2"), 7, 0);
+                machine.stat(disk, 100, 50);
+            }
+            machine.write("dm-0/dm/name", "vg-data");
+            machine.write("dm-0/dm/uuid", "LVM-x");
+            machine.write("dm-0/queue/write_cache", "write back\n");
+            machine.write("dm-0/queue/fua", "0\n");
+            machine.stat("dm-0", 30, 0);
+            fs::create_dir_all(machine.block("dm-0/slaves")).unwrap();
+            for disk in ["sda", "sdb"] {
+                let part = format!("{disk}2");
+                symlink(machine.block(disk).join(&part), machine.block("dm-0/slaves").join(&part)).unwrap();
+            }
+            fs::create_dir_all(machine.0.path().join("sys/dev/block")).unwrap();
+            symlink(machine.block("dm-0"), machine.0.path().join("sys/dev/block/253:0")).unwrap();
+            symlink(machine.block("sda/sda2"), machine.0.path().join("sys/dev/block/8:2")).unwrap();
+            machine
+        }
+
+        fn block(&self, name: &str) -> PathBuf {
+            self.0.path().join("sys/devices/block").join(name)
+        }
+
+        fn write(&self, name: &str, text: &str) {
+            let path = self.block(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+
+        fn stat(&self, name: &str, writes: u64, flushes: u64) {
+            self.write(
+                &format!("{name}/stat"),
+                &format!("1 2 3 4 {writes} 6 8 8 9 10 11 12 13 14 15 {flushes} 9"),
+            );
+        }
+
+        fn stack(&self, device: (u32, u32)) -> DeviceStack {
+            DeviceStack::of(self.0.path(), device, None)
+        }
+    }
+
+    #[test]
+    fn a_volume_is_counted_at_the_disks_below_it() {
+        let machine = Machine::new();
+        let stack = machine.stack((253, 0));
+        let names: Vec<_> = stack.disks.iter().map(|disk| disk.name.as_str()).collect();
+        assert_eq!(names, ["sda", "sdb"]);
+        assert!(stack.text.starts_with("dm-0 (LVM) on [sda2 (partition) on sda"), "{}", stack.text);
+        // The volume itself never counts flushes.
+        assert_eq!(stack.write_cache(), WriteCache::Volatile);
+        let before = stack.counts().unwrap();
+        assert_eq!(before[0], Counts { writes: 100, written_bytes: 4096, flushes: Some(50) });
+        machine.stat("sdb", 103, 52);
+        let since: Vec<_> =
+            stack.counts().unwrap().into_iter().zip(before).map(|(now, then)| now.since(then)).collect();
+        assert_eq!((since[0].writes, since[0].flushes), (0, Some(0)));
+        assert_eq!((since[1].writes, since[1].flushes), (3, Some(2)));
+        // A partition has no flush counter or cache of its own, and does not count the I/O of other partitions.
+        let part = machine.stack((8, 2));
+        assert_eq!(part.counts().unwrap()[0].writes, 100);
+        assert_eq!(part.write_cache(), WriteCache::Volatile);
+    }
+
+    #[test]
+    fn a_multipath_nvme_disk_is_counted_at_its_controllers() {
+        let machine = Machine::new();
+        machine.stat("nvme-subsys0/nvme0n1", 0, 0);
+        machine.write("nvme-subsys0/nvme0n1/queue/iostats", "0");
+        symlink(machine.block("nvme-subsys0/nvme0n1"), machine.0.path().join("sys/dev/block/259:0")).unwrap();
+        for (controller, path) in [("nvme0", "nvme0c0n1"), ("nvme1", "nvme0c1n1")] {
+            machine.stat(&format!("{controller}/{path}"), 10, 4);
+            symlink(machine.block(controller), machine.block("nvme-subsys0").join(controller)).unwrap();
+        }
+        let counts = machine.stack((259, 0)).counts().unwrap();
+        assert_eq!((counts[0].writes, counts[0].flushes), (20, Some(8)));
+    }
+
+    #[test]
+    fn classifies_the_write_cache() {
+        let machine = Machine::new();
+        let cache = || machine.stack((253, 0)).write_cache();
+        machine.write("sda/queue/fua", "1");
+        assert_eq!(cache(), WriteCache::Volatile, "the other disk still needs flushes");
+        machine.write("sdb/queue/fua", "1");
+        assert_eq!(cache(), WriteCache::Forced);
+        machine.write("sda/queue/write_cache", "write through");
+        assert_eq!(cache(), WriteCache::Forced);
+        machine.write("sdb/queue/write_cache", "write through");
+        assert_eq!(cache(), WriteCache::Safe);
+        // A flush counter at zero is treated as unsupported.
+        machine.write("sda/queue/write_cache", "write back");
+        machine.write("sda/queue/fua", "0");
+        machine.stat("sda", 100, 0);
+        assert_eq!(cache(), WriteCache::Unknown);
+        let none = machine.stack((1, 1));
+        assert_eq!((none.write_cache(), none.counts()), (WriteCache::Unknown, None));
+        assert!(none.top.is_none() && none.text.is_empty());
+    }
+}

@@ -1,0 +1,52 @@
+//! Ctrl-C handling: a flag that every loop polls, so that the process cleans up before it exits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use crate::measure::error::{Error, Result};
+
+/// The longest delay before a sleeping thread notices Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A flag that is set by a stop signal.
+#[derive(Clone, Default)]
+pub struct Stop {
+    requested: Arc<AtomicBool>,
+}
+
+impl Stop {
+    /// Installs handlers for SIGINT and SIGTERM, and for SIGHUP unless the process runs under `nohup`.
+    pub fn listen() -> Result<Stop> {
+        let stop = Stop::default();
+        let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+        for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
+            signal_hook::flag::register(signal, Arc::clone(&stop.requested))
+                .map_err(|error| Error::Wrong(format!("cannot listen for signals: {error}")))?;
+        }
+        Ok(stop)
+    }
+
+    /// Returns [`Error::Interrupted`] if a signal has arrived.
+    pub fn check(&self) -> Result<()> {
+        if self.requested.load(Ordering::Relaxed) { Err(Error::Interrupted) } else { Ok(()) }
+    }
+
+    /// Sleeps for `duration`, or returns [`Error::Interrupted`] early.
+    pub fn sleep(&self, duration: Duration) -> Result<()> {
+        let until = Instant::now() + duration;
+        while Instant::now() < until {
+            self.check()?;
+            std::thread::sleep(POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())));
+        }
+        self.check()
+    }
+}
+
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default();
+    u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & (1 << (signal - 1)) != 0)
+}

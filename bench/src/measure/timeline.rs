@@ -1,0 +1,314 @@
+//! Latency histograms per time interval. A single histogram would hide when a latency occurred.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::measure::buckets::Buckets;
+use crate::measure::latencies::Latencies;
+
+/// The number of recent intervals kept as dense histograms. Recording into an older interval is slow.
+const MAX_DENSE_INTERVALS: usize = 4;
+
+/// One histogram for each interval since the start, and one for the total.
+///
+/// A dense histogram takes 250 KB, so only the newest intervals have one. Older intervals store only their non-empty
+/// buckets, in two or three bytes each.
+#[derive(Clone, Debug)]
+pub struct Timeline {
+    interval: Duration,
+    total: Latencies,
+    /// The older intervals, from the start.
+    closed: Vec<Buckets>,
+    /// The newest intervals, which follow `closed`.
+    open: VecDeque<Latencies>,
+}
+
+impl Timeline {
+    /// An empty timeline with one-second intervals.
+    pub fn new() -> Timeline {
+        Timeline::by(Duration::from_secs(1))
+    }
+
+    /// An empty timeline with the given interval.
+    ///
+    /// # Panics
+    ///
+    /// If the interval is zero.
+    pub fn by(interval: Duration) -> Timeline {
+        assert!(!interval.is_zero(), "the interval must not be zero");
+        Timeline { interval, total: Latencies::new(), closed: Vec::new(), open: VecDeque::new() }
+    }
+
+    /// Records one sample. In an open loop, both arguments refer to the intended start of the request.
+    pub fn record_at(&mut self, since_start: Duration, latency: Duration) {
+        self.record_many_at(since_start, latency, 1);
+    }
+
+    /// Records `count` equal samples.
+    pub fn record_many_at(&mut self, since_start: Duration, latency: Duration, count: u64) {
+        self.total.record_many(latency, count);
+        let index = self.index_of(since_start);
+        while self.closed.len() + self.open.len() <= index {
+            self.extend();
+        }
+        match index.checked_sub(self.closed.len()) {
+            Some(open) => self.open[open].record_many(latency, count),
+            None => {
+                let nanos = self.total.histogram().highest_equivalent(Latencies::nanos(latency));
+                self.closed[index].merge([(nanos, count)]);
+            }
+        }
+    }
+
+    /// Adds the samples of a timeline with the same start.
+    ///
+    /// # Panics
+    ///
+    /// If the intervals differ.
+    pub fn merge(&mut self, other: &Timeline) {
+        assert_eq!(self.interval, other.interval, "merged timelines must have the same interval");
+        self.total.merge(&other.total);
+        while self.len() < other.len() {
+            self.extend();
+        }
+        for index in 0..other.len() {
+            let counts = other.counts(index);
+            match index.checked_sub(self.closed.len()) {
+                Some(open) => counts.into_iter().for_each(|(nanos, count)| {
+                    self.open[open].record_many(Duration::from_nanos(nanos), count)
+                }),
+                None => self.closed[index].merge(counts),
+            }
+        }
+    }
+
+    /// The length of an interval.
+    pub fn interval(&self) -> Duration {
+        self.interval
+    }
+
+    /// The number of intervals, up to the last one with a sample.
+    pub fn len(&self) -> usize {
+        self.closed.len() + self.open.len()
+    }
+
+    /// Whether there are no samples.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The histogram of all samples.
+    pub fn total(&self) -> &Latencies {
+        &self.total
+    }
+
+    /// The histogram of each interval from the start, including empty ones.
+    pub fn intervals(&self) -> impl Iterator<Item = Latencies> + '_ {
+        (0..self.len()).map(|index| {
+            let mut latencies = Latencies::new();
+            for (nanos, count) in self.counts(index) {
+                latencies.record_many(Duration::from_nanos(nanos), count);
+            }
+            latencies
+        })
+    }
+
+    /// The (nanoseconds, count) pairs of one interval, in ascending order. Empty if the interval does not exist.
+    pub fn counts(&self, index: usize) -> Vec<(u64, u64)> {
+        match index.checked_sub(self.closed.len()) {
+            None => self.closed[index].iter().collect(),
+            Some(open) => self.open.get(open).map_or_else(Vec::new, |open| counts_of(open).collect()),
+        }
+    }
+
+    fn index_of(&self, since_start: Duration) -> usize {
+        (since_start.as_nanos() / self.interval.as_nanos()) as usize
+    }
+
+    /// Appends an interval, and compacts the oldest dense one.
+    fn extend(&mut self) {
+        if self.open.len() < MAX_DENSE_INTERVALS {
+            return self.open.push_back(Latencies::new());
+        }
+        let mut oldest = self.open.pop_front().expect("there is a dense interval");
+        self.closed.push(Buckets::of(counts_of(&oldest)));
+        oldest.clear();
+        self.open.push_back(oldest);
+    }
+}
+
+/// The (nanoseconds, count) pairs, in ascending order.
+fn counts_of(latencies: &Latencies) -> impl Iterator<Item = (u64, u64)> + '_ {
+    let recorded = latencies.histogram().iter_recorded();
+    recorded.map(|bucket| (bucket.value_iterated_to(), bucket.count_since_last_iteration()))
+}
+
+impl Default for Timeline {
+    fn default() -> Timeline {
+        Timeline::new()
+    }
+}
+
+impl PartialEq for Timeline {
+    fn eq(&self, other: &Timeline) -> bool {
+        self.interval == other.interval
+            && self.len() == other.len()
+            && (0..self.len()).all(|index| self.counts(index) == other.counts(index))
+    }
+}
+
+#[derive(Serialize)]
+struct Serialized<'t> {
+    interval_seconds: f64,
+    intervals: Intervals<'t>,
+}
+
+/// Serializes one dense histogram at a time, because those of a whole day would take gigabytes.
+struct Intervals<'t>(&'t Timeline);
+
+impl Serialize for Intervals<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.intervals())
+    }
+}
+
+impl Serialize for Timeline {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Serialized { interval_seconds: self.interval.as_secs_f64(), intervals: Intervals(self) }
+            .serialize(serializer)
+    }
+}
+
+#[derive(Deserialize)]
+struct Deserialized {
+    interval_seconds: f64,
+    intervals: ReadIntervals,
+}
+
+/// Deserialized intervals. Each one is compacted as soon as it is read.
+#[derive(Default)]
+struct ReadIntervals {
+    total: Latencies,
+    closed: Vec<Buckets>,
+}
+
+impl<'de> Deserialize<'de> for ReadIntervals {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReadIntervals, D::Error> {
+        struct OneByOne;
+
+        impl<'de> Visitor<'de> for OneByOne {
+            type Value = ReadIntervals;
+
+            fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.write_str("a list of histograms")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<ReadIntervals, A::Error> {
+                let mut read = ReadIntervals::default();
+                while let Some(latencies) = list.next_element::<Latencies>()? {
+                    read.total.merge(&latencies);
+                    read.closed.push(Buckets::of(counts_of(&latencies)));
+                }
+                Ok(read)
+            }
+        }
+
+        deserializer.deserialize_seq(OneByOne)
+    }
+}
+
+impl<'de> Deserialize<'de> for Timeline {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Timeline, D::Error> {
+        let Deserialized { interval_seconds, intervals } = Deserialized::deserialize(deserializer)?;
+        let interval = Duration::try_from_secs_f64(interval_seconds)
+            .ok()
+            .filter(|interval| !interval.is_zero())
+            .ok_or_else(|| serde::de::Error::custom("interval_seconds is not a valid duration"))?;
+        let ReadIntervals { total, closed } = intervals;
+        Ok(Timeline { total, closed, ..Timeline::by(interval) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLI: Duration = Duration::from_millis(1);
+
+    fn at(seconds: f64) -> Duration {
+        Duration::from_secs_f64(seconds)
+    }
+
+    #[test]
+    fn records_each_latency_in_its_interval() {
+        let mut timeline = Timeline::new();
+        timeline.record_at(at(0.2), MILLI);
+        timeline.record_at(at(0.9), 2 * MILLI);
+        timeline.record_at(at(3.0), 5 * MILLI);
+        let counts: Vec<u64> = timeline.intervals().map(|second| second.count()).collect();
+        assert_eq!(counts, [2, 0, 0, 1]);
+        assert_eq!(timeline.total().count(), 3);
+    }
+
+    #[test]
+    fn records_a_late_sample_in_a_closed_interval() {
+        let mut timeline = Timeline::new();
+        timeline.record_at(at(0.0), MILLI);
+        timeline.record_at(at(20.0), MILLI);
+        timeline.record_at(at(0.5), MILLI);
+        timeline.record_at(at(0.6), 7 * MILLI);
+        let first = timeline.intervals().next().expect("a first second");
+        assert_eq!(first.count(), 3);
+        assert_eq!(timeline.counts(0).len(), 2, "equal latencies share a bucket, sparse or dense");
+        let sum: u64 = timeline.intervals().map(|second| second.count()).sum();
+        assert_eq!(sum, timeline.total().count());
+    }
+
+    #[test]
+    fn merges_timelines() {
+        let (mut whole, mut one, mut two) = (Timeline::new(), Timeline::new(), Timeline::new());
+        for number in 0..1000_u32 {
+            let (when, latency) = (at(f64::from(number) / 50.0), MILLI * (number % 13 + 1));
+            whole.record_at(when, latency);
+            if number % 3 == 0 { &mut one } else { &mut two }.record_at(when, latency);
+        }
+        one.merge(&two);
+        assert_eq!(one, whole);
+        assert_eq!(one.total(), whole.total());
+    }
+
+    #[test]
+    fn round_trips_through_json() {
+        let mut timeline = Timeline::by(Duration::from_millis(500));
+        for number in 0..20 {
+            timeline.record_at(at(f64::from(number)), MILLI * (number as u32 + 1));
+        }
+        let text = serde_json::to_string(&timeline).unwrap();
+        let back: Timeline = serde_json::from_str(&text).unwrap();
+        assert_eq!(back, timeline);
+        assert_eq!(back.total(), timeline.total());
+        let broken = text.replace("\"interval_seconds\":0.5", "\"interval_seconds\":-1");
+        assert!(serde_json::from_str::<Timeline>(&broken).is_err());
+    }
+
+    fn peak_memory() -> u64 {
+        crate::measure::machine::status_bytes("self", "VmHWM").unwrap()
+    }
+
+    #[test]
+    fn json_of_a_long_run_takes_the_memory_of_an_interval() {
+        let mut timeline = Timeline::new();
+        (0..500).for_each(|second| timeline.record_at(at(f64::from(second)), MILLI));
+        let before = peak_memory();
+        let text = serde_json::to_string(&timeline).unwrap();
+        let back: Timeline = serde_json::from_str(&text).unwrap();
+        // 500 dense histograms would take more than 100 MB.
+        let grown = peak_memory() - before;
+        assert!(grown < 40 << 20, "{} MiB", grown >> 20);
+        assert_eq!(back, timeline);
+    }
+}

@@ -1,0 +1,109 @@
+//! Formats clap's usage errors as a single line.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+
+/// Prints clap's help or version, or a usage error as one line. `arguments` are those after the program's name.
+pub fn print_usage(program: &clap::Command, error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    let command = command_of(program, arguments.iter().map(|word| word.to_string_lossy().into_owned()));
+    let Some(line) = usage_error_in(program.get_name(), &command, error) else {
+        let _ = error.print();
+        return ExitCode::SUCCESS;
+    };
+    crate::measure::note(line);
+    ExitCode::from(2)
+}
+
+/// The error and a hint to `--help`. `None` for a help or version request, which clap prints itself.
+pub fn usage_error(program: &str, error: &clap::Error) -> Option<String> {
+    usage_error_in(program, program, error)
+}
+
+/// Like [`usage_error`], but the hint names the subcommand `command`. See [`command_of`].
+pub fn usage_error_in(program: &str, command: &str, error: &clap::Error) -> Option<String> {
+    let what = match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return None,
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => "a command is missing".to_owned(),
+        _ => {
+            let text = error.to_string();
+            // Tips and the usage follow the first paragraph.
+            let about: Vec<&str> =
+                text.split("\n\n").next().unwrap_or_default().lines().map(str::trim).collect();
+            about.join(" ").trim_start_matches("error: ").to_owned()
+        }
+    };
+    Some(format!("{program}: {what}; see {command} --help"))
+}
+
+/// Turns `--flag -5` into `--flag=-5`. Otherwise clap reports an unknown flag `-5`, without the name of `--flag`.
+pub fn attach_negative_values(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let (mut out, mut words) = (Vec::<OsString>::new(), words.into_iter());
+    let is_flag = |word: &[u8]| word.starts_with(b"--") && !word.contains(&b'=');
+    while let Some(word) = words.next() {
+        match (out.last_mut(), word.as_encoded_bytes()) {
+            (_, b"--") => out.extend([word].into_iter().chain(words.by_ref())),
+            (Some(flag), [b'-', b'0'..=b'9' | b'.', ..]) if is_flag(flag.as_encoded_bytes()) => {
+                flag.extend(["=".into(), word]);
+            }
+            _ => out.push(word),
+        }
+    }
+    out
+}
+
+/// The subcommand that `arguments` select, with the binary's name: `prog sub`.
+pub fn command_of(command: &clap::Command, arguments: impl IntoIterator<Item = String>) -> String {
+    let (mut command, mut name) = (command, command.get_name().to_owned());
+    for argument in arguments {
+        match command.find_subcommand(&argument) {
+            Some(sub) => {
+                name.push(' ');
+                name.push_str(sub.get_name());
+                command = sub;
+            }
+            None => break,
+        }
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Command};
+
+    use super::*;
+
+    fn message(arguments: &[&str]) -> Option<String> {
+        let first = Arg::new("first").long("first").required(true).value_parser(["one", "two"]);
+        let command = Command::new("prog").version("1").arg_required_else_help(true).arg(first);
+        let second = Arg::new("second").long("second").required(true);
+        let error = command.arg(second).try_get_matches_from([&["prog"], arguments].concat());
+        usage_error("prog", &error.expect_err("each is wrong or asks for help"))
+    }
+
+    #[test]
+    fn finds_the_subcommand_for_the_help_hint() {
+        let command = Command::new("prog").subcommand(Command::new("sub").subcommand(Command::new("below")));
+        let of = |arguments: &[&str]| command_of(&command, arguments.iter().map(|one| (*one).to_owned()));
+        assert_eq!(of(&[]), "prog");
+        assert_eq!(of(&["sbu", "below"]), "prog");
+        assert_eq!(of(&["sub", "--first", "below"]), "prog sub");
+        assert_eq!(of(&["sub", "below", "--first"]), "prog sub below");
+        let error = command.clone().try_get_matches_from(["prog", "sub", "--frist"]).unwrap_err();
+        assert!(usage_error_in("prog", "prog sub", &error).unwrap().ends_with("; see prog sub --help"));
+    }
+
+    #[test]
+    fn formats_an_error_as_one_line() {
+        assert_eq!((message(&["--help"]), message(&["--version"])), (None, None));
+        assert_eq!(message(&[]).unwrap(), "prog: a command is missing; see prog --help");
+        let all = [&["--first", "one"][..], &["--first", "three", "--second", "x"], &["--frist"]];
+        for (arguments, expected) in all.into_iter().zip(["--second <second>", "one, two", "--frist"]) {
+            let line = message(arguments).unwrap();
+            assert!(line.starts_with("prog: ") && line.ends_with("; see prog --help"), "{line}");
+            assert!(line.contains(expected) && !line.contains('\n') && !line.contains("error: "), "{line}");
+        }
+    }
+}

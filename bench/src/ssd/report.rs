@@ -1,0 +1,313 @@
+//! The JSON report of a run. The text, the page and comparisons are derived from it.
+
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::measure::report::Fact;
+use crate::measure::units::bytes;
+use crate::measure::{Format, Latencies, Setup, printable, public_command, public_path, run_facts};
+use serde::{Deserialize, Serialize};
+
+/// The format of all reports of `graven-bench`.
+pub const FORMAT: Format = Format { program: "graven-bench", version: 1 };
+/// The field `kind` of this command's reports.
+pub const KIND: &str = "ssd";
+/// Shorter measurements are mostly opening, closing and noise.
+pub const MIN_RELIABLE_SECONDS: f64 = 0.5;
+
+/// The results of one run. A saved report may come from anyone, so its text must be escaped before it is shown.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Report {
+    /// The program of [`FORMAT`].
+    pub format: String,
+    /// The version of [`FORMAT`].
+    pub version: u32,
+    /// [`KIND`].
+    pub kind: String,
+    /// Graven's version.
+    pub program: String,
+    /// The start time in seconds since the Unix epoch.
+    pub begun: u64,
+    /// The directory, without a user's name.
+    pub dir: String,
+    /// The command line.
+    pub command: String,
+    /// The drives, the file system and the kernel.
+    pub setup: Setup,
+    /// The flags' values, and the resources of the process.
+    pub settings: Settings,
+    /// How the run ended.
+    pub ending: Ending,
+    /// The error that ended the run.
+    pub error: Option<String>,
+    /// The length of the run.
+    pub seconds: f64,
+    /// What the run wrote in all.
+    pub written_bytes: u64,
+    /// Whether the run may have ended before the drive's cache did. A remark says so too.
+    pub too_short_for_cache: bool,
+    /// Whether the storage is in memory, or drops syncs. A remark says so too.
+    pub loses_writes: bool,
+    /// Whether a cache above the device may have served reads. A remark says so too.
+    pub may_read_a_cache: bool,
+    /// What the device does without the engine.
+    pub ceilings: Vec<Ceiling>,
+    /// What it does through the engine, in the order of the measurements.
+    pub rows: Vec<Row>,
+    /// Sentences that a reader must see beside the results.
+    pub remarks: Vec<String>,
+}
+
+/// The flags' values, and the resources of the process.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The sizes of the values.
+    pub value_bytes: Vec<u64>,
+    /// `--stores`. `None`: as many as raise the rate.
+    pub stores: Option<usize>,
+    /// `--threads`. `None`: as many as raise the rate.
+    pub threads: Option<usize>,
+    /// The most that the files take at one time.
+    pub space_bytes: u64,
+    /// The most that the run may write.
+    pub max_written_bytes: u64,
+    /// `--max-time`.
+    pub max_seconds: f64,
+    /// The processors that the process may use.
+    pub cpus: usize,
+    /// The machine's memory, or the cgroup's limit if that is lower.
+    pub memory_bytes: u64,
+    /// The cgroup's limits on I/O and CPU time, in words.
+    pub cgroup_limits: Vec<String>,
+}
+
+/// How a run ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Ending {
+    /// All phases finished.
+    Complete,
+    /// A signal stopped it.
+    Interrupted,
+    /// An error stopped it.
+    #[default]
+    Failed,
+}
+
+/// What the device does without the engine, under one load.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Ceiling {
+    /// The kind of operation.
+    pub load: DeviceLoad,
+    /// The size of an operation.
+    pub block_bytes: u64,
+    /// The operations in flight.
+    pub depth: usize,
+    /// The length of the measurement.
+    pub seconds: f64,
+    /// The rate of operations.
+    pub operations_per_second: f64,
+    /// The rate of their bytes.
+    pub bytes_per_second: f64,
+    /// Of one operation.
+    pub latency: Latencies,
+    /// What the device did meanwhile. `None` if it has no counters.
+    pub device: Option<Traffic>,
+    /// What kept the rate from being higher. A cgroup or the CPU can keep a load from reaching the device's limit.
+    pub limit: Limit,
+}
+
+/// The operations of a [`Ceiling`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeviceLoad {
+    /// Direct overwrites in order. Those of one block have `RWF_DSYNC`, and `fdatasync` follows the larger ones.
+    #[default]
+    DurableWrite,
+    /// Direct reads at random offsets.
+    RandomRead,
+}
+
+/// One measurement through the engine.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Row {
+    /// The kind of operation.
+    pub load: Load,
+    /// The size of a value.
+    pub value_bytes: u64,
+    /// The number of stores.
+    pub stores: usize,
+    /// The calling threads of all stores.
+    pub threads: usize,
+    /// The keys of one commit, or of one call that reads.
+    pub keys_per_call: usize,
+    /// Whether this row is the result among those of its load and size. The others show the way to it.
+    pub best: bool,
+    /// The start of the measurement, in seconds since the Unix epoch.
+    pub started: f64,
+    /// Its end. The pauses between its rounds are not part of `seconds`.
+    pub ended: f64,
+    /// The length of the measurement, including the work that the stores had deferred.
+    pub seconds: f64,
+    /// Keys that were written or read.
+    pub operations_per_second: f64,
+    /// The bytes of their values.
+    pub bytes_per_second: f64,
+    /// Of one call.
+    pub latency: Latencies,
+    /// What the device did meanwhile. `None` if it has no counters.
+    pub device: Option<Traffic>,
+    /// The bytes that the device wrote, or read for a load of reads, for each byte of a value.
+    pub device_bytes_per_byte: Option<f64>,
+    /// The device's traffic as a share of the nearest ceiling, where 1 is all of it.
+    pub share_of_ceiling: Option<f64>,
+    /// The processors that this process kept busy.
+    pub busy_cpus: f64,
+    /// What kept the rate from being higher.
+    pub limit: Limit,
+    /// The evidence for `limit`, in one sentence.
+    pub reason: String,
+}
+
+/// The operations of a [`Row`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Load {
+    /// Durable commits.
+    #[default]
+    Commit,
+    /// Reads of uncached keys.
+    Read,
+    /// The same, while other threads commit.
+    ReadBesideWrites,
+}
+
+/// The device's own counts during a measurement.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Traffic {
+    /// Bytes written.
+    pub written_bytes_per_second: f64,
+    /// Bytes read.
+    pub read_bytes_per_second: f64,
+    /// Requests to write.
+    pub writes_per_second: f64,
+    /// Requests to read.
+    pub reads_per_second: f64,
+    /// Flushes of its cache. `None` if the kernel does not count them.
+    pub flushes_per_second: Option<f64>,
+}
+
+/// What kept a rate from being higher.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Limit {
+    /// The bytes that the device transfers in a second.
+    DeviceBytes,
+    /// The time or the rate of the device's syncs.
+    DeviceSyncs,
+    /// The time or the rate of the device's small reads.
+    DeviceReads,
+    /// The processors.
+    Cpu,
+    /// A cgroup's limit on I/O or on CPU time.
+    Cgroup,
+    /// The evidence points to none of these, or to several.
+    #[default]
+    Unknown,
+}
+
+impl Report {
+    /// The report of a run that starts now. This can wait for the disk.
+    pub fn new(dir: &Path) -> Report {
+        Report {
+            format: FORMAT.program.to_owned(),
+            version: FORMAT.version,
+            kind: KIND.to_owned(),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            begun: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+            dir: public_path(dir),
+            command: public_command(FORMAT.program),
+            setup: Setup::of(dir),
+            ..Report::default()
+        }
+    }
+
+    /// What was measured, when and how.
+    pub fn facts(&self) -> Vec<Fact> {
+        let run = run_facts(&self.program, self.begun, Some(&self.command));
+        self.setup.facts().into_iter().chain(run).collect()
+    }
+
+    /// A short name for titles and legends: the drive's, or else the directory.
+    pub fn drive_name(&self) -> String {
+        self.setup.drive_name().unwrap_or_else(|| printable(&self.dir))
+    }
+
+    /// The result of each load and size.
+    pub fn best_rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|row| row.best)
+    }
+}
+
+impl Ending {
+    /// What a reader must know about a run that is not complete.
+    pub fn warning(self) -> Option<&'static str> {
+        match self {
+            Ending::Complete => None,
+            Ending::Interrupted => Some("The run was interrupted: only the finished measurements are shown."),
+            Ending::Failed => Some("The run failed: only the finished measurements are shown."),
+        }
+    }
+}
+
+impl Ceiling {
+    /// For example `random reads of 4 KiB`.
+    pub fn name(&self) -> String {
+        let operations = match self.load {
+            DeviceLoad::DurableWrite => "durable writes",
+            DeviceLoad::RandomRead => "random reads",
+        };
+        format!("{operations} of {}", bytes(self.block_bytes))
+    }
+}
+
+impl Row {
+    /// For example `commits of 4 KiB`.
+    pub fn name(&self) -> String {
+        let size = bytes(self.value_bytes);
+        match self.load {
+            Load::Commit => format!("commits of {size}"),
+            Load::Read => format!("reads of {size}"),
+            Load::ReadBesideWrites => format!("reads of {size} beside writes"),
+        }
+    }
+
+    /// The keys in flight.
+    pub fn depth(&self) -> usize {
+        self.threads.saturating_mul(self.keys_per_call)
+    }
+}
+
+impl Limit {
+    /// For example `the device's bytes`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Limit::DeviceBytes => "the device's bytes",
+            Limit::DeviceSyncs => "the device's syncs",
+            Limit::DeviceReads => "the device's reads",
+            Limit::Cpu => "the CPU",
+            Limit::Cgroup => "a cgroup",
+            Limit::Unknown => "unknown",
+        }
+    }
+}
