@@ -34,7 +34,7 @@ pub(crate) enum Command {
     /// Reports whether the byte rates and random reads of the disk suit a store of a given size.
     Size(size::Arguments),
     /// Tests whether a sync really makes data durable.
-    Honesty(honesty::Arguments),
+    Honesty(crate::honesty::Arguments),
     /// Measures continuously with a light load and exports a histogram to Prometheus.
     Watch(watch::Arguments),
     /// Compares several reports side by side.

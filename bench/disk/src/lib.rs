@@ -13,6 +13,7 @@
 //!
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
+pub mod honesty;
 mod arguments;
 mod check;
 mod cluster;
@@ -48,7 +49,7 @@ use std::process::ExitCode;
 use arguments::{Cli, Command};
 use clap::{CommandFactory, Parser};
 use document::Fitness;
-use honesty::Judgment;
+use crate::honesty::Judgment;
 use bench::measure::note;
 use outcome::Outcome;
 
@@ -65,7 +66,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Qualify(arguments) => qualify::run(&arguments),
         Command::Endure(arguments) => endure::run(&arguments),
         Command::Size(arguments) => size::run(&arguments),
-        Command::Honesty(arguments) => honesty::run(&arguments, document::FORMAT).map(Outcome::from),
+        Command::Honesty(arguments) => crate::honesty::run(&arguments, document::FORMAT).map(Outcome::from),
         Command::Watch(arguments) => watch::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
-use honesty::Durability;
+use crate::honesty::Durability;
 use bench::measure::{
     Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Storage, Table,
     WorkDir, free_bytes, guard, note, parse_duration, print_line, public_path, units,
@@ -91,7 +91,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     note(format_args!("measuring {}: writes {}", public_path(&arguments.dir), units::bytes(file_bytes)));
     let setup = Setup::of(&arguments.dir);
     let refused_call = member_calls::refusal(dir.path())?;
-    let durability = honesty::examine(dir.path(), SYNC_TIME, &stop)?;
+    let durability = crate::honesty::examine(dir.path(), SYNC_TIME, &stop)?;
     let found = measure_rates(dir.path(), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();
     // A member keeps its old database while it receives a snapshot, and the log takes up to 1.5 GiB.

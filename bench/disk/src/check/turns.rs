@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use honesty::Durability;
+use crate::honesty::Durability;
 use bench::measure::disks::DeviceStack;
 use bench::measure::{BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
@@ -91,7 +91,7 @@ impl Plan {
     /// Chooses the method, and examines whether a member can start, and whether syncs are durable.
     pub(super) fn probe(&self, dir: &Path, stop: &Stop) -> Result<(Method, Measurement)> {
         let refused_call = member_calls::refusal(dir)?;
-        let durability = honesty::examine(dir, Duration::from_millis(400), stop)?;
+        let durability = crate::honesty::examine(dir, Duration::from_millis(400), stop)?;
         let mut disk = Measurement {
             in_memory: matches!(durability, Durability::InMemory(_)),
             syncs_doubted: matches!(durability, Durability::Doubtful(_)),

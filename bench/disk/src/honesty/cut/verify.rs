@@ -382,7 +382,7 @@ pub(crate) fn seconds(micros: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cut::plan::MIN_SIZE;
+    use crate::honesty::cut::plan::MIN_SIZE;
 
     /// The fdatasync lane with this pattern. Its blocks of 2,560 bytes are not whole pages.
     fn lane(pattern: Pattern) -> Lane {
