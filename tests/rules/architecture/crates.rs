@@ -108,7 +108,7 @@ fn crates_do_not_use_what_they_must_not_know() {
         ("engine/api", "tokio raft h2 tracing"),
         ("server/net/src/front", "raft prometheus h2 graven-api graven-state"),
         ("server/net/src/http2", "tokio prost h2 tracing"),
-        ("tools/ctl", "graven-server"),
+        ("tools/src", "graven-server"),
     ] {
         for name in forbidden.split(' ') {
             assert!(!dependencies(member).contains(name), "{member} depends on {name}");

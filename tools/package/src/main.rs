@@ -31,8 +31,8 @@ fn main() -> anyhow::Result<()> {
     let dir = Arguments::parse().dir;
     let programs = [
         server_flags::definition().subcommands(proxy_commands::definitions()).disable_help_subcommand(true),
-        ctl::gravenctl_definition(),
-        ctl::gravenutl_definition(),
+        tools::gravenctl_definition(),
+        tools::gravenutl_definition(),
         disk::definition(),
         bench::definition(),
     ];

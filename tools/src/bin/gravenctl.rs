@@ -3,5 +3,5 @@
 use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
-    ctl::gravenctl(std::env::args_os())
+    tools::gravenctl(std::env::args_os())
 }

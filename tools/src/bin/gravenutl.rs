@@ -3,5 +3,5 @@
 use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
-    ctl::gravenutl(std::env::args_os())
+    tools::gravenutl(std::env::args_os())
 }

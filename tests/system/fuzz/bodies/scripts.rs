@@ -11,5 +11,5 @@ pub(super) fn scripts() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn lines(bytes: &[u8]) {
-    ctl::parsers::script(bytes);
+    tools::parsers::script(bytes);
 }
