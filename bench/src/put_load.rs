@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn uses_the_defaults_of_the_put_command() {
-        let closed = test_support::Port::reserve().unwrap();
+        let closed = harness::test_support::Port::reserve().unwrap();
         let load = PutLoad {
             endpoint: closed.address(),
             pid: std::process::id(),

@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn it_equals_a_vector_and_allocates_only_beyond_its_inline_elements() {
-        for seed in test_size::seeds(0..100) {
+        for seed in harness::test_size::seeds(0..100) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut inline = InlineVec::<u32, 4>::default();
             let mut model = Vec::new();

@@ -1,7 +1,7 @@
 //! Flags that control background work. The metrics and the log show whether the assembled server obeys them.
 
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
-use test_support::{MetricsPage, Server, http, wait_until};
+use harness::test_support::{MetricsPage, Server, http, wait_until};
 use tests::Clients;
 
 fn metrics(server: &Server) -> MetricsPage {
@@ -133,9 +133,9 @@ mod long {
         let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
         for number in 0..60 {
             // Checkpoints this small fall behind, and the put then waits.
-            let value = test_support::incompressible(1 << 20);
+            let value = harness::test_support::incompressible(1 << 20);
             let mut request = tonic::Request::new(put(&format!("k{number:02}"), &value));
-            request.set_timeout(test_support::TIMEOUT);
+            request.set_timeout(harness::test_support::TIMEOUT);
             kv.put(request).await.unwrap();
         }
         let all_but_one = DeleteRangeRequest { key: "k".into(), range_end: "k59".into(), prev_kv: false };

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use test_support::{Server, TestCommand, http, server_binary};
+use harness::test_support::{Server, TestCommand, http, server_binary};
 
 /// The pages that list Graven's own flags and metrics.
 const FLAGS: &str = "docs/reference/CONFIGURATION.md";
@@ -118,7 +118,7 @@ fn the_manual_has_the_metrics_of_a_member() {
     let flags = ["--metrics=extensive", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0", &backup];
     let mut all = BTreeSet::new();
     // On a busy disk, the probe of the write methods may run out of time before its first sample.
-    test_support::wait_until("a member has measured its disk", || {
+    harness::test_support::wait_until("a member has measured its disk", || {
         let server = Server::start(&flags).unwrap();
         let limit = r#"{"target":{"name":"aw=="},"bounds":[{}]}"#;
         http::call(server.endpoint(), "POST", "/v3/graven/limits/set", &[], limit).unwrap();

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Server, TestCommand, binary, memory_dir, server_binary};
+use harness::test_support::{Server, TestCommand, binary, memory_dir, server_binary};
 use tests::twin::{difference, populate};
 use tests::{dir_contents, enable_auth, visible_state};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::{Process, incompressible, member_command, memory_dir, wrapped};
+use harness::test_support::{Process, incompressible, member_command, memory_dir, wrapped};
 use tests::Clients;
 use tonic::Code;
 

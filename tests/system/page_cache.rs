@@ -14,7 +14,7 @@ use api::etcdserverpb::{
 };
 use bytes::Bytes;
 use rustix::fs::{Advice, fadvise};
-use test_support::{MetricsPage, Server, incompressible, server_binary, wait_until};
+use harness::test_support::{MetricsPage, Server, incompressible, server_binary, wait_until};
 use tests::Clients;
 use tonic::codegen::tokio_stream;
 

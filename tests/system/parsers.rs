@@ -6,7 +6,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fuzz::{ALL, Target};
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 use tests::SeededRng;
 
 /// No parser here needs longer input.
@@ -72,7 +72,7 @@ fn feed(target: &Target, seed: u64, rounds: u32) -> Result<(), String> {
 
 #[test]
 fn no_parser_panics_on_mutated_input() {
-    let seed = test_size::seed(27);
+    let seed = harness::test_size::seed(27);
     let times: Option<u32> = variable("GRAVEN_PARSERS_ROUNDS");
     let rounds =
         |target: &Target| times.map_or(target.rounds.div_ceil(sized(100, 5)), |times| target.rounds * times);

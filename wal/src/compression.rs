@@ -302,7 +302,7 @@ mod tests {
     fn mutated_blocks_fail_or_have_the_declared_length() {
         let text: String = (0..300).map(|number| format!("key {number} has {}, ", number % 7)).collect();
         let block = Compressor::default().compress(once(text.as_bytes())).unwrap().bytes.to_vec();
-        for seed in test_size::seeds(0..2000) {
+        for seed in harness::test_size::seeds(0..2000) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut block = block.clone();
             let at = rng.random_range(0..block.len());

@@ -91,7 +91,7 @@ fn forward(from: &TcpStream, to: &TcpStream, delay: Duration, bytes: &AtomicU64)
 
 #[cfg(test)]
 mod tests {
-    use test_support::Port;
+    use harness::test_support::Port;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use test_support::{memory_dir, server_binary};
+use harness::test_support::{memory_dir, server_binary};
 
 use crate::compare::{compare, graven_command};
 use crate::{command, entries, send_ctrl_c, text};

@@ -1,6 +1,6 @@
 //! `cold`, against a real member.
 
-use test_support::Server;
+use harness::test_support::Server;
 
 use crate::{command, text};
 

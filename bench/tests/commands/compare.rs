@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 use serde_json::Value;
-use test_support::{TIMEOUT, memory_dir, poll, server_binary};
+use harness::test_support::{TIMEOUT, memory_dir, poll, server_binary};
 
 use crate::fake::process as fake_process;
 use crate::{assert_error, command, entries, in_parallel, pause, send_ctrl_c, text};

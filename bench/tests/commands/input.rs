@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use test_support::{Port, memory_dir};
+use harness::test_support::{Port, memory_dir};
 
 use crate::fake::{Fake, Faults};
 use crate::{command, rejected, text};

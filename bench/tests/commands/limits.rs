@@ -1,6 +1,6 @@
 //! What a result says about its limit and its compression, and `--find-rate`.
 
-use test_support::Server;
+use harness::test_support::Server;
 
 use crate::fake::{Fake, Faults};
 use crate::{command, load_line, measured, text};

@@ -1,7 +1,7 @@
 //! The KV loads and `login`: the counts, the detected violations, stalls and lost servers.
 
 use serde_json::Value;
-use test_support::{memory_dir, poll};
+use harness::test_support::{memory_dir, poll};
 
 use crate::fake::{Fake, Faults};
 use crate::{command, failures, in_parallel, interrupt_load, load, load_line, measured, rejected, text};
@@ -246,7 +246,7 @@ fn reports_a_pause_of_its_own_process() {
     let fake = Fake::start(Faults::default());
     let child =
         load(&fake, &["put", "--duration", "10m"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
-    let running = test_support::poll(|| (fake.request_count() >= 100).then_some(()));
+    let running = harness::test_support::poll(|| (fake.request_count() >= 100).then_some(()));
     crate::pause(&child);
     crate::send_ctrl_c(&child);
     let stdout = text(&child.wait_with_output().unwrap().stdout);

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
-use test_support::{Port, TestCommand, memory_dir, poll};
+use harness::test_support::{Port, TestCommand, memory_dir, poll};
 
 use fake::Fake;
 

@@ -1,6 +1,6 @@
 //! The loads of `compare` that run beside maintenance.
 
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use crate::assert_error;
 use crate::cluster::graven_member;

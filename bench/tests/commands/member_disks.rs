@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use test_support::{binary, memory_dir, wait_until};
+use harness::test_support::{binary, memory_dir, wait_until};
 
 use crate::cluster::graven_member;
 use crate::compare::{compare, compare_for, wait_for};

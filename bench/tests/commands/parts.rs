@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use crate::fake::{Fake, Faults};
 use crate::{assert_error, command, counts, failures, golden, load_line, measured, text};

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use test_support::{Port, Server, memory_dir};
+use harness::test_support::{Port, Server, memory_dir};
 
 use crate::fake::{Fake, Faults};
 use crate::{command, rejected, text};

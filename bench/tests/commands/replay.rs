@@ -8,7 +8,7 @@ use std::process::{Child, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use test_support::{memory_dir, server_binary};
+use harness::test_support::{memory_dir, server_binary};
 
 use crate::cluster::graven_member;
 use crate::fake::watch::Fault;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::{Value, json};
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use crate::fake::{Fake, Faults};
 use crate::golden;

@@ -9,7 +9,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use bench::measure::disks::DeviceStack;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use test_support::{memory_dir, poll};
+use harness::test_support::{memory_dir, poll};
 
 use crate::{assert_error, command, entries, golden, json, measured, text};
 
@@ -60,7 +60,7 @@ fn measures_each_load_and_leaves_only_the_files_of_others() {
     assert_eq!(fs::read_to_string(dir.path().join("other")).unwrap(), "content");
 
     if DeviceStack::below(dir.path()).counts().is_none() {
-        return test_size::skip("TMPDIR is on no block device");
+        return harness::test_size::skip("TMPDIR is on no block device");
     }
     // The log and the database each get the values, and a read takes at least a page from the device.
     for (load, small, large) in [("commit", 1.5, 1.5), ("read", 14.4, 0.9), ("read_beside_writes", 14.4, 0.9)]

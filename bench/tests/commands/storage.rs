@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use test_support::{memory_dir, server_binary};
+use harness::test_support::{memory_dir, server_binary};
 
 use crate::{assert_error, command, entries, json as report, send_ctrl_c, text};
 
@@ -99,7 +99,7 @@ fn check_measure(name: &str, measure: &Value) {
     }
     if values.is_empty() {
         if what.contains("fio") && !bench::measure::fio::is_installed() {
-            test_size::skip("fio is not installed");
+            harness::test_size::skip("fio is not installed");
         }
         return assert!(depends_on_the_machine(&what), "{what} has no value");
     }

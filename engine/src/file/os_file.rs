@@ -445,7 +445,7 @@ mod tests {
         if file.is_direct() && !in_memory {
             assert!(!is_cached(&file.file));
         } else {
-            test_size::skip("the temporary directory is in memory, or has no O_DIRECT");
+            harness::test_size::skip("the temporary directory is in memory, or has no O_DIRECT");
         }
         let mut found = page(0);
         file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
@@ -511,7 +511,7 @@ mod tests {
             let rejected = direct.accepts(Err(Errno::INVAL.into()));
             assert!(rejected.is_none() && !file.is_direct());
         } else {
-            test_size::skip("the temporary directory has no O_DIRECT");
+            harness::test_size::skip("the temporary directory has no O_DIRECT");
         }
         file.write_at(0, page(4).filled()).unwrap();
         let mut found = page(0);

@@ -69,7 +69,7 @@ mod tests {
         let cached =
             || Vec::from_iter((0..PAGES).filter(|page| map.is_cached(page * PAGE, PAGE_BYTES) == Some(true)));
         if ReadRing::new().is_err() || !cached().is_empty() || rustix::param::page_size() != PAGE_BYTES {
-            return test_size::skip("no io_uring, or single pages cannot be evicted");
+            return harness::test_size::skip("no io_uring, or single pages cannot be evicted");
         }
 
         // More ranges than the ring has entries, one that is longer than its buffer, and one beyond the file.

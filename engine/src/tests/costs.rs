@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use engine::{Defragment, File, KeyRange, Options, Store, count_pages};
-use fake_disk::{Disk, Image, Op};
+use harness::fake_disk::{Disk, Image, Op};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

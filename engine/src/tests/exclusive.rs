@@ -1,15 +1,16 @@
 //! Exclusive writes and the spills of logged writes against a model, beside views that outlive them.
 
+use harness::test_size;
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::time::Instant;
 
-use fake_disk::{Disk, Image};
+use harness::fake_disk::{Disk, Image};
 use base::mutants::ExclusiveFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::memory_file;
 use crate::{

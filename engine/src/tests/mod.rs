@@ -15,7 +15,7 @@ mod schedules;
 
 use std::io;
 
-use fake_disk::DiskFile;
+use harness::fake_disk::DiskFile;
 
 use crate::{File, Map};
 

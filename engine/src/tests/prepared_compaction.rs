@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::mutants::CompactionFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::memory_file;
 use crate::{Compression, Options, Store, count_pages, schema};
@@ -228,7 +228,7 @@ fn compare_with_plain_slices(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn outdated_results_are_discarded() {
-    compare_with_plain_slices(test_size::seeds(0..sized(2, 6)));
+    compare_with_plain_slices(harness::test_size::seeds(0..sized(2, 6)));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use fake_disk::{Disk, DiskFile};
+use harness::fake_disk::{Disk, DiskFile};
 
 use crate::limits::PAGE_BYTES;
 use crate::{Error, File, Map, Options, Store};

@@ -3,6 +3,7 @@
 //! only the scheduler is simulated. Memory ordering is not explored: it relies on `Arc`, `ArcSwap`, and the release
 //! stores and acquire loads of patches.
 
+use harness::test_size;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use prost::Message as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use state::snapshot::{Compacted, Error, SnapshotWriter, name_key, restore};
-use test_size::sized;
+use harness::test_size::sized;
 
 const WRITES: usize = 120;
 const LEASES: i64 = 4;
@@ -139,7 +139,7 @@ fn assert_same(before: &View, after: &View) {
 
 #[test]
 fn a_restored_store_equals_the_original() {
-    for seed in test_size::seeds(0..sized(2, 5)) {
+    for seed in harness::test_size::seeds(0..sized(2, 5)) {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut stores = Stores::new();
@@ -344,7 +344,7 @@ fn a_snapshot_of_an_unused_store_has_the_keys_of_a_new_etcd() {
 #[test]
 fn all_bytes_of_secrets_and_passwords_are_marked() {
     const SECRET: [u8; 4] = [0xfa; 4];
-    for seed in test_size::seeds(0..sized(2, 5)) {
+    for seed in harness::test_size::seeds(0..sized(2, 5)) {
         let mut stores = Stores::new();
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut store = stores.store();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::OsFile;
 use base::mutants::EngineFault;
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 
 /// `amount` times `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.
 pub(crate) fn scaled(amount: u64) -> u64 {
@@ -63,7 +63,7 @@ fn text(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 pub(crate) fn memory_file() -> OsFile {
-    OsFile::new(fake_disk::memory_file())
+    OsFile::new(harness::fake_disk::memory_file())
 }
 
 pub(crate) fn plant(fault: EngineFault) {

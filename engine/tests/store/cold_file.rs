@@ -87,7 +87,7 @@ fn pages_read(read: impl FnOnce()) -> u64 {
 fn has_small_pages() -> bool {
     let is_small = rustix::param::page_size() as u64 == PAGE_BYTES;
     if !is_small {
-        test_size::skip("the page cache has larger pages");
+        harness::test_size::skip("the page cache has larger pages");
     }
     is_small
 }

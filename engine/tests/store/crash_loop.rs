@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex};
 
 use engine::{File, Map};
-use fake_disk::{Image, Op, Sampling, crash_points, memory_file};
+use harness::fake_disk::{Image, Op, Sampling, crash_points, memory_file};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 

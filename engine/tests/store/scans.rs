@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use engine::{Contents, Defragment, KeyRange, Options, OsFile, ScrubCursor, Store, View};
-use fake_disk::FailingFile;
+use harness::fake_disk::FailingFile;
 use rustix::fs::{Advice, fadvise};
 
 const KEYS: usize = 1000;

@@ -1,5 +1,6 @@
 //! The early election of `node/election.rs`, with reports and messages in any order, and without a tick.
 
+use harness::test_size;
 use base::mutants::{FailoverFault, plant_fault};
 use rand::seq::SliceRandom as _;
 

@@ -1,6 +1,7 @@
 //! Model test with random logs, written under changing leaders, and random initial states. The replay must apply
 //! exactly what a simple walk over the log predicts. Replay and driver together must apply each entry once, in order.
 
+use harness::test_size;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,7 @@ use entries::{
 use base::mutants::{ReplayFault, plant_fault};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::driver::tests::scheduler;
 use crate::simulation::check;

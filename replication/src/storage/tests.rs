@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use entries::{Entry, EntryKind, HardState, hard_state_to_wal};
-use fake_disk::{Hooked, Operation};
+use harness::fake_disk::{Hooked, Operation};
 
 use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 
 use bytes::Bytes;
-use fake_disk::{Disk, Hooked, Operation};
+use harness::fake_disk::{Disk, Hooked, Operation};
 use replication::MessageKind::{
     Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, TimeoutNow, VoteResponse,
 };

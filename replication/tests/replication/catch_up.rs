@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use fake_disk::{Hooked, Operation};
+use harness::fake_disk::{Hooked, Operation};
 use replication::MessageKind::{Append, AppendResponse, HeartbeatResponse, TimeoutNow, VoteResponse};
 use replication::{DiskCatchUp, Message, SnapshotDelivery};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use replication::MessageKind::{AppendResponse, Heartbeat};
 use replication::{Error, MembershipKind, RejectReason, SpaceEffect};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fake_disk::{Disk, Fault};
+use harness::fake_disk::{Disk, Fault};
 use replication::MessageKind::{Append, Heartbeat, ReadRequest, ReadResponse};
 use replication::{Config, Error, Membership, Message, Position, ReadGate, Snapshot};
 

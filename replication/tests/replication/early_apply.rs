@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fake_disk::{Disk, Fault};
+use harness::fake_disk::{Disk, Fault};
 use replication::{Error, LogWrite, SpaceEffect};
 
 use crate::member::Member;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use fake_disk::Hooked;
+use harness::fake_disk::Hooked;
 use replication::MessageKind::{
     Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, ReadRequest, ReadResponse, TimeoutNow,
     Vote, VoteResponse,

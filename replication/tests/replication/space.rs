@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use bytes::Bytes;
-use fake_disk::{Disk, Hooked, Operation, Outcome};
+use harness::fake_disk::{Disk, Hooked, Operation, Outcome};
 use replication::SpaceEffect::{Frees, Needs};
 use replication::{NoPeers, RejectReason, SpaceEffect};
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fake_disk::{Disk, Fault};
+use harness::fake_disk::{Disk, Fault};
 use base::mutants::OperatorFault;
 use replication::witness::FORCED_REMOVAL;
 use replication::{
@@ -35,7 +35,7 @@ fn a_storage_failure_at_any_operation_stops_everything_and_loses_nothing() {
     let mut failed_at_start = 0;
     let mut failed_later = 0;
     // The later runs get past the end of the first segment.
-    for operation in (0..10).chain((10..130).step_by(test_size::sized(7, 1))) {
+    for operation in (0..10).chain((10..130).step_by(harness::test_size::sized(7, 1))) {
         let disk = Disk::default();
         disk.stop_at(operation, Fault::Eio);
         let mut state = Recorder::default();

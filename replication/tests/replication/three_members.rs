@@ -68,7 +68,7 @@ fn start_without_ticks(dir: &Path) -> [Running; 3] {
     let inboxes = Inboxes::default();
     let members = [1, 2, 3].map(|id| start(dir, id, LONG_TICK, &inboxes));
     let wait_for = |index| {
-        test_support::wait_until("all have applied the entry", || {
+        harness::test_support::wait_until("all have applied the entry", || {
             members.iter().all(|member| member.driver.status().applied() == index)
         })
     };
@@ -93,7 +93,7 @@ fn propose_until_applied(member: &Running, what: &str) {
 
 fn await_leader(members: &[Running]) -> &Running {
     let mut leader = None;
-    test_support::wait_until("a leader", || {
+    harness::test_support::wait_until("a leader", || {
         leader = members.iter().find(|member| member.driver.status().is_leader());
         leader.is_some()
     });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use base::mutants::WitnessFault;
 use replication::witness::{self, Decision, Operation, Outcome, WitnessRecord, witness_id};
 use replication::{

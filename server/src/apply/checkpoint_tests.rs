@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::*;
-use fake_disk::FailingFile;
+use harness::fake_disk::FailingFile;
 use prost::Message;
 use replication::Maintain;
 use state::kv::Operation;

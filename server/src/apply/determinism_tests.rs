@@ -1,5 +1,6 @@
 //! Random requests give every member the same state and responses.
 
+use harness::test_size;
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
@@ -13,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 use replication::{Apply, Entry, Maintain, Progress};
 use state::kv::{Header, Operation};
 use state::lease::ExpiredLease;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::Ticket;
 use super::metrics_tests::counts;

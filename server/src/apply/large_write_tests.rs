@@ -7,7 +7,7 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::{Change, ChangeKind, KeyRange, Revision, Store};
-use fake_disk::{Disk, Fault, Image, Op};
+use harness::fake_disk::{Disk, Fault, Image, Op};
 use prost::Message;
 use replication::{Maintain, Snapshot, Snapshots};
 use state::apply::Received;
@@ -280,7 +280,7 @@ fn a_kill_or_a_power_cut_within_a_large_write_leaves_the_state_before_it() {
     member.apply(&delete_range());
     assert!(member.disk.database().len().unwrap() > length, "the write has spilled");
 
-    let cuts = test_size::seeds(0..test_size::sized(1, 20)).map(|seed| {
+    let cuts = harness::test_size::seeds(0..test_size::sized(1, 20)).map(|seed| {
         println!("seed {seed}");
         member.disk.power_cut(seed)
     });

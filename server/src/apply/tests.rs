@@ -431,7 +431,7 @@ fn memory_is_full_while_too_many_extents_wait() {
     assert!(!fixture.machine.is_memory_full(), "the changes are below their own limit");
     fixture.machine.run_maintenance();
     assert!(fixture.machine.is_memory_full());
-    test_support::wait_until("the extents are written", || {
+    harness::test_support::wait_until("the extents are written", || {
         fixture.machine.run_maintenance();
         !fixture.machine.is_memory_full()
     });

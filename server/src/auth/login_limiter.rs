@@ -261,7 +261,7 @@ mod tests {
     fn s18_checks_ten_wrong_passwords_a_second() {
         for (addresses, max) in [(1, 20 + 10 * 5), (100, 10 + 10 * 10)] {
             let (limiter, started) = (LoginLimiter::default(), Instant::now());
-            let attempts: u32 = test_size::sized(50_000, 1_000_000);
+            let attempts: u32 = harness::test_size::sized(50_000, 1_000_000);
             let compared = (0..u64::from(attempts)).filter(|number| {
                 let now = started + 10 * SECOND / attempts * *number as u32;
                 is_compared(&limiter, &attempt("root", (number % addresses) as u8, *number), now)

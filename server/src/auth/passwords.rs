@@ -322,7 +322,7 @@ mod tests {
             let passwords = Passwords::new(31, CoreCount::new(4).unwrap(), Arc::new(Instant::now));
             done.send(check(&passwords, &policy, "right"))
         });
-        assert_eq!(result.recv_timeout(test_support::TIMEOUT), Ok(Ok(())));
+        assert_eq!(result.recv_timeout(harness::test_support::TIMEOUT), Ok(Ok(())));
     }
 
     /// A malformed hash would be rejected at once, and the time would show that the user does not exist.

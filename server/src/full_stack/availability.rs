@@ -15,7 +15,7 @@ use api::health::health_client::HealthClient;
 use api::v3lockpb::LockRequest;
 use api::v3lockpb::lock_client::LockClient;
 use replication::{Message, MessageKind};
-use test_support::{http, until};
+use harness::test_support::{http, until};
 use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::codegen::tokio_stream;

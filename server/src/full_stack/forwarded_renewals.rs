@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
-use fake_disk::{Hooked, Operation};
+use harness::fake_disk::{Hooked, Operation};
 use net::front::http::HttpRequest;
 use peers::HttpHandler;
 use prost::Message;

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
-use fake_disk::{FailingFile, Hooked, Operation};
+use harness::fake_disk::{FailingFile, Hooked, Operation};
 use state::maintenance::{CheckpointPolicy, Event, Events};
-use test_support::wait_until;
+use harness::test_support::wait_until;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Code;
 use tonic::transport::Channel;
@@ -39,7 +39,7 @@ async fn leave_holes(kv: &mut KvClient<Channel>, dir: &Path) {
     for at in 0..3000 {
         // Checkpoints fall behind on a busy machine, and the put then waits.
         let mut request = tonic::Request::new(put(&format!("k{at:05}"), &value(at)));
-        request.set_timeout(test_support::TIMEOUT);
+        request.set_timeout(harness::test_support::TIMEOUT);
         kv.put(request).await.unwrap();
     }
     wait_until("checkpoints have stored the values", || file_bytes(dir) > 40 << 20);
@@ -451,7 +451,7 @@ mod long {
                 ..TxnRequest::default()
             };
             assert_eq!(error_of(kv.txn(may_put).await), no_space);
-            let probe = |path| test_support::http::get(member.address, path).unwrap().status;
+            let probe = |path| harness::test_support::http::get(member.address, path).unwrap().status;
             while probe("/health") != 503 {
                 tokio::task::yield_now().await;
             }

@@ -1,5 +1,6 @@
 //! The member under test, built from the production components, with its files in a temporary directory.
 
+use harness::test_support;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use state::cluster::{cluster_id, encode_member, member_id};
 use state::kv::{Quota, StoreSizes};
 use state::lease::Clock;
 use state::maintenance::{self, CheckpointPolicy, Events, LONG_VIEW_THRESHOLD, ScrubParts};
-use test_support::{MetricsPage, memory_dir, wait_until};
+use harness::test_support::{MetricsPage, memory_dir, wait_until};
 use base::threads::CoreCount;
 use tonic::transport::Channel;
 use tonic::{Code, Status};

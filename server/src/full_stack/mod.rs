@@ -24,6 +24,7 @@ mod untrusted_input;
 mod users;
 mod witness_hub;
 
+use harness::test_support;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

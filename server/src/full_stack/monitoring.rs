@@ -10,8 +10,8 @@ use server_base::admin_api::gravenpb::{DiagnoseRequest, MemberFacts};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
-use fake_disk::{FailingFile, Hooked, Operation};
-use test_support::wait_until;
+use harness::fake_disk::{FailingFile, Hooked, Operation};
+use harness::test_support::wait_until;
 
 use super::http_get;
 use super::member::{Running, Setup, get, metric, put, run};

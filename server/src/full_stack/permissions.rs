@@ -20,7 +20,7 @@ use net::front::grpc::{
 use net::front::testing::{FakeStreamClient, call};
 use http::HeaderValue;
 use prost::Message;
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 use tonic::codegen::tokio_stream;
 
 use super::member::{Running, error_of, get, put, run};

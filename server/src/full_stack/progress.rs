@@ -3,7 +3,7 @@
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
-use test_support::until;
+use harness::test_support::until;
 
 use super::member::{Running, metric, run};
 use super::tokio_stream;

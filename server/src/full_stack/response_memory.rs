@@ -12,7 +12,7 @@ use api::etcdserverpb::*;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
 use net::front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
-use test_support::until;
+use harness::test_support::until;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
@@ -67,7 +67,7 @@ async fn watch(member: &Running, watchers: usize) -> Streaming<WatchResponse> {
 const JSON_RANGE: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
 
 async fn json_range(address: std::net::SocketAddr) -> serde_json::Value {
-    let call = move || test_support::http::call(address, "POST", "/v3/kv/range", &[], JSON_RANGE).unwrap();
+    let call = move || harness::test_support::http::call(address, "POST", "/v3/kv/range", &[], JSON_RANGE).unwrap();
     serde_json::from_str(&tokio::task::spawn_blocking(call).await.unwrap().body).unwrap()
 }
 
@@ -523,7 +523,7 @@ mod long {
             let request =
                 format!("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: {MIB}\r\n\r\n{body}");
             let response =
-                tokio::task::spawn_blocking(move || test_support::http::raw(address, request)).await;
+                tokio::task::spawn_blocking(move || harness::test_support::http::raw(address, request)).await;
             assert!(response.unwrap().unwrap().starts_with("HTTP/1.1 429"));
             member.stop();
         });

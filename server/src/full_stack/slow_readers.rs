@@ -5,7 +5,7 @@ use api::etcdserverpb::{PutRequest, SnapshotRequest};
 use bytes::Bytes;
 use prost::Message;
 use state::maintenance::CheckpointPolicy;
-use test_support::until;
+use harness::test_support::until;
 use tonic::transport::Channel;
 
 use super::member::{Running, Setup, get, metric, put, run};

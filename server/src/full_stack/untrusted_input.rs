@@ -1,5 +1,6 @@
 //! Malformed requests from users, and what anonymous callers can learn.
 
+use harness::test_support;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -19,7 +20,7 @@ use super::users::{Users, by};
 #[test]
 fn s17_malformed_requests_do_not_crash_the_member() {
     run(|dir| async move {
-        let seed = test_size::seed(17);
+        let seed = harness::test_size::seed(17);
         println!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let member = Running::start(dir.path());

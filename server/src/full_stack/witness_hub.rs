@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::AuthUserChangePasswordRequest;
 use replication::witness::WitnessRecord;
-use test_support::MetricsPage;
+use harness::test_support::MetricsPage;
 use features::witness::{Credentials, Identity, Problem, Store, Stored};
 
 use super::member::{Running, run};

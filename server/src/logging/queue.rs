@@ -196,7 +196,7 @@ mod tests {
         let queue = Queue::new(output, threads::io());
         queue.is_enabled.store(true, Ordering::Relaxed);
         queue.push(&line(0)).unwrap();
-        test_support::wait_until("the first line is being written", || lock(&queue.state).bytes == 0);
+        harness::test_support::wait_until("the first line is being written", || lock(&queue.state).bytes == 0);
         for number in 1..8 {
             queue.push(&line(number)).unwrap();
         }

@@ -167,7 +167,7 @@ mod tests {
     use std::sync::{Mutex, PoisonError};
     use std::time::Instant;
 
-    use fake_disk::{Hooked, Operation};
+    use harness::fake_disk::{Hooked, Operation};
 
     use super::*;
 

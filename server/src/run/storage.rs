@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_long_replay_comes_after_the_check_for_a_duplicate_and_the_new_format() -> Result<()> {
         const OLD: &str = "graven data directory\nformat 1\n";
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         drop(DataDir::open(dir.path(), None)?);
         fs::write(base::files::marker(dir.path()), OLD)?;
         let data_dir = DataDir::open(dir.path(), None)?;

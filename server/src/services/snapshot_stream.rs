@@ -351,7 +351,7 @@ mod tests {
         fn new() -> Fixture {
             let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
             let now = Instant::now();
-            let file = engine::OsFile::new(fake_disk::memory_file());
+            let file = engine::OsFile::new(harness::fake_disk::memory_file());
             let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
             let view = old_view(&mut store);
             let sending = Sending::new(chunks, StreamEnd::default(), view, SnapshotSlots::default(), now);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fake_disk::{Fault, Op};
+use harness::fake_disk::{Fault, Op};
 
 use super::database::DATABASE;
 

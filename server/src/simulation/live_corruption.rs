@@ -7,7 +7,7 @@ use engine::VERIFICATION_LIFETIME;
 use base::mutants::EngineFault;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::database::DATABASE;
 use super::host::Host;
@@ -83,7 +83,7 @@ fn cases(offset: u64) -> impl Iterator<Item = Case> {
 #[test]
 fn a_flipped_bit_does_not_spread() {
     let (count, mut flips) = (seed_count(sized(1, 4)), 0);
-    for case in cases(test_size::seed(0)).take(count as usize) {
+    for case in cases(harness::test_size::seed(0)).take(count as usize) {
         let world = run(case).unwrap_or_else(|why| panic!("{}\nfails {why}", command(case)));
         println!("case {case}: {:?}", world.counts);
         flips += world.counts.get("fault LiveBitFlip").copied().unwrap_or(0);

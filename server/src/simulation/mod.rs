@@ -61,12 +61,13 @@ mod watcher;
 mod witness_store;
 mod world;
 
+use harness::test_size;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::{env, thread};
 
 use plan::{Case, FAULTS_END};
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 use world::{Counts, World};
 
 const QUICK_SEEDS: u64 = 5;

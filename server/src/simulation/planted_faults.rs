@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::thread;
 
 use base::mutants::{EngineFault, MUTANTS, Mutant};
-use test_size::{is_full, sized};
+use harness::test_size::{is_full, sized};
 
 use super::plan::{Case, FAULTS_END, FIRST_SHARED_TEXT_SEED, Millis};
 use super::world::World;

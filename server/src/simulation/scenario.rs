@@ -43,6 +43,7 @@
 //! - Timers that do not come from the member's `Environment` never expire. So a MoveLeader that succeeds gets no
 //!   response, and a lease request or a promotion never times out.
 
+use harness::test_size;
 use replication::Status;
 
 use super::capacity::Volume;

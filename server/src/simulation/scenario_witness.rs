@@ -19,7 +19,7 @@ pub(super) fn pair(leader: u64) -> Scenario {
 
 /// Like [`pair`], after `adjust` has changed the settings.
 pub(super) fn pair_with(leader: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
-    seeded_pair(test_size::seed(0), leader, adjust)
+    seeded_pair(harness::test_size::seed(0), leader, adjust)
 }
 
 /// Like [`pair_with`], for a test that chooses its seeds.

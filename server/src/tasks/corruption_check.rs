@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_peer_on_the_other_side_of_the_compaction_of_an_empty_store_is_not_corrupt() {
-        let file = fake_disk::Disk::new(Default::default()).file("db");
+        let file = harness::fake_disk::Disk::new(Default::default()).file("db");
         let mut store = Store::open(Arc::new(file), FAKE_DISK_OPTIONS).unwrap();
         let mut write = store.begin();
         write.put(b"key", b"value", 0).unwrap();

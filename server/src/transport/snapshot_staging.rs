@@ -175,7 +175,7 @@ pub(crate) const FAKE_DISK_OPTIONS: engine::Options =
 
 /// The fake disk has one directory, and ignores all of a path but the file name.
 #[cfg(test)]
-impl StagingDisk for fake_disk::Disk {
+impl StagingDisk for harness::fake_disk::Disk {
     fn io(&self) -> &dyn wal::Io {
         self
     }
@@ -186,7 +186,7 @@ impl StagingDisk for fake_disk::Disk {
     }
 
     fn create_spool(&self, _: &Path) -> io::Result<File> {
-        Ok(fake_disk::memory_file())
+        Ok(harness::fake_disk::memory_file())
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::graven::MemberRecord;
 use engine::{Applied, OsFile, Store, SystemBucket};
-use fake_disk::{Disk, Image, Note, crash_points};
+use harness::fake_disk::{Disk, Image, Note, crash_points};
 use base::mutants::EngineFault;
 use peers::SnapshotHeader;
 use rand::SeedableRng as _;
@@ -136,7 +136,7 @@ fn install_with_power_cuts() -> Result<usize, String> {
     let (disk, (head, file)) = (Disk::recording(before.image()), sent(&leader));
 
     let received = receive(&staging(&disk), &head, &mut &file[..]).unwrap().state;
-    disk.fail_at(u64::MAX, fake_disk::Fault::Eio);
+    disk.fail_at(u64::MAX, harness::fake_disk::Fault::Eio);
     disk.note(Note::Begun(1));
     (received.keep)().unwrap();
     disk.note(Note::Durable(1));
@@ -307,7 +307,7 @@ fn the_stored_form_is_verified_and_installed() {
 
 #[test]
 fn snapshots_for_peers_have_the_witness_and_those_for_clients_do_not() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let (staging, mut leader) = (staging_in(dir.path()), store(&dir.path().join("leader"), 3));
     let witness = Witness::next(&Membership::default(), 7, "s3://bucket/shop".into()).unwrap();
     store_change(&mut leader, &Effect::Upsert(witness.record())).unwrap();

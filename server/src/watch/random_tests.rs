@@ -1,5 +1,6 @@
 //! Checks watchers against a plain list of all events, under random stalls, compactions and progress requests.
 
+use harness::test_size;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use net::front::loops::LoopId;
 use base::mutants::WatchFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::test_harness::Harness;
 use super::tests::{cancel, progress, request};

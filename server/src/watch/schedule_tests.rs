@@ -4,6 +4,7 @@
 #[allow(dead_code, clippy::duplicate_mod, reason = "the product's file, of which this test uses a part")]
 mod router;
 
+use harness::test_size;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -26,4 +26,4 @@ pub use membership::Role;
 pub use network::{CLIENTS, Network, WITNESS};
 pub use plan::Plan;
 pub use reaper::Reaper;
-pub use test_support::{eventually, within};
+pub use harness::test_support::{eventually, within};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use test_support::{Port, Process, Signal, TestCommand};
+use harness::test_support::{Port, Process, Signal, TestCommand};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::{Client, Network, Plan, Reaper, eventually};

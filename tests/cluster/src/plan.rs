@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use test_support::{Storage, Timers, server_binary};
+use harness::test_support::{Storage, Timers, server_binary};
 
 /// A builder of a [`Cluster`](crate::Cluster).
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 /// A shell that leads a new process group, and kills that group when its stdin closes.
 #[derive(Debug)]

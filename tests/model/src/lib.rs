@@ -16,7 +16,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model};
-use test_size::sized;
+use harness::test_size::sized;
 
 use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
 use instances::{

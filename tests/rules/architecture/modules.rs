@@ -96,7 +96,7 @@ fn cycles(mut graph: Graph) -> Graph {
 
 #[test]
 fn no_crate_has_a_cycle_of_modules() {
-    // The sources of the package in `tests` are in `tests/harness/src`.
+    // The sources of the package in `tests` are in `tests/src`.
     let dirs = members().into_iter().chain(["tests/harness".to_owned()]);
     let dirs = dirs.filter(|dir| root().join(dir).join("src").exists());
     let found = dirs.map(|dir| (cycles(module_graph(&root().join(&dir).join("src"))), dir));

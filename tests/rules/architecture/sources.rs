@@ -123,8 +123,8 @@ fn tests_start_programs_through_test_command() {
     let dirs = [
         "bench/tests",
         "tests/cluster",
-        "tests/harness/src",
-        "tests/harness/support",
+        "tests/src",
+        "tests/harness/src/test_support",
         "tests/system",
         "tools/tests",
     ];
@@ -134,7 +134,7 @@ fn tests_start_programs_through_test_command() {
         };
         line.contains("env_clear") || !line.split("Command::new(").skip(1).all(is_tool)
     });
-    assert_eq!(files, ["tests/harness/support/src/environment.rs"], "use `for_test` and `env_reset`");
+    assert_eq!(files, ["tests/harness/src/test_support/environment.rs"], "use `for_test` and `env_reset`");
 }
 
 /// Tokio's files and name lookups start threads too, and panic if they cannot.

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_size::{sized, variable};
-use test_support::{Server, wait_until};
+use harness::test_size::{sized, variable};
+use harness::test_support::{Server, wait_until};
 use tests::{Clients, SeededRng};
 use tokio::task::JoinSet;
 
@@ -28,7 +28,7 @@ type Keys = BTreeMap<Bytes, (Bytes, i64)>;
 #[tokio::test(flavor = "multi_thread")]
 async fn any_moment_can_be_restored() {
     let (store, record) = (BackupStore::new(), Record::default());
-    let seed = test_size::seed(15);
+    let seed = harness::test_size::seed(15);
     println!("seed {seed}");
     let mut rng = SeededRng::new(seed);
     // Frequent checkpoints, so that after a kill the WAL no longer has all that the backup lacks.

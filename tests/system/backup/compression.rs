@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use api::etcdserverpb::{CompactionRequest, HashKvRequest, PutRequest};
-use test_support::{Server, TestCommand, binary, incompressible, server_binary};
+use harness::test_support::{Server, TestCommand, binary, incompressible, server_binary};
 use tests::Clients;
 
 use super::{BackupStore, SMALL, succeeds, wait_for_metric};

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use test_support::{MetricsPage, server_binary};
+use harness::test_support::{MetricsPage, server_binary};
 
 use super::BackupStore;
 

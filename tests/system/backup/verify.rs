@@ -4,7 +4,7 @@ use std::process::Command;
 
 use api::etcdserverpb::PutRequest;
 use serde_json::Value;
-use test_support::{TestCommand, binary};
+use harness::test_support::{TestCommand, binary};
 use tests::Clients;
 
 use super::{BackupStore, wait_for_metric};

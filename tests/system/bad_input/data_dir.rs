@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use test_support::{Process, Server, is_graven, member_command, memory_dir};
+use harness::test_support::{Process, Server, is_graven, member_command, memory_dir};
 use tests::dir_contents;
 
 /// Starts the server on `data`. It must exit with code 1, log `message` and change nothing.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use test_support::{Process, TestCommand, is_graven, memory_dir, server_binary};
+use harness::test_support::{Process, TestCommand, is_graven, memory_dir, server_binary};
 
 struct Case {
     arguments: &'static [&'static str],

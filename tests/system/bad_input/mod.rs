@@ -17,7 +17,7 @@ use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
     LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, TxnRequest,
 };
-use test_support::{Server, TIMEOUT, server_binary};
+use harness::test_support::{Server, TIMEOUT, server_binary};
 use tests::Clients;
 use tonic::Status;
 

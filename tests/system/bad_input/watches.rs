@@ -4,7 +4,7 @@ use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     watch_request::RequestUnion,
 };
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tests::Clients;
 use tokio::sync::mpsc;
 use tonic::Streaming;

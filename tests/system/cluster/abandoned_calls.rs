@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use cluster_tests::{Plan, eventually};
-use test_support::{http, until};
+use harness::test_support::{http, until};
 
 mod timed {
     use super::*;

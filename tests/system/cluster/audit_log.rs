@@ -3,7 +3,7 @@
 use anyhow::Result;
 use cluster_tests::Plan;
 use serde_json::Value;
-use test_support::{http, until};
+use harness::test_support::{http, until};
 
 #[tokio::test]
 async fn a_lagging_follower_logs_the_user_of_a_new_token() -> Result<()> {

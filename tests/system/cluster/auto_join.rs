@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{Port, http, server_binary, until};
+use harness::test_support::{Port, http, server_binary, until};
 
 use super::copies::copy_directory;
 

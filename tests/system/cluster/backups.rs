@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, eventually};
 use serde_json::Value;
-use test_support::{TestCommand, binary};
+use harness::test_support::{TestCommand, binary};
 
 use super::metrics::counter;
 

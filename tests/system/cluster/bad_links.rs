@@ -9,7 +9,7 @@ mod timed {
     use api::etcdserverpb::watch_request::RequestUnion;
     use api::etcdserverpb::{PutRequest, WatchCreateRequest, WatchRequest};
     use cluster_tests::{CLIENTS, Client, Plan, eventually};
-    use test_support::{Process, TestCommand, binary, incompressible};
+    use harness::test_support::{Process, TestCommand, binary, incompressible};
     use tonic::codegen::tokio_stream::{self, StreamExt as _};
 
     const PUTS: usize = 64;

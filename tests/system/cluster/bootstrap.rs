@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{Port, TestCommand, binary, http, server_binary, until};
+use harness::test_support::{Port, TestCommand, binary, http, server_binary, until};
 use net::tls::testing::TestCa;
 
 const READY: &str = "ready to serve client requests";

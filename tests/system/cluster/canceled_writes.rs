@@ -21,7 +21,7 @@ use h2::client::ResponseFuture;
 use h2::{Reason, SendStream};
 use prost::Message;
 use serde_json::{Value, json};
-use test_support::{MetricsPage, Proxy, server_binary};
+use harness::test_support::{MetricsPage, Proxy, server_binary};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -188,7 +188,7 @@ impl Case {
         let mut socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         if self.route == Route::JsonOverHttp1 {
-            socket.write_all(&test_support::http::request("POST", path, &headers, body)).await?;
+            socket.write_all(&harness::test_support::http::request("POST", path, &headers, body)).await?;
             return Ok(OpenCall::Http1(socket));
         }
         let (client, connection) = h2::client::handshake(socket).await?;

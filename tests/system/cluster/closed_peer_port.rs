@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tests::{Client, Plan};
-use test_support::server_binary;
+use harness::test_support::server_binary;
 use tokio::task::JoinSet;
 
 use super::snapshots::etcd;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, Role};
-use test_support::{MetricsPage, server_binary, until};
+use harness::test_support::{MetricsPage, server_binary, until};
 
 /// Replaces `to`.
 pub(super) fn copy_directory(from: &Path, to: &Path) -> Result<()> {

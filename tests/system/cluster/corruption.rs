@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, SnapshotRequest};
 use cluster_tests::{Cluster, Plan};
-use test_support::{TestCommand, binary, until};
+use harness::test_support::{TestCommand, binary, until};
 
 use super::bootstrap::expect_start_failure;
 use super::retry::{expect_error, final_outcome};

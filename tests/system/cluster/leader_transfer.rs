@@ -4,7 +4,7 @@ use anyhow::Result;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use cluster_tests::{Plan, eventually};
-use test_support::{TIMEOUT, until};
+use harness::test_support::{TIMEOUT, until};
 use tonic::codegen::tokio_stream;
 
 mod timed {

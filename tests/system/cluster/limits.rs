@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use cluster_tests::{Client, Member, Plan, eventually};
-use test_support::{MetricsPage, TestCommand, binary, server_binary, wait_until};
+use harness::test_support::{MetricsPage, TestCommand, binary, server_binary, wait_until};
 use tokio::task::JoinSet;
 use tonic::Code;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::{Map, Value};
-use test_support::{http, is_graven, server_binary, until};
+use harness::test_support::{http, is_graven, server_binary, until};
 
 const EXPECTED: &str = include_str!("log_lines.txt");
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cluster_tests::{Member, Plan};
-use test_support::{http, until};
+use harness::test_support::{http, until};
 
 pub(super) fn counter(member: &Member, name: &str) -> Result<u64> {
     let page = http::get(member.endpoint(), "/metrics")?.body;

@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, Role};
-use test_support::{TestCommand, binary, server_binary};
+use harness::test_support::{TestCommand, binary, server_binary};
 
 use super::restore::wait_for_checkpoint;
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::Result;
 use cluster_tests::{Member, Plan, Role};
-use test_support::{server_binary, until};
+use harness::test_support::{server_binary, until};
 use net::tls::testing::TestCa;
 
 #[tokio::test]

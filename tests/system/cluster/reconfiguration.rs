@@ -3,7 +3,7 @@
 use anyhow::Result;
 use api::etcdserverpb::*;
 use cluster_tests::{Plan, Role};
-use test_support::{server_binary, until};
+use harness::test_support::{server_binary, until};
 
 use super::retry::expect_error;
 use super::snapshots::etcd;

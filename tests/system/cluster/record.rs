@@ -9,7 +9,7 @@ use api::etcdserverpb::{
 };
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
-use test_support::{Port, http};
+use harness::test_support::{Port, http};
 use net::tls::testing::TestCa;
 
 fn call(member: &Member, token: &str, request: &Value) -> Result<http::Response> {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{TIMEOUT, server_binary, until};
+use harness::test_support::{TIMEOUT, server_binary, until};
 
 use super::snapshots::etcd;
 
@@ -104,7 +104,7 @@ async fn repair_each_corruption(mut cluster: Cluster, victim: usize) -> Result<(
         cluster.move_leader(0).await?;
         // Corruption can be distinguished from a torn write only if a later write follows it.
         let later: String =
-            test_support::incompressible(12_000).iter().map(|byte| char::from(byte & 0x7f)).collect();
+            harness::test_support::incompressible(12_000).iter().map(|byte| char::from(byte & 0x7f)).collect();
         for value in [&"recent value".repeat(2), &later, what] {
             cluster.put("round", value).await?;
             cluster.converged().await?;

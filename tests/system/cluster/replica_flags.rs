@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use cluster_tests::{Member, Plan, Role};
-use test_support::{http, server_binary, until};
+use harness::test_support::{http, server_binary, until};
 
 async fn expect_refusal(member: &mut Member, reason: &str) -> Result<()> {
     member.set_flag("--replica=true");

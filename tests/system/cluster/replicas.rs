@@ -13,7 +13,7 @@ use api::v3electionpb::{CampaignRequest, LeaderRequest};
 use api::v3lockpb::LockRequest;
 use bytes::Bytes;
 use cluster_tests::{Client, Cluster, Member, Plan, Role, eventually};
-use test_support::{TIMEOUT, http, server_binary};
+use harness::test_support::{TIMEOUT, http, server_binary};
 use tests::{enable_auth, raw, visible_state};
 use tokio::time::timeout;
 use tonic::codegen::tokio_stream;
@@ -156,7 +156,7 @@ async fn a_witness_is_refused_beside_it() -> Result<()> {
 }
 
 mod timed {
-    use test_support::until;
+    use harness::test_support::until;
 
     use super::*;
 

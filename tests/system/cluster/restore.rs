@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{TestCommand, binary, server_binary};
+use harness::test_support::{TestCommand, binary, server_binary};
 
 use super::snapshots::etcd;
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use api::authpb::UserAddOptions;
 use api::etcdserverpb::*;
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use test_support::{TestCommand, binary, server_binary};
+use harness::test_support::{TestCommand, binary, server_binary};
 
 const SHORT_LOG: &[&str] =
     &["--snapshot-catchup-entries=5", "--snapshot-count=10", "--strict-reconfig-check=false"];
@@ -261,7 +261,7 @@ mod long {
             prost::encoding::uint64::encode(tag, &number, &mut head);
         }
         let url = cluster[learner].flag("--listen-peer-urls").context("no listener")?;
-        let mut transfer = test_support::http::Connection::open(url.trim_start_matches("http://"))?;
+        let mut transfer = harness::test_support::http::Connection::open(url.trim_start_matches("http://"))?;
         let request = format!(
             "POST /raft/snapshot HTTP/1.1\r\nX-Server-From: {from:x}\r\nX-Server-Version: 3.7.1\r\n\
              X-Etcd-Cluster-ID: {:x}\r\nContent-Length: 99999\r\n\r\n",

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::*;
 use cluster_tests::{Client, Plan, Role, eventually};
-use test_support::{
+use harness::test_support::{
     MetricsPage, Process, TestCommand, binary, http, incompressible, member_command, memory_dir,
     server_binary, wrapped,
 };
@@ -94,10 +94,10 @@ fn thread_names(pid: u32) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() -> Result<()> {
     if !limited(1, &Command::new("true")).status().is_ok_and(|status| status.success()) {
-        test_size::skip("cannot give a process a user of its own");
+        harness::test_size::skip("cannot give a process a user of its own");
         return Ok(());
     }
-    let collector = test_support::Port::reserve()?;
+    let collector = harness::test_support::Port::reserve()?;
     let features = format!(
         "--cores=2 --backup-url=backup --enable-distributed-tracing --distributed-tracing-address={} \
          --enable-log-rotation --log-outputs=stderr,log --audit-log-path=audit",
@@ -127,7 +127,7 @@ async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() ->
             use_everything(address, dir.path()).await?;
         }
         log_in(address).await?;
-        test_support::wait_until("the warning", || member.log().contains(WARNING));
+        harness::test_support::wait_until("the warning", || member.log().contains(WARNING));
         let names = thread_names(member.pid())?;
         assert_eq!(names.len(), needed, "{names:?}");
         member.terminate()?;
@@ -143,7 +143,7 @@ async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() ->
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
     if !limited(1, &Command::new("true")).status().is_ok_and(|status| status.success()) {
-        test_size::skip("cannot give a process a user of its own");
+        harness::test_size::skip("cannot give a process a user of its own");
         return Ok(());
     }
     // The compression of this rotated log blocks the only thread for long jobs.
@@ -262,7 +262,7 @@ mod long {
         fs::write(&file, "")?;
         member.environment = vec![("GRAVEN_TEST_FAIL_THREADS".into(), file.display().to_string())];
         member.start()?;
-        test_support::wait_until("the member starts", || starts(member.log()) > before);
+        harness::test_support::wait_until("the member starts", || starts(member.log()) > before);
         Ok(fs::write(&file, "1")?)
     }
 

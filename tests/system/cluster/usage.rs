@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::Result;
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
-use test_support::{TestCommand, binary, http, poll};
+use harness::test_support::{TestCommand, binary, http, poll};
 
 fn revision_times(member: &Member, request: &Value) -> Value {
     let response =

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use test_support::{server_binary, until};
+use harness::test_support::{server_binary, until};
 use tonic::Status;
 
 use super::retry::{expect_error, final_outcome};

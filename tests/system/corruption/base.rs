@@ -11,7 +11,7 @@ use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,
 };
 use tempfile::TempDir;
-use test_support::{Process, member_command, memory_dir, with_memory_limit};
+use harness::test_support::{Process, member_command, memory_dir, with_memory_limit};
 use tests::Clients;
 
 use super::Origin;

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::HashKvRequest;
 use cluster_tests::{Cluster, Plan, eventually};
-use test_support::{TestCommand, binary, memory_dir};
+use harness::test_support::{TestCommand, binary, memory_dir};
 
 /// Puts some keys, and returns the line that `gravenutl hashkv` prints for a database with all of them.
 async fn put_keys(cluster: &Cluster) -> Result<String> {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
-use test_support::{TestCommand, binary, memory_dir, with_memory_limit};
+use harness::test_support::{TestCommand, binary, memory_dir, with_memory_limit};
 use tests::dir_contents;
 
 use super::base::{self, Base, Bases};

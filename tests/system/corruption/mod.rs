@@ -35,8 +35,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use test_size::{sized, variable};
-use test_support::{TestCommand, binary, memory_dir, with_memory_limit};
+use harness::test_size::{sized, variable};
+use harness::test_support::{TestCommand, binary, memory_dir, with_memory_limit};
 use tests::{SeededRng, dir_contents};
 
 use base::{Base, Bases};
@@ -147,7 +147,7 @@ fn run_cases(bases: &Bases, cases: &[Case], checker: Checker) -> Vec<String> {
 
 #[test]
 fn check_and_the_server_agree_on_every_kind_of_corruption() {
-    let seed = test_size::seed(14);
+    let seed = harness::test_size::seed(14);
     println!("seed {seed}");
     let bases = Bases::make().unwrap();
     let stride = variable("GRAVEN_DAMAGE_STRIDE").unwrap_or(sized(53, 7));
@@ -156,7 +156,7 @@ fn check_and_the_server_agree_on_every_kind_of_corruption() {
         .filter(|(number, case)| case.serve || number.is_multiple_of(stride))
         .map(|(_, case)| case)
         .collect();
-    if !test_size::is_full() {
+    if !harness::test_size::is_full() {
         serve_a_sample(&mut cases);
     }
     let served = cases.iter().filter(|case| case.serve).count();
@@ -199,7 +199,7 @@ mod long {
         let dir = memory_dir();
         let data = &Base::make(&dir.path().join("data")).unwrap().data;
         let Some(read_only) = access::read_only(data) else {
-            return test_size::skip("cannot create a read-only mount");
+            return harness::test_size::skip("cannot create a read-only mount");
         };
         let before = dir_contents(data);
         let mut check = Command::for_test(binary("gravenutl"));

@@ -8,7 +8,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tests::Clients;
 use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;

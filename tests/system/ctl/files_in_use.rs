@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Server, TestCommand, binary, memory_dir};
+use harness::test_support::{Server, TestCommand, binary, memory_dir};
 
 use super::run;
 

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
-use test_support::{TestCommand, server_binary, until};
+use harness::test_support::{TestCommand, server_binary, until};
 
 use super::witness::{BILLION, ctl, expect_forced, expect_old_peer_to_stop, run};
 
@@ -392,7 +392,7 @@ mod long {
     #[tokio::test]
     #[ignore = "long: run by .ci/run long"]
     async fn a_dry_run_says_whether_the_backup_has_later_writes() -> Result<()> {
-        let backup = test_support::memory_dir();
+        let backup = harness::test_support::memory_dir();
         let mut cluster =
             Plan::of(1).flags(&[&format!("--backup-url={}", backup.path().display())]).prepare()?;
         let kept = add_learner(&mut cluster).await?;
@@ -406,7 +406,7 @@ mod long {
         };
         let backed_up = async |revision: i64| {
             eventually("the backup has the write", async || {
-                let dir = test_support::memory_dir();
+                let dir = harness::test_support::memory_dir();
                 let (url, to) =
                     (backup.path().display().to_string(), dir.path().join("new").display().to_string());
                 let words = [

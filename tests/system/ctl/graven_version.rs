@@ -1,6 +1,6 @@
 //! A member says that it is Graven and which version, but not in output that must stay as etcdctl's.
 
-use test_support::{Server, binary, http, memory_dir};
+use harness::test_support::{Server, binary, http, memory_dir};
 
 use super::run;
 

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::{Server, TIMEOUT, TestCommand, binary, memory_dir, wait_until};
+use harness::test_support::{Server, TIMEOUT, TestCommand, binary, memory_dir, wait_until};
 
 fn command(server: &Server, words: &[&str]) -> Command {
     let mut command = Command::for_test(binary("gravenctl"));

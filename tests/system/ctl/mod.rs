@@ -16,7 +16,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::{Server, TestCommand, binary, memory_dir};
+use harness::test_support::{Server, TestCommand, binary, memory_dir};
 
 /// gravenctl's default timeouts are too short for a busy machine.
 pub(crate) const TIMEOUTS: [&str; 2] = ["--dial-timeout=2m", "--command-timeout=2m"];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::Value;
-use test_support::{http, server_binary};
+use harness::test_support::{http, server_binary};
 
 use super::witness::{ctl, run};
 use crate::docs::{families, replica_metrics};

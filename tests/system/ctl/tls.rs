@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::{Process, TestCommand, binary, member_command, memory_dir};
+use harness::test_support::{Process, TestCommand, binary, member_command, memory_dir};
 use net::tls::testing::TestCa;
 
 /// Starts a member that serves only TLS. Returns it with its HOST:PORT.

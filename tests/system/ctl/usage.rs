@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 use serde_json::{Value, json};
-use test_support::{MetricsPage, Server, TestCommand, binary, http, poll, wait_until};
+use harness::test_support::{MetricsPage, Server, TestCommand, binary, http, poll, wait_until};
 use tests::Clients;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 

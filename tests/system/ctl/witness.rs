@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::Value;
-use test_support::{TestCommand, binary, http, server_binary};
+use harness::test_support::{TestCommand, binary, http, server_binary};
 
 use super::TIMEOUTS;
 use crate::docs::{families, witness_metrics};

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, MemberAddRequest};
 use cluster_tests::{Client, Cluster, Plan, eventually};
-use test_support::http;
+use harness::test_support::http;
 
 use super::{doctor, expect_first, hammer};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Plan, eventually};
-use test_support::{MetricsPage, Port, TestCommand, binary};
+use harness::test_support::{MetricsPage, Port, TestCommand, binary};
 use net::tls::testing::TestCa;
 
 use super::access::enable_authentication;

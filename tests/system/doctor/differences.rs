@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::CompactionRequest;
 use cluster_tests::{Cluster, Plan};
-use test_support::{TestCommand, binary};
+use harness::test_support::{TestCommand, binary};
 
 use super::{expect_first, expect_none};
 

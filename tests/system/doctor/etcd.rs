@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Plan, Role};
-use test_support::server_binary;
+use harness::test_support::server_binary;
 
 use super::access::enable_authentication;
 use super::{expect_first, expect_none, fill, repeat};

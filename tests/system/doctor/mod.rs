@@ -17,7 +17,7 @@ use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::RangeRequest;
 use cluster_tests::{Client, Cluster, eventually};
 use serde_json::Value;
-use test_support::{TestCommand, binary};
+use harness::test_support::{TestCommand, binary};
 
 #[derive(Debug)]
 struct Output {

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::DeleteRangeRequest;
 use cluster_tests::{Plan, eventually};
-use test_support::{Port, TestCommand, http};
+use harness::test_support::{Port, TestCommand, http};
 use net::tls::testing::TestCa;
 
 use super::{doctor, expect_first, expect_none, fill, repeat};
@@ -160,7 +160,7 @@ mod timed {
         let remedy = report["findings"][0]["remedy"].as_str().unwrap_or_default();
         let words =
             remedy.split('`').find_map(|part| part.strip_prefix("gravenctl ")).unwrap_or_default().split(' ');
-        let mut command = std::process::Command::for_test(test_support::binary("gravenctl"));
+        let mut command = std::process::Command::for_test(harness::test_support::binary("gravenctl"));
         command.env_reset().args(["--endpoints", &cluster[0].endpoint()]).args(TIMEOUTS);
         let output = command.args(words).output()?;
         ensure!(output.status.success(), "{output:?}");

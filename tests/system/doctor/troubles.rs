@@ -13,7 +13,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberUpdateRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Cluster, Plan, Role, eventually};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use test_support::{Port, Process, TestCommand, binary, server_binary};
+use harness::test_support::{Port, Process, TestCommand, binary, server_binary};
 use net::tls::testing::TestCa;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
@@ -36,7 +36,7 @@ struct FaultyDisk {
 
 impl FaultyDisk {
     fn mount() -> Result<FaultyDisk> {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let paths = ["backing", "mounted"].map(|name| dir.path().join(name));
         paths.iter().try_for_each(fs::create_dir)?;
         let mut layer = Process::spawn(Command::for_test(binary("graven-layer")).arg("mount").args(paths))?;
@@ -261,7 +261,7 @@ mod long {
     #[tokio::test]
     #[ignore = "long: run by .ci/run long"]
     async fn stale_backup() -> Result<()> {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let backup = dir.path().join("backup");
         fs::create_dir(&backup)?;
         let url = format!("--backup-url={}", backup.display());
@@ -397,7 +397,7 @@ mod long {
     #[tokio::test]
     #[ignore = "long: run by .ci/run long"]
     async fn backup_whose_volume_is_not_mounted() -> Result<()> {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut cluster = Plan::of(2).prepare()?;
         cluster[1].set_flag(&format!("--backup-url={}/volume/backup", dir.path().display()));
         cluster[1].set_flag("--backup-max-lag=1h");
@@ -406,7 +406,7 @@ mod long {
         expect_first(&cluster, &[0], &[], "backup-at-risk", &["m1: the backup's directory is on"]).await?;
         cluster[1].logs("mount its volume").await?;
         let page = eventually("the backup has a state", async || {
-            let page = test_support::MetricsPage::get(cluster[1].endpoint())?;
+            let page = harness::test_support::MetricsPage::get(cluster[1].endpoint())?;
             ensure!(page.value("graven_backup_revision") == Some(1.0), "not yet");
             Ok(page)
         })

@@ -7,7 +7,7 @@ use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use api::v3lockpb::lock_client::LockClient;
 use api::v3lockpb::{LockRequest, UnlockRequest};
-use test_support::{Server, TIMEOUT, is_graven};
+use harness::test_support::{Server, TIMEOUT, is_graven};
 use tests::{Clients, connect};
 use tokio::time::timeout;
 use tonic::{Code, Request};

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use test_support::http::Response;
-use test_support::{Server, http, wait_until};
+use harness::test_support::http::Response;
+use harness::test_support::{Server, http, wait_until};
 
 use cases::CASES;
 

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 use std::net::TcpStream;
 
 use serde_json::Value;
-use test_support::{Server, http, is_graven};
+use harness::test_support::{Server, http, is_graven};
 
 use super::call;
 

@@ -9,7 +9,7 @@ use api::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest,
 };
 use bytes::Bytes;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tests::{Clients, SeededRng};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;

@@ -17,7 +17,7 @@ use api::etcdserverpb::{
     WatchResponse, watch_request,
 };
 use api::mvccpb::Event;
-use test_support::{Server, TIMEOUT, is_graven, server_binary, until};
+use harness::test_support::{Server, TIMEOUT, is_graven, server_binary, until};
 use tests::{Clients, FREQUENT_CHECKPOINTS, MaintenanceLoop, SeededRng};
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -150,8 +150,8 @@ mod timed {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "timed: run by .ci/run timed"]
     async fn acknowledged_writes_survive_kill_9() {
-        let rounds = test_size::variable::<usize>("GRAVEN_KILL_ROUNDS").unwrap_or(3);
-        let seed = test_size::seed(1);
+        let rounds = harness::test_size::variable::<usize>("GRAVEN_KILL_ROUNDS").unwrap_or(3);
+        let seed = harness::test_size::seed(1);
         println!("seed {seed}, {rounds} rounds");
         let mut rng = SeededRng::new(seed);
         let flags: &[&str] = if is_graven() { &FREQUENT_CHECKPOINTS } else { &[] };

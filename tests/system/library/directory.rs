@@ -12,7 +12,7 @@ use api::etcdserverpb::{
 };
 use cluster_tests::{Member, Plan, Role, eventually};
 use graven::{Batch, Condition, Error, KeyRange, Options, Store, TableDefinition};
-use test_support::{
+use harness::test_support::{
     Process, Server, TestCommand, binary, child_argument, child_command, memory_dir, server_binary,
 };
 use tests::{dir_contents, enable_auth, visible_state};

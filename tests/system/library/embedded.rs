@@ -1,5 +1,6 @@
 //! A member inside a program serves clients, and leaves the program's process alone.
 
+use harness::test_support;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -10,7 +11,7 @@ use api::etcdserverpb::{HashKvRequest, RangeRequest, SnapshotRequest};
 use cluster_tests::Client;
 use graven::{Server, ServerError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use test_support::{Port, assert_process_unchanged, memory_dir};
+use harness::test_support::{Port, assert_process_unchanged, memory_dir};
 use tests::{dir_contents, enable_auth};
 
 use crate::process::loops::{connect_to_all_loops, loop_threads};

@@ -5,7 +5,7 @@ use std::fs;
 use api::etcdserverpb::MemberRemoveRequest;
 use cluster_tests::{Client, eventually};
 use graven::{Server, ServerError};
-use test_support::{Port, TIMEOUT, http, memory_dir, wait_until};
+use harness::test_support::{Port, TIMEOUT, http, memory_dir, wait_until};
 
 use super::embedded::{LONG_ELECTION, address, block_on, corrupt, data_dir, in_own_process, with_cores};
 

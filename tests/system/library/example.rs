@@ -6,7 +6,7 @@ mod three_members;
 
 #[test]
 fn three_members_serve_what_the_library_wrote() {
-    let (dir, mut out) = (test_support::memory_dir(), Vec::new());
+    let (dir, mut out) = (harness::test_support::memory_dir(), Vec::new());
     three_members::run(dir.path(), &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
     // "hello", from each member and once more without the first.

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::{HashKvRequest, RangeRequest};
 use cluster_tests::Client;
 use graven::{LeaseId, Store};
-use test_support::{Server, server_binary};
+use harness::test_support::{Server, server_binary};
 
 use super::contents::key_values;
 use super::directory::assert_rejected_as_member;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use test_support::{Port, Process, TestCommand, http, member_command, memory_dir, server_binary};
+use harness::test_support::{Port, Process, TestCommand, http, member_command, memory_dir, server_binary};
 
 use super::loops::loop_threads;
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Process, TestCommand, binary, member_command, memory_dir, server_binary};
+use harness::test_support::{Process, TestCommand, binary, member_command, memory_dir, server_binary};
 
 fn gravenctl(address: SocketAddr, args: &[&str]) -> String {
     let mut command = Command::for_test(binary("gravenctl"));
@@ -106,7 +106,7 @@ fn a_member_does_not_start_empty_inside_etcds_member_directory() {
     let dir = memory_dir();
     std::fs::create_dir(dir.path().join("snap")).unwrap();
     std::fs::write(dir.path().join("snap/db"), "etcd's").unwrap();
-    let mut command = std::process::Command::for_test(test_support::server_binary());
+    let mut command = std::process::Command::for_test(harness::test_support::server_binary());
     command.args(
         ["--listen-client-urls", "--advertise-client-urls", "--listen-peer-urls"]
             .map(|flag| format!("{flag}=http://127.0.0.1:0")),

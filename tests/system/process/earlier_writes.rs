@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Process, TestCommand, binary, member_command, memory_dir};
+use harness::test_support::{Process, TestCommand, binary, member_command, memory_dir};
 
 const WAITING: &str = "waiting for a write of an earlier process";
 

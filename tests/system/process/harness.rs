@@ -4,7 +4,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use cluster_tests::Plan;
-use test_support::{Server, TestCommand, cores, env_wrapper, wrapped};
+use harness::test_support::{Server, TestCommand, cores, env_wrapper, wrapped};
 
 const HARNESS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/harness");
 
@@ -59,7 +59,7 @@ fn shell_scripts_set_the_variables() {
 #[test]
 fn python_scripts_set_the_variables() {
     if Command::new("python3").arg("--version").output().is_err() {
-        return test_size::skip("python3 is not installed");
+        return harness::test_size::skip("python3 is not installed");
     }
     check_output(&mut script(&[
         "PYTHONPATH=python",

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
-use test_support::{Process, Signal, TIMEOUT, TestCommand, address_in, http, memory_dir, server_binary};
+use harness::test_support::{Process, Signal, TIMEOUT, TestCommand, address_in, http, memory_dir, server_binary};
 use net::tls::testing::{Identity, TestCa, client_config};
 
 use super::listeners::status;

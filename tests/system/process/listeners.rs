@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use test_support::{Process, TIMEOUT, address_in, http, member_command, memory_dir};
+use harness::test_support::{Process, TIMEOUT, address_in, http, member_command, memory_dir};
 
 /// `None` if the listener does not speak HTTP/1.
 pub(super) fn status(address: SocketAddr, path: &str) -> Option<u16> {

@@ -4,7 +4,7 @@ mod long {
     use std::process::Command;
 
     use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-    use test_support::{
+    use harness::test_support::{
         Process, TestCommand, address_in, incompressible, member_command, memory_dir, poll, server_binary,
     };
     use tests::Clients;

@@ -24,7 +24,7 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use rustix::process::{Pid, kill_process};
-use test_support::{Process, Signal, TIMEOUT, member_command, memory_dir, poll, wrapped};
+use harness::test_support::{Process, Signal, TIMEOUT, member_command, memory_dir, poll, wrapped};
 
 const TERMINATED: i32 = 128 + 15;
 
@@ -130,7 +130,7 @@ fn pid_1_exits_with_success_on_sigterm() {
     let unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
     let possible = wrapped(&unshare, &Command::new("true")).status();
     if !possible.is_ok_and(|status| status.success()) {
-        return test_size::skip("cannot create a PID namespace");
+        return harness::test_size::skip("cannot create a PID namespace");
     }
     // A signal right after the address is logged may still count as one during startup.
     let stop_after_startup = || {

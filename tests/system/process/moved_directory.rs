@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use test_support::{Process, Signal, http, member_command, memory_dir};
+use harness::test_support::{Process, Signal, http, member_command, memory_dir};
 
 fn start(parent: &Path, flags: &[&str]) -> Process {
     let mut command = member_command(Path::new("data"));

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{
+use harness::test_support::{
     Port, Process, Signal, TIMEOUT, TestCommand, address_in, http, member_command, memory_dir, server_binary,
     wait_until,
 };

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Process, Signal, TestCommand, member_command, memory_dir, server_binary};
+use harness::test_support::{Process, Signal, TestCommand, member_command, memory_dir, server_binary};
 
 fn with_file(path: &Path) -> Process {
     let mut command = Command::for_test(server_binary());
@@ -56,7 +56,7 @@ fn memory_mlock_locks_the_database_or_fails_the_start() {
         member.find_line(&["ready to serve client requests", "failed to start or run"]).unwrap().unwrap();
     if line.contains("failed") {
         assert!(line.contains("CAP_IPC_LOCK"), "{line}");
-        return test_size::skip("this user may not lock memory");
+        return harness::test_size::skip("this user may not lock memory");
     }
     assert_ne!(member.proc_status("VmLck"), "0 kB");
 }

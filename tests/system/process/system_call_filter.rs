@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::{
+use harness::test_support::{
     Process, Signal, TestCommand, binary, child_argument, child_command, member_command, memory_dir,
     wait_until, wrapped,
 };

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, StreamOwned};
-use test_support::{Process, http, member_command, memory_dir};
+use harness::test_support::{Process, http, member_command, memory_dir};
 
 /// A client that does not verify the certificate, as is usual with `--auto-tls`.
 fn tls_stream(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {

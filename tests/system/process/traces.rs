@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::{Process, Signal, TIMEOUT, member_command, memory_dir};
+use harness::test_support::{Process, Signal, TIMEOUT, member_command, memory_dir};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -236,7 +236,7 @@ fn stop_and_collect_spans(
 
 /// Calls the JSON gateway and returns the response body.
 fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -> String {
-    test_support::http::call(address, "POST", &format!("/v3/{path}"), headers, body).unwrap().body
+    harness::test_support::http::call(address, "POST", &format!("/v3/{path}"), headers, body).unwrap().body
 }
 
 #[test]

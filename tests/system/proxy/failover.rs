@@ -4,7 +4,7 @@ use anyhow::Result;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{LeaseGrantRequest, WatchRequest};
 use cluster_tests::{Client, Plan, eventually};
-use test_support::{Port, until};
+use harness::test_support::{Port, until};
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
 use super::{Setup, Watcher, metric, prefix, reaches, start};
@@ -78,14 +78,14 @@ async fn a_watch_that_requires_a_leader_waits_for_an_endpoint_that_restarts() ->
     setup.server.kill()?;
     setup.server.restart()?;
     eventually("a put", async || Ok(setup.client.put("k", "").await?)).await?;
-    let response = tokio::time::timeout(test_support::TIMEOUT, responses.message()).await??.unwrap();
+    let response = tokio::time::timeout(harness::test_support::TIMEOUT, responses.message()).await??.unwrap();
     assert_eq!(response.events[0].kv.as_ref().unwrap().version, 1);
     Ok(())
 }
 
 #[tokio::test]
 async fn calls_skip_an_endpoint_that_is_down() -> Result<()> {
-    let (server, down) = (test_support::Server::start(&[])?, Port::reserve()?);
+    let (server, down) = (harness::test_support::Server::start(&[])?, Port::reserve()?);
     let proxy = start("grpc-proxy", &format!("{},{}", down.address(), server.endpoint()), &[]);
     reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 1).await;
     let client = Client::at(proxy.address());
@@ -104,10 +104,10 @@ mod timed {
         let pings =
             ["--dial-keepalive-time=10s", "--dial-keepalive-timeout=100ms", "--permit-without-stream"];
         let setup = Setup::start(&pings).await;
-        setup.server.signal(test_support::Signal::STOP)?;
+        setup.server.signal(harness::test_support::Signal::STOP)?;
         until("the connection is closed", async || Ok(setup.proxy.log().contains("keepalive ping failed")))
             .await?;
-        setup.server.signal(test_support::Signal::CONT)?;
+        setup.server.signal(harness::test_support::Signal::CONT)?;
         eventually("a put", async || Ok(setup.client.put("key", "").await?)).await.map(drop)
     }
 }

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use test_support::{Port, Process, TestCommand, memory_dir, server_binary};
+use harness::test_support::{Port, Process, TestCommand, memory_dir, server_binary};
 
 #[test]
 fn a_bad_flag_is_named_and_nothing_starts() {

@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 
 use anyhow::Result;
 use cluster_tests::Client;
-use test_support::{Proxy, Server, wait_until};
+use harness::test_support::{Proxy, Server, wait_until};
 
 use super::start;
 

@@ -16,7 +16,7 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use cluster_tests::{Client, eventually};
-use test_support::{MetricsPage, Proxy, Server, TIMEOUT, http, server_binary};
+use harness::test_support::{MetricsPage, Proxy, Server, TIMEOUT, http, server_binary};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;

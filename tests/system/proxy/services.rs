@@ -6,7 +6,7 @@ use anyhow::Result;
 use api::etcdserverpb::{LeaseGrantRequest, RangeRequest, SnapshotRequest};
 use api::v3lockpb::LockRequest;
 use cluster_tests::{Client, eventually};
-use test_support::{Port, http, until};
+use harness::test_support::{Port, http, until};
 use tonic::Code;
 
 use super::{Setup, Watcher, prefix, start};
@@ -94,7 +94,7 @@ async fn registered_proxies_are_the_member_list_until_they_stop() -> Result<()> 
     until("both are listed", async || Ok(member_urls(&setup.client).await? == both)).await?;
 
     let mut watcher = Watcher::open(&Client::at(second.address()), prefix("k")).await?;
-    second.signal(test_support::Signal::TERM)?;
+    second.signal(harness::test_support::Signal::TERM)?;
     assert_eq!(watcher.next().await.unwrap_err().downcast::<tonic::Status>()?.code(), Code::Unavailable);
     drop(watcher);
     assert_eq!(second.wait()?.signal(), Some(15));

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use test_support::{Proxy, Server, TestCommand, binary, memory_dir, server_binary, wait_until};
+use harness::test_support::{Proxy, Server, TestCommand, binary, memory_dir, server_binary, wait_until};
 use net::tls::testing::TestCa;
 
 use super::start;
@@ -86,7 +86,7 @@ fn both_sides_verify_certificates() {
     members.identity("").write(dir.path(), "dialer");
     wait_until("the proxy connects", || rotated.log().contains("connected to endpoint"));
     wait_until("it shows the member's metrics", || {
-        test_support::http::get(rotated.address(), "/metrics")
+        harness::test_support::http::get(rotated.address(), "/metrics")
             .unwrap()
             .body
             .contains("etcd_server_has_leader")

@@ -7,7 +7,7 @@ use api::etcdserverpb::{
     WatchProgressRequest,
 };
 use cluster_tests::Client;
-use test_support::Server;
+use harness::test_support::Server;
 
 use super::{Setup, Watcher, prefix};
 

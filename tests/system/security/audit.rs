@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use test_support::{Process, http, member_command, memory_dir};
+use harness::test_support::{Process, http, member_command, memory_dir};
 
 fn post(address: SocketAddr, path: &str, token: &str, body: &str) -> String {
     let headers = Vec::from_iter((!token.is_empty()).then_some(("Authorization", token)));

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rcgen::date_time_ymd;
 use rustls::DEFAULT_VERSIONS;
-use test_support::{MetricsPage, Process, address_in, http, member_command, memory_dir};
+use harness::test_support::{MetricsPage, Process, address_in, http, member_command, memory_dir};
 use net::tls::testing::{TestCa, client_config};
 
 use super::client::https;

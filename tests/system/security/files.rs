@@ -9,7 +9,7 @@ use std::process::Command;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::{Process, Signal, TestCommand, member_command, memory_dir, wrapped};
+use harness::test_support::{Process, Signal, TestCommand, member_command, memory_dir, wrapped};
 
 use super::client::{Client, RANGE};
 

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use test_support::{Process, member_command, memory_dir};
+use harness::test_support::{Process, member_command, memory_dir};
 
 use super::client::Client;
 
@@ -59,7 +59,7 @@ struct Flood {
 }
 
 fn floods() -> Vec<Flood> {
-    let divisor = test_size::sized(20, 1);
+    let divisor = harness::test_size::sized(20, 1);
     let flood = |name, prelude, rounds: u32, round| Flood { name, prelude, round, rounds: rounds / divisor };
     let open = |path| frame(HEADERS, END_HEADERS, 1, &head(path));
     vec![

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::AuthUserListRequest;
 use rustls::DEFAULT_VERSIONS;
-use test_support::{Process, http, member_command, memory_dir};
+use harness::test_support::{Process, http, member_command, memory_dir};
 use net::tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, https, tls_connect};

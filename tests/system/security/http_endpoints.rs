@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use test_support::{Process, address_in, http, member_command, memory_dir};
+use harness::test_support::{Process, address_in, http, member_command, memory_dir};
 
 use super::client::{Client, RANGE, framed};
 

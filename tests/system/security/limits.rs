@@ -10,8 +10,8 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use prost::Message;
-use test_size::sized;
-use test_support::{Process, TestCommand, http, member_command, memory_dir, wait_until, wrapped};
+use harness::test_size::sized;
+use harness::test_support::{Process, TestCommand, http, member_command, memory_dir, wait_until, wrapped};
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
 
@@ -237,7 +237,7 @@ async fn s16_many_watchers_on_one_stream_use_little_memory_and_time() {
             }
         }
     };
-    tokio::time::timeout(test_support::TIMEOUT, create_all).await.unwrap();
+    tokio::time::timeout(harness::test_support::TIMEOUT, create_all).await.unwrap();
     let each = member.resident_bytes().saturating_sub(before) / watchers.unsigned_abs();
     assert!(each < 4 << 10, "{each} bytes for each watcher");
     let _: RangeResponse =
@@ -247,7 +247,7 @@ async fn s16_many_watchers_on_one_stream_use_little_memory_and_time() {
 #[test]
 fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
     let dir = memory_dir();
-    let mut command = std::process::Command::for_test(test_support::server_binary());
+    let mut command = std::process::Command::for_test(harness::test_support::server_binary());
     command.args(["--response-memory-bytes", "4096"]).current_dir(dir.path());
     let process = Process::spawn(&mut command).unwrap();
     assert_eq!(process.wait().unwrap().code(), Some(1));

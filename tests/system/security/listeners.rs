@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rcgen::{SanType, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
-use test_support::{Process, TIMEOUT, address_in, member_command, memory_dir};
+use harness::test_support::{Process, TIMEOUT, address_in, member_command, memory_dir};
 use net::tls::testing::{Identity, TestCa, client_config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

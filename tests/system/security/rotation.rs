@@ -14,7 +14,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
-use test_support::{Process, member_command, memory_dir};
+use harness::test_support::{Process, member_command, memory_dir};
 use net::tls::testing::{Identity, TestCa, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
-use test_support::{Process, Signal, address_in, member_command, memory_dir};
+use harness::test_support::{Process, Signal, address_in, member_command, memory_dir};
 use net::tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, tls_connect};

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use test_support::{Process, TestCommand, address_in, http, member_command, memory_dir, until, wrapped};
+use harness::test_support::{Process, TestCommand, address_in, http, member_command, memory_dir, until, wrapped};
 
 use super::client::Client;
 

@@ -1,7 +1,7 @@
 //! Clients that request snapshots and do not read them.
 
 use api::etcdserverpb::SnapshotRequest;
-use test_support::{MetricsPage, Process, member_command, memory_dir, until};
+use harness::test_support::{MetricsPage, Process, member_command, memory_dir, until};
 use tokio::net::TcpStream;
 
 use super::client::{Client, Messages, Rejected, framed};

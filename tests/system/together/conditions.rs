@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::*;
 use cluster_tests::Role;
-use test_support::{TestCommand, binary, eventually, server_binary, wait_until};
+use harness::test_support::{TestCommand, binary, eventually, server_binary, wait_until};
 use tests::twin::{Request, Response};
 use tokio::task::JoinHandle;
 

@@ -6,7 +6,7 @@ use api::etcdserverpb::{
     LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, WatchCreateRequest, WatchRequest,
 };
 use api::mvccpb::KeyValue;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tests::twin::{Request, difference};
 use tonic::codegen::tokio_stream;
 

@@ -10,7 +10,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{DeleteRangeRequest, LeaseLeasesRequest, PutRequest, RequestOp};
 use bytes::Bytes;
 use graven::{Batch, Error, KeyRange, LeaseId, Options, Retention, Store, Transaction};
-use test_support::until;
+use harness::test_support::until;
 use tests::twin::{Request, difference};
 
 use super::data::{self, OBJECT_BYTES, OBJECTS, SECRETS};

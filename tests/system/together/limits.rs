@@ -13,7 +13,7 @@ use server_base::admin_api::gravenpb::{LimitBound, LimitTarget, ListLimitsReques
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::eventually;
+use harness::test_support::eventually;
 use tests::twin::{Request, Response};
 
 use super::data::{self, LISTED, OBJECTS, TOUCHED};

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{AlarmRequest, CompactionRequest, PutRequest, RequestOp};
-use test_support::eventually;
+use harness::test_support::eventually;
 use tests::twin::{Request, Response};
 
 use super::data;

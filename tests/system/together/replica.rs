@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use cluster_tests::Role;
-use test_support::server_binary;
+use harness::test_support::server_binary;
 
 use super::run::{Run, block_on};
 use super::{history, quota};

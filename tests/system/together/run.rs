@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use cluster_tests::{Cluster, Member, Plan};
-use test_support::{MetricsPage, eventually};
+use harness::test_support::{MetricsPage, eventually};
 use tests::twin::{Endpoint, Request, Response, difference, mask};
 use tests::{Clients, SeededRng};
 use tokio::runtime::{Builder, Runtime};

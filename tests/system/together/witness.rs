@@ -4,7 +4,7 @@ use server_base::admin_api::gravenpb::witness_client::WitnessClient;
 use server_base::admin_api::gravenpb::{AddWitnessRequest, WitnessStatusRequest};
 use anyhow::{Result, ensure};
 use cluster_tests::{Plan, Role};
-use test_support::{server_binary, until};
+use harness::test_support::{server_binary, until};
 
 use super::replica;
 use super::run::{Run, block_on};

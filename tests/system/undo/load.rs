@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::DeleteRangeRequest;
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 use tests::SeededRng;
 
 use super::*;
@@ -26,7 +26,7 @@ fn from_history() {
 fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
     // The output must overflow a pipe, so that the undo cannot end before it is killed.
     let count = variable("UNDO_TEST_KEYS").unwrap_or(sized(4000, 8000));
-    let seed = test_size::seed(1);
+    let seed = harness::test_size::seed(1);
     println!("seed {seed}");
     cluster.fill("/a/", 0..count, &"good".repeat(25));
     let (revision, recorded) = (cluster.revision(), cluster.keys(0));

@@ -18,7 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::Value;
-use test_support::{Server, TestCommand, binary};
+use harness::test_support::{Server, TestCommand, binary};
 use tests::Clients;
 use tokio::runtime::Runtime;
 

@@ -122,7 +122,7 @@ fn changes_ends_at_the_current_revision_and_folds_large_ones() {
     assert_eq!(cluster.ctl("changes /a/ --since 0 --all").lines().count(), 61);
     assert_eq!(cluster.ctl("changes /a/ --since 0 -w json").lines().count(), 60);
     assert_eq!(cluster.ctl("changes /a/ --since 3") + &cluster.ctl("changes /a/ --since 4"), "");
-    if !test_support::is_graven() {
+    if !harness::test_support::is_graven() {
         cluster.expect("changes /a/ --since 1m", 1, &["does not record the times"]);
         cluster.expect("undo /a/ --to-time 2020-01-01T00:00:00Z", 1, &["does not record the times"]);
     }

@@ -1,6 +1,6 @@
 //! Undo from a snapshot file or a continuous backup, and from one of another cluster.
 
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use super::*;
 use crate::backup::{BackupStore, wait_for_metric};

@@ -1,12 +1,12 @@
 //! Times in place of revisions.
 
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 use super::*;
 
 /// The time bounds of a revision, once the member knows both.
 fn bounds(cluster: &Fixture, revision: i64) -> [String; 2] {
-    let known = test_support::poll(|| {
+    let known = harness::test_support::poll(|| {
         let text = cluster.ctl(&format!("changes /a/ --since {} -w json", revision - 1));
         let change: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
         Some([change["earliest"].as_str()?.to_owned(), change["latest"].as_str()?.to_owned()])
@@ -26,11 +26,11 @@ async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<(
     let endpoint = cluster[behind].endpoint();
     let times = |request: String| {
         let response =
-            test_support::http::call(&endpoint, "POST", "/v3/graven/usage/revisiontimes", &[], request);
+            harness::test_support::http::call(&endpoint, "POST", "/v3/graven/usage/revisiontimes", &[], request);
         serde_json::from_str::<Value>(&response.unwrap().body).unwrap()
     };
     let wait_for_time = |revision: i64| {
-        test_support::wait_until("the revision has a time", || {
+        harness::test_support::wait_until("the revision has a time", || {
             times(format!(r#"{{"revisions": [{revision}]}}"#))["times"][0]["latest_ms"].is_string()
         });
     };
@@ -40,8 +40,8 @@ async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<(
     cluster.network().isolate(&[behind]);
     let good = cluster.put("/a/limit", "good").await?;
     let acknowledged = now();
-    let time = test_support::poll(|| Some(now()).filter(|time| *time > acknowledged)).unwrap();
-    test_support::wait_until("the next millisecond", || now() > time);
+    let time = harness::test_support::poll(|| Some(now()).filter(|time| *time > acknowledged)).unwrap();
+    harness::test_support::wait_until("the next millisecond", || now() > time);
     // This request is an occasion to record the member's revision.
     times("{}".to_owned());
     let mistake = cluster.put("/a/limit", "mistake").await?;
@@ -79,7 +79,7 @@ mod long {
             output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
         };
         let from_backup =
-            |target: &str| test_support::poll(|| plan(&[target, &flags[0], &flags[1]])).unwrap();
+            |target: &str| harness::test_support::poll(|| plan(&[target, &flags[0], &flags[1]])).unwrap();
         cluster.move_leader(writer).await?;
         from_backup(&format!("--to-revision={}", cluster.put("/a/limit", "old").await?));
 
@@ -88,7 +88,7 @@ mod long {
         let good = format!("--to-revision {} ", cluster.put("/a/limit", "good").await?);
         // A plan that changes nothing prints no command.
         let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| !plan.contains("--to-revision"));
-        let time = test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
+        let time = harness::test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
         let mistake = cluster.put("/a/limit", "mistake").await?;
         cluster.network().heal();
         cluster.converged().await?;
@@ -104,7 +104,7 @@ mod long {
     fn a_time_never_selects_a_later_revision() {
         let cluster = Fixture::start(&[]);
         // The member's record begins some time after its start.
-        test_support::poll(|| (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(()))
+        harness::test_support::poll(|| (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(()))
             .unwrap();
         let mut moments = Vec::new();
         for number in 0..8 {
@@ -132,7 +132,7 @@ mod long {
         // In a quiet period the revision is exact.
         let (revision, expected) = (cluster.revision(), cluster.keys(0));
         let is_exact = |time: &String| !cluster.ctl(&format!("undo /a/ --to-time {time}")).contains("note");
-        let time = test_support::poll(|| Some(now()).filter(is_exact)).unwrap();
+        let time = harness::test_support::poll(|| Some(now()).filter(is_exact)).unwrap();
         cluster.ctl("del /a/ --prefix");
         cluster.expect("changes /a/ --since 1h", 0, &["created  /a/000000", "deleted  /a/000007"]);
         cluster.expect(

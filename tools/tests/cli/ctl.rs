@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-use test_support::{TestCommand, wait_until};
+use harness::test_support::{TestCommand, wait_until};
 
 use crate::reserve_port;
 

@@ -9,7 +9,7 @@ mod disk;
 #[cfg(feature = "ctl")]
 mod utl;
 
-use test_support::Port;
+use harness::test_support::Port;
 
 /// Reserves a port and returns its address, which refuses connections unless a process listens on it.
 fn reserve_port() -> (Port, String) {

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 /// Returns stdout, stderr and the exit code.
 fn run(args: &[&Path]) -> (String, String, i32) {
@@ -300,7 +300,7 @@ fn defrag_leaves_the_new_log_to_the_owner_of_the_database() {
     let run = |line: &str| run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
     assert_eq!(run("snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a").2, 0);
     if !rustix::process::geteuid().is_root() {
-        return test_size::skip("only root can give a file to another user");
+        return harness::test_size::skip("only root can give a file to another user");
     }
     let owner = 65534;
     chown(dir.path().join("a/member/db"), Some(owner), None).unwrap();

@@ -303,7 +303,7 @@ mod tests {
         }
         assert!(named.begin_durable(0, buffer(2), 8192).is_err());
         let Ok(mut begun) = file.begin_durable(4096, buffer(2), 8192) else {
-            return test_size::skip(&format!("no io_uring, or no O_DIRECT: {:?}", file.chosen()));
+            return harness::test_size::skip(&format!("no io_uring, or no O_DIRECT: {:?}", file.chosen()));
         };
         assert!(file.begin_durable(0, buffer(3), 8192).is_err(), "one at a time");
         while !begun.has_ended() {

@@ -432,7 +432,7 @@ mod tests {
         match RingWriter::new(file.into(), &[7; 8192], depth, sync) {
             Ok(writer) => Some(writer),
             Err(error) => {
-                test_size::skip(&format!("no io_uring: {error}"));
+                harness::test_size::skip(&format!("no io_uring: {error}"));
                 None
             }
         }
@@ -469,7 +469,7 @@ mod tests {
         };
         // The filter holds only for the thread that installs it.
         let run = || {
-            let Some(submitted) = begin(0) else { return test_size::skip("no io_uring") };
+            let Some(submitted) = begin(0) else { return harness::test_size::skip("no io_uring") };
             let rules = [(IO_URING_ENTER, Vec::new())];
             let arch = TargetArch::try_from(std::env::consts::ARCH);
             let filter = SeccompFilter::new(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fake_disk::{Disk, Hooked, Operation, Outcome};
+use harness::fake_disk::{Disk, Hooked, Operation, Outcome};
 use base::mutants::WalFault;
 use wal::{Entry, Error, Fill, Options, Start, Wal};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fake_disk::{Disk, Fault, SECTOR};
-use test_size::{sized, variable};
+use harness::fake_disk::{Disk, Fault, SECTOR};
+use harness::test_size::{sized, variable};
 use wal::{Batch, Entry, Error, Evidence, HardState, Metadata, Options, SegmentContent, Start, Wal, inspect};
 
 use crate::support::{self, Model, append, contents, create, dir, entry, open, options};

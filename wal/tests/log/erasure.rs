@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fake_disk::{Disk, Hooked, Image, Operation, Outcome, Sampling, crash_points};
+use harness::fake_disk::{Disk, Hooked, Image, Operation, Outcome, Sampling, crash_points};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use wal::{Access, Entry, Erasure, Maintenance, Options, SegmentContent, Start, Wal};

@@ -1,8 +1,8 @@
 //! Injects a fault or a power cut at every operation. No acknowledged batch is lost, a failed write or sync stops the
 //! log, and the batch in flight is atomic.
 
-use fake_disk::{Disk, Fault};
-use test_size::sized;
+use harness::fake_disk::{Disk, Fault};
+use harness::test_size::sized;
 use wal::{Batch, Entry, Error, HardState, Maintenance, NextSegment, Options, Recovered, Wal, exists};
 
 use crate::support::{Model, append, create, dir, entry, open, options};
@@ -182,7 +182,7 @@ fn a_fault_at_every_operation() {
 fn power_fails_during_every_operation() {
     let seeds: u64 = sized(4, 12);
     for number in 0..operations() {
-        for seed in test_size::seeds(0..seeds) {
+        for seed in harness::test_size::seeds(0..seeds) {
             let what = format!("operation {number} seed {seed}");
             let io = Disk::default();
             io.stop_at(number, Fault::Interrupted);

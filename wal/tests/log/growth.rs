@@ -4,7 +4,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fake_disk::{Disk, Fault, Hooked, Image, Op, Operation};
+use harness::fake_disk::{Disk, Fault, Hooked, Image, Op, Operation};
 use wal::{Error, Maintenance, Options, SMALL_SEGMENT_BYTES as SMALL, Start, Wal};
 
 use crate::support::{Model, append, contents, create, entry, metadata, open, options};

@@ -105,7 +105,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use shuttle::rand::{Rng, thread_rng};
 use shuttle::scheduler::PctScheduler;
 use shuttle::{Config, Runner};
-use test_size::sized;
+use harness::test_size::sized;
 use under_test::{Handoff, Taken, Worker};
 
 /// Serializes these tests, because the flags in `sync` are global.
@@ -266,7 +266,7 @@ fn nothing_hangs_and_nothing_is_lost() {
     let count_waits = Arc::clone(&waits);
     let half = schedules() / 2;
     let run = move || run_random(&count_failures, &count_waits);
-    shuttle::check_random_with_seed(run.clone(), test_size::seed(1), half);
+    shuttle::check_random_with_seed(run.clone(), harness::test_size::seed(1), half);
     // This scheduler panics if its first schedule starts no thread, which some seeds cause.
     Runner::new(PctScheduler::new_from_seed(1, 4, half), Config::new()).run(run);
     let failures = failures.load(Ordering::Relaxed);

@@ -6,9 +6,9 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fake_disk::{Disk, Fault, Op, SECTOR};
+use harness::fake_disk::{Disk, Fault, Op, SECTOR};
 use base::mutants::{DriverFault, WalFault};
-use test_size::sized;
+use harness::test_size::sized;
 use wal::{
     Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth,
     inspect,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use wal::{Error, SegmentContent, inspect};
 
 use crate::support::{append, contents, create, dir, entry, open, options};

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use fake_disk::{Disk, Hooked, Outcome};
+use harness::fake_disk::{Disk, Hooked, Outcome};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Access, Batch, File, Io, Method, Options, Recovered, Wal};
@@ -60,7 +60,7 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), St
 
 #[test]
 fn nothing_acknowledged_is_overwritten() {
-    for seed in test_size::seeds(0..SEEDS) {
+    for seed in harness::test_size::seeds(0..SEEDS) {
         let reopen = REOPENINGS[seed as usize % REOPENINGS.len()];
         let result =
             run(seed, |disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))), reopen);

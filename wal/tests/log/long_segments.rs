@@ -1,7 +1,7 @@
 //! Batches that exceed the configured segment length.
 
-use fake_disk::{Disk, Fault, Image, SECTOR};
-use test_size::sized;
+use harness::fake_disk::{Disk, Fault, Image, SECTOR};
+use harness::test_size::sized;
 use wal::{Entry, Error, Wal};
 
 use crate::support::{append, create, entry, open, options};
@@ -32,7 +32,7 @@ fn a_power_cut_at_any_operation_loses_no_acknowledged_entry() {
         let mut wal = create_extensible(&disk);
         disk.stop_at(operation, Fault::Interrupted);
         let acknowledged = append_until_error(&mut wal, &entries);
-        for seed in test_size::seeds(0..sized(3, 12)) {
+        for seed in harness::test_size::seeds(0..sized(3, 12)) {
             let disk = disk.power_cut(seed);
             let (mut wal, recovered) = open(&disk, &options(SEGMENT)).unwrap();
             let kept = recovered.entries.len();

@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Start, Wal};
 
 use crate::support::{self, Model, compress, entry, metadata, similar_data};
@@ -110,7 +110,7 @@ fn run_random(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, step
 
 #[test]
 fn in_memory() {
-    for seed in test_size::seeds(0..sized(12, 60)) {
+    for seed in harness::test_size::seeds(0..sized(12, 60)) {
         let options = Options {
             segment_bytes: 8192 << (seed % 3),
             spares: (seed % 4) as usize,

@@ -63,7 +63,7 @@ mod timed {
     fn sectors_of_16_kib_get_buffered_writes() {
         let site = Site::new();
         if !site.run("truncate -s 400M image; losetup --find --show --sector-size 16384 image >device") {
-            return test_size::skip("this kernel has no sectors that are larger than a page");
+            return harness::test_size::skip("this kernel has no sectors that are larger than a page");
         }
         assert!(site.run(
             "trap 'losetup --detach $(cat device)' EXIT

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use fake_disk::{Disk, Hooked, Operation, Outcome};
+use harness::fake_disk::{Disk, Hooked, Operation, Outcome};
 use wal::{Access, EffectiveMethod, Method, OsIo, probe};
 
 use crate::support::dir;

@@ -1,6 +1,6 @@
 //! Reads entries of a log that is open.
 
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::Entry;
@@ -9,7 +9,7 @@ use crate::support::{Model, append, compress, create, dir, entry, open, options,
 
 #[test]
 fn returns_the_current_entries_across_truncations_restarts_and_releases() {
-    for seed in test_size::seeds(0..10) {
+    for seed in harness::test_size::seeds(0..10) {
         let disk = Disk::default();
         let options = options(64 << 10);
         let mut rng = ChaCha8Rng::seed_from_u64(seed);

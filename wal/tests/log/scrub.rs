@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fake_disk::{Disk, SECTOR};
+use harness::fake_disk::{Disk, SECTOR};
 use wal::{Batch, Error, Fill, Maintenance, Metadata, Options, OsIo, Scrub, Start, Wal};
 
 use crate::support::{self, append, contents, create, dir, entry, options};

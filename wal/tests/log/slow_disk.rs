@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fake_disk::{Disk, Hooked, Op, Outcome};
+use harness::fake_disk::{Disk, Hooked, Op, Outcome};
 use wal::{Fill, Io, Options, Start, Wal};
 
 use crate::support::{append, dir, entry, metadata, open, options};

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use fake_disk::Disk;
-use test_size::sized;
+use harness::fake_disk::Disk;
+use harness::test_size::sized;
 use wal::{
     Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, OsIo, Recovered, RecoveredBatch,
     Start, Wal,

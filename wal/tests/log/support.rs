@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Options, Recovered, Start, Wal};

@@ -188,10 +188,10 @@ mod tests {
 
     #[test]
     fn each_load_runs_until_stopped() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         for mut load in BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap() {
             let first = |moved: &AtomicU64| {
-                test_support::wait_until("the load makes progress", || moved.load(Ordering::Relaxed) > 0);
+                harness::test_support::wait_until("the load makes progress", || moved.load(Ordering::Relaxed) > 0);
             };
             let ((), moved) = load.beside(first).unwrap();
             assert!(moved > 0.0, "{:?}", load.kind());
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn the_error_names_a_missing_file() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut loads = BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap();
         std::fs::remove_file(dir.path().join("reader")).unwrap();
         let error = loads[1].beside(|_| ()).unwrap_err().to_string();

@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn each_probe_always_gives_a_fact() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let facts = facts(dir.path(), &Stop::default()).unwrap();
         let names: Vec<_> = facts.iter().map(|fact| fact.name.as_str()).collect();
         assert_eq!(names, ["io_uring", "power_loss_protection"]);

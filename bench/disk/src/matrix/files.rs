@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn never_reuses_an_unwritten_block() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         for extents in [Extents::Unwritten, Extents::Sparse] {
             let mut test_file = TestFile::create(dir.path(), extents, true).unwrap();
             let mut blocks = BTreeSet::new();
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_reset_sparse_file_has_no_blocks() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut test_file = TestFile::create(dir.path(), Extents::Sparse, false).unwrap();
         let check_full_write = (UNWRITTEN_BYTES >> 20) as usize;
         let first = test_file.offsets(check_full_write, 1 << 20).unwrap();

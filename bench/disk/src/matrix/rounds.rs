@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn every_cell_has_a_figure_or_a_reason() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
         rounds.round(0, Duration::from_millis(1), &Stop::default()).unwrap();
         let cells = rounds.results();
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn an_unsupported_cell_records_the_reason() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
         // Simulate an extent state that the file system does not support.
         for (extents, _, test_file) in &mut rounds.files {

@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn syncs_every_write_and_removes_the_file() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let job = Job { total: 50_000, bytes: 2300 };
         let result = run_job(job, dir.path(), Duration::from_secs(60), &Stop::default()).unwrap();
         assert_eq!((result.sync.count(), result.complete), (21, true));
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn stops_at_the_time_limit() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let job = Job { total: 1 << 30, bytes: 512 };
         let result = run_job(job, dir.path(), Duration::from_millis(3), &Stop::default()).unwrap();
         assert!(!result.complete);

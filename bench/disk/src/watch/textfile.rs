@@ -109,7 +109,7 @@ fn replace(next: &Path, path: &Path, metrics: &Metrics) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use test_support::{memory_dir, wait_until};
+    use harness::test_support::{memory_dir, wait_until};
 
     use super::*;
 

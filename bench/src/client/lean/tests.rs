@@ -568,7 +568,7 @@ fn queues_calls_and_handles_a_shrinking_window() {
 /// Mutations of a valid exchange reach deep into the parser. Each must give an error or be accepted.
 #[test]
 fn mutated_input_never_panics() {
-    let seed = test_size::seed(0x6772_6176);
+    let seed = harness::test_size::seed(0x6772_6176);
     println!("seed {seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut good = Vec::new();

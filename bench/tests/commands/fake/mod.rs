@@ -26,7 +26,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use prost::Message;
 use rustls::ServerConfig;
 use tempfile::TempDir;
-use test_support::{Port, memory_dir};
+use harness::test_support::{Port, memory_dir};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;

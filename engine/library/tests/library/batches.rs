@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use graven::{Batch, Condition, Error, KeyRange, Options};
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::setup::{contents, new_store, small, text};
 

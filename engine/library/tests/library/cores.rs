@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use graven::{Error, Options};
-use test_support::{memory_dir, wait_until};
+use harness::test_support::{memory_dir, wait_until};
 
 use crate::setup::{Clock, new_store};
 

@@ -1,5 +1,6 @@
 //! A second open, closing, poisoning, and errors that name the file and the cause.
 
+use harness::test_support;
 use base::files;
 use std::fs;
 use std::io::ErrorKind;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use fake_disk::{Hooked, Operation};
+use harness::fake_disk::{Hooked, Operation};
 use graven::{Batch, Error, LeaseId, Store};
 
 use crate::setup::{new_store, small};

@@ -12,7 +12,7 @@ mod tokio_import;
 
 #[test]
 fn the_configuration_store_follows_changes_and_keeps_them() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let mut out = Vec::new();
     config_store::run(dir.path(), &mut out).unwrap();
     config_store::run(dir.path(), &mut out).unwrap();
@@ -30,7 +30,7 @@ fn the_configuration_store_follows_changes_and_keeps_them() {
 
 #[test]
 fn the_queue_finishes_each_job_once_including_an_abandoned_one() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let mut out = Vec::new();
     queue::run(dir.path(), &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
@@ -41,7 +41,7 @@ fn the_queue_finishes_each_job_once_including_an_abandoned_one() {
 
 #[test]
 fn the_import_commits_before_the_put_that_has_waited_for_it() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let mut out = Vec::new();
     tokio_import::run(dir.path(), &mut out).unwrap();
     assert_eq!(String::from_utf8(out).unwrap(), "revision 2: 1000 rows\nrevision 3: the order\n");

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use fake_disk::{Disk, Image, Op, Sampling, crash_points};
+use harness::fake_disk::{Disk, Image, Op, Sampling, crash_points};
 use graven::{Batch, Error, KeyRange, Revision, Store};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -53,7 +53,7 @@ fn a_store_with_one_key_is_small_while_open_and_after_many_runs() {
 
 #[test]
 fn a_power_cut_while_the_files_shrink_loses_nothing() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let disk = Disk::recording(Image::default());
     let store = workload::options_on(&disk).open(&dir).unwrap();
     load(&store, 40, 30 * KIB);
@@ -63,7 +63,7 @@ fn a_power_cut_while_the_files_shrink_loses_nothing() {
     store.close().unwrap();
     let journal = disk.journal();
     let lengths = journal.iter().filter_map(|op| match op {
-        Op::SetLen { file: fake_disk::DATABASE, len } => Some(*len),
+        Op::SetLen { file: harness::fake_disk::DATABASE, len } => Some(*len),
         _ => None,
     });
     assert!(!lengths.is_sorted(), "the database is truncated");
@@ -124,12 +124,12 @@ fn reopened_on_full_disk(dir: &Path, keys: u64) -> (Store, Disk) {
 /// Waits for a compaction to free space.
 fn write_when_there_is_space(store: &Store, batch: &Batch) -> graven::Result<Revision> {
     let write = || Some(store.write(batch)).filter(|result| !matches!(result, Err(Error::NoSpace { .. })));
-    test_support::poll(write).expect("there is space")
+    harness::test_support::poll(write).expect("there is space")
 }
 
 #[test]
 fn a_deletion_whose_leaves_exceed_the_reserve_is_rejected() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
     let error = store.write(&deletion_of(&Vec::from_iter((0..20_000).step_by(80)))).unwrap_err();
     assert!(error.to_string().contains("too full to delete 250 keys at once"), "{error}");
@@ -154,7 +154,7 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn deletions_leave_room_for_their_compaction() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let (mut store, mut disk) = reopened_on_full_disk(dir.path(), 50_000);
         let mut compactions = 0;
         for (step, numbers) in Vec::from_iter((0..50_000).step_by(41).chain(0..20_000)).chunks(16).enumerate()
@@ -179,7 +179,7 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let (store, disk) = reopened_on_full_disk(dir.path(), 50_000);
         for numbers in Vec::from_iter((0..50_000).step_by(20).chain(0..25_000)).chunks(2500) {
             for numbers in numbers.chunks(50) {
@@ -196,7 +196,7 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn a_closed_store_is_about_as_large_as_its_data() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let store = Store::open(&dir).unwrap();
         load(&store, 400, 100 * KIB);
         store.close().unwrap();
@@ -225,7 +225,7 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
         let view = store.view().unwrap();
         let numbers = Vec::from_iter((0..20_000).step_by(10));

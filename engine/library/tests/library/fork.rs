@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use graven::{Error, Store, View, Watcher};
 use rustix::process::{Pid, WaitOptions, waitpid};
-use test_support::{Process, child_argument, child_command, memory_dir};
+use harness::test_support::{Process, child_argument, child_command, memory_dir};
 
 use crate::setup::small;
 use crate::transactions::ascending::Load;

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use graven::Error;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use test_support::{Process, assert_process_unchanged, child_argument, child_command, memory_dir};
+use harness::test_support::{Process, assert_process_unchanged, child_argument, child_command, memory_dir};
 
 use crate::disk_faults::assert_poisoned;
 use crate::workload;

@@ -20,7 +20,7 @@ fn keys_are_listed_and_found_without_reading_their_values() {
     for name in ["docs/a", "docs/b", "docs/c"] {
         store.put(name, &value).unwrap();
     }
-    store.put("later", test_support::incompressible(value.len())).unwrap();
+    store.put("later", harness::test_support::incompressible(value.len())).unwrap();
     store.close().unwrap();
     let database = base::files::database(dir.path());
     let mut bytes = fs::read(&database).unwrap();

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_support::{Process, child_argument, child_command, wait_until};
+use harness::test_support::{Process, child_argument, child_command, wait_until};
 
 use crate::workload::{self, Record};
 
@@ -14,7 +14,7 @@ fn write_until_killed(dir: &str) {
     let print = |record| std::io::stdout().write_all(format!("\n{record:?}\n").as_bytes()).unwrap();
     // Bounded, in case the parent is killed first.
     assert_eq!(workload::run(&store, 10_000, &print), []);
-    std::thread::sleep(test_support::TIMEOUT);
+    std::thread::sleep(harness::test_support::TIMEOUT);
 }
 
 fn records_of(process: &Process) -> Vec<Record> {
@@ -31,7 +31,7 @@ mod timed {
         if let Some(dir) = child_argument() {
             return write_until_killed(&dir);
         }
-        for seed in test_size::seeds(0..workload::scale()) {
+        for seed in harness::test_size::seeds(0..workload::scale()) {
             println!("seed {seed}");
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let dir = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use graven::{Batch, Condition, Error, MAX_WRITE_BYTES, Options, Store};
-use test_support::{Process, child_argument, child_command, memory_dir};
+use harness::test_support::{Process, child_argument, child_command, memory_dir};
 
 use crate::setup::{new_store, small};
 
@@ -66,7 +66,7 @@ mod long {
             let store = options.open(dir).unwrap();
             store.put("large", &value).unwrap();
             std::io::stdout().write_all(b"\nwritten\n").unwrap();
-            return std::thread::sleep(test_support::TIMEOUT);
+            return std::thread::sleep(harness::test_support::TIMEOUT);
         }
 
         let dir = memory_dir();
@@ -115,7 +115,7 @@ mod long {
             let mut watcher = store.watch(key..=key).unwrap();
             write(&store).unwrap();
             assert_has(&store, key, &value);
-            let events = watcher.recv_timeout(test_support::TIMEOUT).unwrap().unwrap();
+            let events = watcher.recv_timeout(harness::test_support::TIMEOUT).unwrap().unwrap();
             assert!(events[0].value() == Some(&value[..]));
         }
     }

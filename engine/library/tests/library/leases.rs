@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use graven::Error;
-use test_support::{TIMEOUT, wait_until};
+use harness::test_support::{TIMEOUT, wait_until};
 
 use crate::setup::{Clock, new_store, small};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use graven::{Error, Options};
-use test_support::{memory_dir, poll};
+use harness::test_support::{memory_dir, poll};
 
 use crate::setup::small;
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fake_disk::{Disk, Image};
+use harness::fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Error, Options, Store};
-use test_support::{assert_process_unchanged, memory_dir};
+use harness::test_support::{assert_process_unchanged, memory_dir};
 
 use crate::workload;
 
@@ -103,7 +103,7 @@ fn a_read_only_store_rejects_writes_and_changes_no_file() {
 
 #[test]
 fn a_read_only_store_has_the_writes_that_a_crash_left_in_the_log() {
-    for seed in test_size::seeds(0..4 * workload::scale()) {
+    for seed in harness::test_size::seeds(0..4 * workload::scale()) {
         println!("seed {seed}");
         let disk = Disk::new(Image::default());
         let dir = memory_dir();
@@ -120,7 +120,7 @@ fn a_read_only_store_has_the_writes_that_a_crash_left_in_the_log() {
         assert_eq!(store.revision(), Ok(revision));
         workload::check(&store, &records.into_inner().unwrap()).unwrap();
         drop(store);
-        assert!(cut.journal().iter().all(|op| matches!(op, fake_disk::Op::Sync { .. })));
+        assert!(cut.journal().iter().all(|op| matches!(op, harness::fake_disk::Op::Sync { .. })));
     }
 }
 
@@ -154,12 +154,12 @@ fn a_small_store_has_two_threads() {
         let store = Store::open(&dir).unwrap();
         store.compact(store.put("key", "value").unwrap()).unwrap();
         store.defragment().unwrap();
-        test_support::wait_until("the log's thread has ended", || threads() <= before + 2);
+        harness::test_support::wait_until("the log's thread has ended", || threads() <= before + 2);
         drop(store);
         let store = Store::open(&dir).unwrap();
-        test_support::wait_until("a store that writes nothing has one", || threads() == before + 1);
+        harness::test_support::wait_until("a store that writes nothing has one", || threads() == before + 1);
         drop(store);
         let _store = Options::new().read_only(true).open(&dir).unwrap();
-        test_support::wait_until("no thread is left", || threads() == before);
+        harness::test_support::wait_until("no thread is left", || threads() == before);
     });
 }

@@ -11,7 +11,7 @@ use base::mutants::SharingFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
-use test_support::{Process, TIMEOUT, child_argument, child_command, memory_dir, wait_until};
+use harness::test_support::{Process, TIMEOUT, child_argument, child_command, memory_dir, wait_until};
 
 use crate::setup::{contents, small};
 
@@ -129,7 +129,7 @@ fn a_reader_sees_whole_revisions_beside_all_work_of_the_writer() {
     if let Some(dir) = child_argument() {
         return read_until_killed(&dir);
     }
-    for seed in test_size::seeds(0..2) {
+    for seed in harness::test_size::seeds(0..2) {
         println!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         // Direct I/O needs a disk.
@@ -410,7 +410,7 @@ fn a_refresh_shows_that_the_database_has_grown() {
     let dir = memory_dir();
     let writer = writer_options().open(&dir).unwrap();
     let reader = reader_options().open(&dir).unwrap();
-    let value = test_support::incompressible(4 << 20);
+    let value = harness::test_support::incompressible(4 << 20);
     writer.put("large", &value).unwrap();
     writer.member().checkpoint().unwrap();
     reader.refresh().unwrap();

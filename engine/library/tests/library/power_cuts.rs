@@ -4,12 +4,12 @@ use base::mutants;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
+use harness::fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
 use graven::{Error, Options};
 use base::mutants::{CommitFault, ReplayFault, plant_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::workload::{self, Record};
 
@@ -91,7 +91,7 @@ fn options_on(disk: &Disk) -> Options {
 }
 
 fn cut_power(adjust: fn(Options) -> Options) {
-    cut_power_with_seeds(test_size::seeds(0..workload::scale()), sized(8, 60), adjust);
+    cut_power_with_seeds(harness::test_size::seeds(0..workload::scale()), sized(8, 60), adjust);
 }
 
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]
@@ -102,7 +102,7 @@ fn cut_power_with_seeds(
 ) {
     for seed in seeds {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut image = Image::default();
         let mut records = Vec::new();
         // Each life begins with what a power cut has left of the previous one.
@@ -112,7 +112,7 @@ fn cut_power_with_seeds(
             let journal = record_life(dir.path(), &image, &recorded, adjust);
             records = recorded.into_inner().unwrap();
             let has = |wanted: fn(&Op) -> bool| journal.iter().any(wanted);
-            assert!(has(|op| matches!(op, Op::Sync { file: fake_disk::DATABASE })), "no checkpoint");
+            assert!(has(|op| matches!(op, Op::Sync { file: harness::fake_disk::DATABASE })), "no checkpoint");
             assert!(
                 has(|op| matches!(op, Op::Rename { to, .. } if to.ends_with(".spare"))),
                 "no segment is released"

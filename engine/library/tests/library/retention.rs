@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use graven::{Batch, Condition, Options, Retention, Store};
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use crate::setup::{Clock, new_store, small};
 
@@ -14,7 +14,7 @@ fn kept_revisions(store: &Store) -> i64 {
 #[test]
 fn keeps_a_number_of_revisions_also_across_short_runs() {
     let options = small().retention(Retention::Revisions(100));
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     for _ in 0..12 {
         let store = options.open(&dir).unwrap();
         for _ in 0..40 {
@@ -92,7 +92,7 @@ fn history_is_limited_by_default_including_that_of_earlier_runs() {
 /// Puts 30 values of 200 KB in earlier runs, and opens the store with this retention.
 fn with_large_values(retention: Retention) -> (tempfile::TempDir, Store) {
     let (dir, store) = new_store(&small());
-    let value = test_support::incompressible(200_000);
+    let value = harness::test_support::incompressible(200_000);
     (0..30).for_each(|key| _ = store.put([b'c', key], &value).unwrap());
     drop(store);
     let store = small().retention(retention).open(&dir).unwrap();
@@ -170,7 +170,7 @@ mod long {
     #[ignore = "long: run by .ci/run long"]
     fn keeps_a_size_of_history_across_runs_that_each_write_less_than_a_step() {
         let options = small().retention(Retention::Bytes(1_000_000));
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         for _ in 0..50 {
             let store = options.open(&dir).unwrap();
             let revision = store.put("k", vec![b'v'; 100_000]).unwrap();

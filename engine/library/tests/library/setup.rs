@@ -1,5 +1,6 @@
 //! Stores for tests, and a clock that they can advance.
 
+use harness::test_support;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -8,9 +8,9 @@ use std::sync::{Arc, Barrier, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fake_disk::{Disk, Hooked, Image, Operation};
+use harness::fake_disk::{Disk, Hooked, Image, Operation};
 use graven::{Batch, Error, Options, Store};
-use test_support::{
+use harness::test_support::{
     Process, TIMEOUT, assert_process_unchanged, child_argument, child_command, incompressible, memory_dir,
     wait_until,
 };
@@ -51,7 +51,7 @@ fn eight_processes_all_get_their_turns() {
     if let Some((runs, dir)) = child_argument().as_deref().and_then(|argument| argument.split_once(' ')) {
         return (0..runs.parse::<u64>().unwrap()).for_each(|_| increment(&waiting(), Path::new(dir)));
     }
-    let runs_of_each = test_size::sized(10, 50);
+    let runs_of_each = harness::test_size::sized(10, 50);
     let parent = memory_dir();
     let dir = parent.path().join("store");
     let argument = format!("{runs_of_each} {}", dir.display());

@@ -1,5 +1,7 @@
 //! The snapshot file, and what a failed snapshot leaves behind.
 
+use harness::fake_disk;
+use harness::test_support;
 use state::snapshot;
 use base::files;
 use std::fs::{self, File};

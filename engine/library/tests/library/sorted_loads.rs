@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fake_disk::{Disk, Fault, Image, Op};
+use harness::fake_disk::{Disk, Fault, Image, Op};
 use graven::{Error, Loader, Options, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
-use test_support::{memory_dir, poll};
+use harness::test_size::sized;
+use harness::test_support::{memory_dir, poll};
 
 use crate::setup::{new_store, small};
 use crate::workload;
@@ -172,7 +172,7 @@ fn an_error_and_a_power_cut_leave_the_first_puts() {
         operations
     };
     let operations = run(None);
-    for seed in test_size::seeds(0..sized(4, 40)) {
+    for seed in harness::test_size::seeds(0..sized(4, 40)) {
         println!("seed {seed}");
         run(Some(ChaCha8Rng::seed_from_u64(seed).random_range(0..operations)));
     }

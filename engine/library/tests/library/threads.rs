@@ -1,5 +1,6 @@
 //! Several threads on one store.
 
+use harness::test_support;
 use std::thread;
 
 use graven::{

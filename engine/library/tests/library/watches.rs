@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use graven::{Batch, Error, Event, KeyRange, Store, Watcher};
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 
 use crate::setup::{new_store, small, text};
 

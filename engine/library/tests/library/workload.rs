@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, Transaction, View};
-use test_size::variable;
+use harness::test_size::variable;
 
 const WRITERS: u64 = 4;
 /// The keys that a writer overwrites and deletes.
@@ -268,7 +268,7 @@ fn check_leases(store: &Store, records: &[Record]) -> Result<(), Error> {
 #[test]
 fn the_check_finds_planted_losses() {
     let run_briefly = || {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let records = std::sync::Mutex::new(Vec::new());
         let store = options().open(&dir).unwrap();
         assert_eq!(run(&store, 12, &|record| records.lock().unwrap().push(record)), []);

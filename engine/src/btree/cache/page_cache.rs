@@ -473,7 +473,7 @@ mod tests {
     #[test]
     fn gets_of_a_cached_file_check_only_a_sample_of_its_pages() {
         for (memory_bytes, expected) in [(1 << 30, 64..100), (4096, 300..400)] {
-            let file = OsFile::new(fake_disk::memory_file()).with_cache_checks(memory_bytes);
+            let file = OsFile::new(harness::fake_disk::memory_file()).with_cache_checks(memory_bytes);
             let mut store = Store::open(std::sync::Arc::new(file), Options::default()).unwrap();
             let keys = (0..300_u16).map(u16::to_be_bytes);
             for key in keys.clone() {

@@ -445,7 +445,7 @@ mod tests {
 
     #[test]
     fn finds_the_floor_of_every_key_before_the_last_entry() {
-        for seed in test_size::seeds(0..300) {
+        for seed in harness::test_size::seeds(0..300) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let same_high = [0.0, 0.5, 0.99][rng.random_range(0..3)];
             let mut key = rng.random_range(1..9_u128) << 64 | rng.random_range(0..3_u128);

@@ -457,7 +457,7 @@ mod tests {
 
     #[test]
     fn agrees_with_a_plain_set() {
-        let seed = test_size::seed(7);
+        let seed = harness::test_size::seed(7);
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
         let mut freelist: Freelist = Freelist::new(0);
         let mut model = std::collections::BTreeSet::new();

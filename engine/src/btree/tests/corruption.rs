@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rand::RngExt;
-use test_size::variable;
+use harness::test_size::variable;
 
 use super::{Model, change, checkpoint, dump, memory_file, open, random, user_meta};
 use crate::btree::checkpoint::meta;

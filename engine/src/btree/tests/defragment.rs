@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::mutants::EngineFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, file_with, memory_file, open, plant, random, user_meta,
@@ -124,7 +124,7 @@ fn run(seed: u64, load: u64) -> Result<(), String> {
 
 #[test]
 fn shrinks_the_file_without_changing_its_contents() {
-    for seed in test_size::seeds(0..sized(4, 6)) {
+    for seed in harness::test_size::seeds(0..sized(4, 6)) {
         let load = [0, 0, 4, 30][seed as usize % 4];
         run(seed, load).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 
 use super::{Model, change, checkpoint, dump, file_with, memory_file, open, random, user_meta};
 use crate::btree::Weight;

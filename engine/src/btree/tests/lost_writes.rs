@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fake_disk::{Disk, Fault};
+use harness::fake_disk::{Disk, Fault};
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, file_with, open, random, small_options, user_meta,

@@ -259,7 +259,7 @@ const OPERATIONS: u64 = 100_000;
 
 #[test]
 fn agrees_with_a_map() {
-    let seeds = test_size::seeds(0..scaled(SEEDS).max(4));
+    let seeds = harness::test_size::seeds(0..scaled(SEEDS).max(4));
     let length = by_size(OPERATIONS / 50, OPERATIONS / 5, OPERATIONS);
     on_all_cores(seeds.clone(), |seed| {
         run(seed, length, [1200, 200, 60, 20][seed as usize % 4]);

@@ -2,7 +2,7 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::btree::page::build::{Entry, build};
 use crate::btree::page::{Page, Shape};
@@ -30,7 +30,7 @@ fn numbers(rng: &mut ChaCha8Rng) -> Vec<u128> {
 
 #[test]
 fn floor_matches_a_linear_scan() {
-    for seed in test_size::seeds(0..sized(40, 400)) {
+    for seed in harness::test_size::seeds(0..sized(40, 400)) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let all = numbers(&mut rng);
         let bytes: Vec<_> = all.iter().map(|number| number.to_be_bytes()).collect();

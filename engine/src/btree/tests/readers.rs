@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use base::mutants::{EngineFault, ShortcutFault};
 use rand::RngExt;
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 
 use super::{Model, assert_intact, change, dump, memory_file, open, plant, random, user_meta};
 use crate::btree::{ReadTxn, Tree, TreeOptions, Weight};
@@ -105,7 +105,7 @@ pub(crate) fn run(seed: u64, steps: u64, mode: Checkpoints) -> Result<(), String
 
 #[test]
 fn views_do_not_change_during_writes() {
-    for seed in test_size::seeds(0..sized(1, 3)) {
+    for seed in harness::test_size::seeds(0..sized(1, 3)) {
         run(seed, variable("GRAVEN_TREE_READER_STEPS").unwrap_or(sized(100, 250)), Checkpoints::Concurrent)
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }

@@ -1,5 +1,6 @@
 //! The swap is interrupted after every slice by changes, publishes and views.
 
+use harness::test_size;
 use std::ops::Bound;
 use std::sync::Arc;
 

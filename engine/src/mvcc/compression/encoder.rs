@@ -296,7 +296,7 @@ mod tests {
     /// Values of random bytes, runs, and pieces of earlier values and of themselves, around the limits of each field.
     #[test]
     fn every_value_decodes_with_the_final_dictionary() {
-        for seed in test_size::seeds(0..8) {
+        for seed in harness::test_size::seeds(0..8) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut encoder = Encoder::new();
             let mut text = vec![0];

@@ -602,7 +602,7 @@ mod tests {
 
     #[test]
     fn every_revision_is_found_and_no_other() {
-        for seed in test_size::seeds(0..300) {
+        for seed in harness::test_size::seeds(0..300) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut builder = ExtentBuilder::default();
             let mut all = Vec::new();

@@ -13,7 +13,7 @@ use prost::Message;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::access::Access;
 use super::policy::{AuthPolicy, Principal, User};
@@ -153,7 +153,7 @@ fn is_empty(txn: &TxnRequest) -> bool {
 
 #[test]
 fn s05_authorization_matches_a_key_by_key_check() {
-    let seed = test_size::seed(20);
+    let seed = harness::test_size::seed(20);
     println!("seed {seed}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let dir = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use fake_disk::directory;
+use harness::fake_disk::directory;
 use base::files::{Disk, FORMAT};
 
 use super::DataDir;

@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn older_records_are_hashed_on_request_unless_they_are_few() {
-        let file = Arc::new(OsFile::new(fake_disk::memory_file()));
+        let file = Arc::new(OsFile::new(harness::fake_disk::memory_file()));
         let mut store = Store::open(file, Options::default()).unwrap();
         let hashes = CompactionHashes::default();
         let reader = store.reader();
@@ -335,7 +335,7 @@ mod tests {
     #[test]
     fn the_difference_of_checksums_changes_only_with_different_changes_or_a_restart() {
         let mut members = [(); 2].map(|()| {
-            let file = Arc::new(OsFile::new(fake_disk::memory_file()));
+            let file = Arc::new(OsFile::new(harness::fake_disk::memory_file()));
             (Store::open(file, Options::default()).unwrap(), CompactionHashes::default())
         });
         let mut last = 0;

@@ -348,7 +348,7 @@ mod tests {
 
     impl Limited {
         fn new(quota: i64) -> Limited {
-            let file = Arc::new(OsFile::new(fake_disk::memory_file()));
+            let file = Arc::new(OsFile::new(harness::fake_disk::memory_file()));
             let store = Store::open(file, Options { grow_bytes: 64 << 10, ..Options::default() }).unwrap();
             Limited { store, quota: Quota::new(quota, Arc::default()) }
         }

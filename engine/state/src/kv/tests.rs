@@ -8,7 +8,7 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 
 use super::flat_txn::{Op, Txn};
 use super::validate::{check_delete, check_put, check_range, check_range_stream, check_txn};

@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn the_writer_shares_the_device_while_a_light_load_lasts() {
-        let file = engine::OsFile::new(fake_disk::memory_file());
+        let file = engine::OsFile::new(harness::fake_disk::memory_file());
         let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
         let options = Options {
             checkpoints: CheckpointPolicy::default(),

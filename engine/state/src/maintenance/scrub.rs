@@ -202,7 +202,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Mutex;
 
-    use fake_disk::Hooked;
+    use harness::fake_disk::Hooked;
 
     use super::*;
 

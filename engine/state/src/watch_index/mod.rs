@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn agrees_with_a_plain_list() {
-        for seed in test_size::seeds(0..20) {
+        for seed in harness::test_size::seeds(0..20) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut index = Index::default();
             let mut plain = Vec::<(KeyRange, u32)>::new();

@@ -1,5 +1,6 @@
 //! The reader rejects corrupt files with the page and the reason, and never panics or loops.
 
+use harness::test_size;
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::path::Path;
@@ -10,7 +11,7 @@ use crate::support::{Buckets, random_buckets, write_file};
 use state::bolt::{Error, Reader, Source};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 const PAGE: usize = 4096;
 

@@ -8,7 +8,7 @@ use crate::support::{Buckets, random_buckets, write_file};
 use state::bolt::{Contents, Entry, Error, Reader, Sizes, Source, Writer};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
     let mut buckets = Buckets::new();
@@ -27,7 +27,7 @@ fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
 
 #[test]
 fn reads_back_written_files() {
-    for seed in test_size::seeds(0..sized(6, 60)) {
+    for seed in harness::test_size::seeds(0..sized(6, 60)) {
         let buckets = random_buckets(&mut ChaCha8Rng::seed_from_u64(seed));
         let file = write_file(&buckets).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let reader = Reader::open(file.as_slice()).unwrap_or_else(|e| panic!("seed {seed}: {e}"));

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use engine::{Error, File, Store};
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

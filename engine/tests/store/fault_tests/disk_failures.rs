@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::Error;
-use fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
+use harness::fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
 use base::mutants::EngineFault;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;

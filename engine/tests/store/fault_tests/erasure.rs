@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use engine::{KeyRange, Store, SystemBucket};
-use fake_disk::{Disk, Image, Sampling, crash_points};
+use harness::fake_disk::{Disk, Image, Sampling, crash_points};
 use base::mutants::ErasureFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -229,7 +229,7 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
     use ErasureFault::{
         KeepsDictionaries, KeepsDroppedRecords, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes,
     };
-    on_all_cores(test_size::seeds(0..by_size(2, 2, 400)), erase_beside_writes).unwrap();
+    on_all_cores(harness::test_size::seeds(0..by_size(2, 2, 400)), erase_beside_writes).unwrap();
     for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
         assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");

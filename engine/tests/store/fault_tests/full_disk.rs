@@ -9,7 +9,7 @@ use engine::{
     Options, READ_AHEAD_BYTES, Store,
 };
 
-use fake_disk::FailingFile;
+use harness::fake_disk::FailingFile;
 use rand::{Rng, SeedableRng};
 
 const KEYS: usize = 16 << 10;

@@ -10,7 +10,7 @@ use engine::{
     CheckpointPolicy, Defragment, Error, KeyRange, Maintainer, MaintenanceInput, Store, SystemBucket,
     VERIFICATION_LIFETIME, View,
 };
-use fake_disk::{Disk, Image};
+use harness::fake_disk::{Disk, Image};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -11,7 +11,7 @@ const POWER_CUTS: Campaign = || power_cuts::campaign(0..60).map(drop);
 const RESTARTS: Campaign = || restart::campaign(0..30).map(drop);
 const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
 const EVERY_EIO: Campaign = || disk_failures::eio_campaign().map(drop);
-const CORRUPTION: Campaign = || corruption::campaign(test_size::sized(2000, 20_000)).map(drop);
+const CORRUPTION: Campaign = || corruption::campaign(harness::test_size::sized(2000, 20_000)).map(drop);
 const LIVE_CORRUPTION: Campaign = || live_corruption::campaign(60).map(drop);
 const MODEL: Campaign = canaries::model;
 

@@ -2,6 +2,7 @@
 //! defragments and swaps, and a fourth thread writes checkpoints. With debug assertions, freed pages are overwritten
 //! with a pattern. The seed determines what each thread does, and the OS determines the interleaving.
 
+use harness::test_size;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
@@ -10,7 +11,7 @@ use engine::{BackgroundWrite, Defragment, Error, File, KeyRange, Options, Store,
 use base::mutants::{EngineFault, plant_fault, planted_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::campaign::{memory_file, plant, scaled};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use engine::{Applied, Error, KeyRange, Options, Store};
-use fake_disk::{Disk, Fault};
+use harness::fake_disk::{Disk, Fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 enum Entry {
     Put(Vec<u8>, Vec<u8>, i64),
@@ -89,7 +89,7 @@ fn fingerprint(store: &mut Store) -> (Vec<u32>, Vec<u64>, Vec<Vec<u8>>, Vec<usiz
 
 #[test]
 fn a_fault_at_any_operation_loses_nothing_durable() {
-    let seed = test_size::seed(1);
+    let seed = harness::test_size::seed(1);
     println!("seed {seed}");
     let log = log(sized(56, 80), &mut ChaCha8Rng::seed_from_u64(seed));
     let open = |disk: &Disk| Store::open(Arc::new(disk.database()), Options::default());

@@ -2,10 +2,11 @@
 //! what the page cache holds and continues. Then the power fails. The second process releases its WAL based on the
 //! state that it opened, so no older state may come back.
 
+use harness::test_size;
 use std::sync::Arc;
 
 use engine::{Error, Store};
-use fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
+use harness::fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
 use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

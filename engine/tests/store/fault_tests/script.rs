@@ -2,7 +2,7 @@
 //! changes after the last checkpoint.
 
 use engine::{Applied, CompactError, Defragment, Error, KeyRange, Options, Store, View};
-use fake_disk::{Disk, Note};
+use harness::fake_disk::{Disk, Note};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::mutants::EngineFault;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::run::{Run, Shape};
 use crate::campaign::plant;

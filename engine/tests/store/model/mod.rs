@@ -7,6 +7,7 @@ mod check;
 mod naive;
 mod run;
 
+use harness::test_size;
 use crate::campaign::{by_size, on_all_cores, scaled};
 use run::{Run, Shape};
 

@@ -80,7 +80,7 @@ fn text(error: Error) -> String {
 
 impl Run {
     pub(crate) fn new(seed: u64, shape: Shape) -> Run {
-        let file = fake_disk::memory_file();
+        let file = harness::fake_disk::memory_file();
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let keys = (0..shape.keys)
             .map(|number| match rng.random_bool(shape.long) {

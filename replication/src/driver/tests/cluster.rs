@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{io, mem};
 
 use bytes::Bytes;
-use fake_disk::{Hooked, Operation, Outcome};
+use harness::fake_disk::{Hooked, Operation, Outcome};
 
 use super::history::{History, Inspector, Machine, RequestId};
 use super::scheduler;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fake_disk::Disk;
+use harness::fake_disk::Disk;
 use shuttle::sync::{Condvar, Mutex, MutexGuard};
 use shuttle::thread::{self, ThreadId};
 

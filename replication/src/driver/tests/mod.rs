@@ -20,13 +20,14 @@ pub(crate) mod scheduler;
 mod thread_pool;
 mod workers;
 
+use harness::test_size;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::mutants::{DriverFault, Fault, Mutant, plant_fault};
-use test_size::sized;
+use harness::test_size::sized;
 
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};

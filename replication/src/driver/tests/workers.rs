@@ -1,5 +1,6 @@
 //! The number of workers, and members that can start no thread.
 
+use harness::test_size;
 use super::*;
 
 /// The timer and the required workers.

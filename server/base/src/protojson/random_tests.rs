@@ -4,7 +4,7 @@ use api::schema::{CALLS, Enum, Field, Kind, Message};
 use bytes::BytesMut;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::protojson::{Values, append_text, read, write};
 
@@ -84,7 +84,7 @@ fn values(chunks: &[&[u8]]) -> Vec<Result<Vec<u8>, String>> {
 
 #[test]
 fn random_json_round_trips_or_is_rejected() {
-    let seed = test_size::seed(1);
+    let seed = harness::test_size::seed(1);
     let messages: usize = sized(500, 3000);
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let (mut kept, mut rejected) = (0, 0);

@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_length_does_not_depend_on_the_secrets() {
-        for seed in test_size::seeds(0..100) {
+        for seed in harness::test_size::seeds(0..100) {
             let rng = &mut ChaCha8Rng::seed_from_u64(seed);
             let mut guess = vec![0; 3000];
             rng.fill_bytes(&mut guess);

@@ -72,7 +72,7 @@ mod tests {
         let mut addresses = vec![Ipv4Addr::LOCALHOST.into()];
         match TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
             Ok(_) => addresses.push(Ipv6Addr::LOCALHOST.into()),
-            Err(error) => test_size::skip(&format!("no IPv6 loopback address: {error}")),
+            Err(error) => harness::test_size::skip(&format!("no IPv6 loopback address: {error}")),
         }
         addresses
     }

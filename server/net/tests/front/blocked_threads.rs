@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use net::front::grpc::{CallId, Code};
 use net::front::loops::{LoopId, Loops, PreparedLoops, Protocols, Security};
 use h2::client::ResponseFuture;
-use test_support::until;
+use harness::test_support::until;
 
 use crate::client::{Client, reply};
 use crate::echo::{Event, Server, raw};

@@ -120,7 +120,7 @@ async fn a_loop_without_connections_ends_and_loses_no_post() {
         drop((call, client));
         for _ in 0..2 {
             let has_ended = async || Ok(server.echo.posts.is_deferred(LoopId(1)));
-            test_support::until("the loop has ended", has_ended).await.unwrap();
+            harness::test_support::until("the loop has ended", has_ended).await.unwrap();
             server.echo.posts.post(LoopId(1), round);
             assert!(matches!(server.event().await, Event::Posted(LoopId(1), number) if number == round));
         }

@@ -110,7 +110,7 @@ pub(crate) fn frame(message: &[u8]) -> Bytes {
 }
 
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(test_support::TIMEOUT, future).await.expect("in time")
+    tokio::time::timeout(harness::test_support::TIMEOUT, future).await.expect("in time")
 }
 
 pub(crate) async fn reply(response: ResponseFuture) -> Result<Reply, h2::Error> {

@@ -1,5 +1,6 @@
 //! TLS: client authentication, protocol negotiation, and reloading of changed files.
 
+use harness::test_support;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -14,8 +15,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use test_support::http::Connection;
-use test_support::memory_dir;
+use harness::test_support::http::Connection;
+use harness::test_support::memory_dir;
 use net::tls::testing::{Identity, TestCa, client_config};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

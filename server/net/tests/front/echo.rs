@@ -19,7 +19,7 @@ use net::front::loops::{
     Security,
 };
 use prost::Message;
-use test_support::{MetricsPage, Port, until};
+use harness::test_support::{MetricsPage, Port, until};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::client::within;
@@ -91,7 +91,7 @@ impl Server {
             may_block: Mutex::new(true),
         });
         // A busy machine must not disconnect a client.
-        let long = 2 * test_support::TIMEOUT;
+        let long = 2 * harness::test_support::TIMEOUT;
         let mut options = Options { head_timeout: long, keepalive_timeout: long, ..Options::default() };
         adjust(&mut options);
         let serves = if serves.tag == 0 { serves.tagged(7) } else { serves };

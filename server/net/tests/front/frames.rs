@@ -231,7 +231,7 @@ async fn resets_a_path_without_a_leading_slash() {
 
     let server = server();
     let mut socket = std::net::TcpStream::connect(server.address).expect("a connection");
-    socket.set_read_timeout(Some(test_support::TIMEOUT)).expect("an option");
+    socket.set_read_timeout(Some(harness::test_support::TIMEOUT)).expect("an option");
     let mut block = vec![0x83, 0x86]; // :method POST, :scheme http
     for (name, value) in [
         (":path", "etcdserverpb.KV/Range"),

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use net::front::grpc::TIMEOUT;
 use net::front::loops::Protocols;
-use test_support::http::{self, Connection};
+use harness::test_support::http::{self, Connection};
 
 use crate::echo::{Server, raw};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::front::loops::{Options, Protocols};
-use test_support::until;
+use harness::test_support::until;
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
 use crate::echo::{Event, FLOOD_MESSAGE, Server};
@@ -88,7 +88,7 @@ async fn unread_responses_delay_no_other_call_of_their_connection() {
         let adjust = |options: &mut Options| {
             options.connection_buffer = 256 << 10;
             options.unsent_bytes = if memory_is_short { 3 << 20 } else { usize::MAX };
-            options.head_timeout = test_support::TIMEOUT;
+            options.head_timeout = harness::test_support::TIMEOUT;
         };
         let server = Server::with(adjust, Protocols::EVERYTHING);
         let mut client = shared_connection(&server).await;

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use net::front::grpc::CallId;
 use net::front::loops::{LoopId, Loops, PreparedLoops, Protocols, Security};
 use net::front::tls::Tls;
-use test_support::{memory_dir, until};
+use harness::test_support::{memory_dir, until};
 use net::tls::testing::TestCa;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -123,7 +123,7 @@ async fn a_shutdown_lets_a_call_of_another_loop_finish() {
     }
     let _watch = client.stream(WATCH, b"first").await;
     let loops = server.loops.take().unwrap();
-    let stopping = tokio::task::spawn_blocking(|| loops.stop(2 * test_support::TIMEOUT));
+    let stopping = tokio::task::spawn_blocking(|| loops.stop(2 * harness::test_support::TIMEOUT));
     while !matches!(server.event().await, Event::Dropped) {}
     for (response, id) in pending {
         complete(&server, id, b"late");

@@ -38,7 +38,7 @@ fn start(max_connections: usize) -> Server {
 
 fn send(server: &Server, input: &str) -> TcpStream {
     let mut socket = TcpStream::connect(server.address).unwrap();
-    socket.set_read_timeout(Some(test_support::TIMEOUT)).unwrap();
+    socket.set_read_timeout(Some(harness::test_support::TIMEOUT)).unwrap();
     socket.write_all(input.as_bytes()).unwrap();
     socket
 }

@@ -10,7 +10,7 @@ use crate::echo::Server;
 
 pub(crate) fn connect(server: &Server) -> TcpStream {
     let mut socket = TcpStream::connect(server.address).expect("a connection");
-    socket.set_read_timeout(Some(test_support::TIMEOUT)).expect("an option");
+    socket.set_read_timeout(Some(harness::test_support::TIMEOUT)).expect("an option");
     socket.set_nodelay(true).expect("an option");
     let mut wire = PREFACE.to_vec();
     frame::write_settings(&[], &mut wire);

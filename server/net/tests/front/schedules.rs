@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use base::mutants::{DriverFault, LoopFault, plant_fault};
 use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use shuttle::sync::{Mutex, MutexGuard, mpsc};
-use test_size::sized;
+use harness::test_size::sized;
 use base::threads::WakeRelay;
 
 use self::directory::Directory;
@@ -138,7 +138,7 @@ fn move_with_calls() {
 /// No schedule fails, until the fault is planted.
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn check(scenario: fn(), plant: fn()) {
-    let seed = test_size::seed(SEED);
+    let seed = harness::test_size::seed(SEED);
     println!("seed {seed}");
     let explore = |seed, schedules| shuttle::check_random_with_seed(scenario, seed, schedules);
     explore(seed, sized(SCHEDULES / 10, SCHEDULES));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use test_support::http::Connection;
+use harness::test_support::http::Connection;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 

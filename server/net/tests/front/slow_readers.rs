@@ -7,7 +7,7 @@ use net::front::grpc::{Frame, Status};
 use net::front::http::{GatewayCodec, HttpResponse};
 use net::front::loops::{Options, Protocols};
 use http::Request;
-use test_support::http::Connection;
+use harness::test_support::http::Connection;
 
 use crate::client::Client;
 use crate::echo::{Event, Server};

@@ -3,7 +3,7 @@
 use net::http2::hpack::{DecodeError, Decoded, Decoder, Encoder, write_literal};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::random_encoder::{RandomEncoder, huffman};
 use crate::wire::{Field, fields, hex};
@@ -175,7 +175,7 @@ fn skips_fields_beyond_the_limit_and_keeps_the_table() {
 
 #[test]
 fn generated_blocks_decode_to_their_fields_and_repeat_within_a_generation() {
-    let seed = test_size::seed(7541);
+    let seed = harness::test_size::seed(7541);
     println!("seed {seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let (mut encoder, mut decoder) = (RandomEncoder::default(), Decoder::new(MAX_LIST_BYTES));

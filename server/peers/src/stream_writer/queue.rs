@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn every_schedule_writes_all_messages_in_order() {
-        test_size::seeds(0..200).for_each(|seed| assert!(writes_all_in_order(seed), "seed {seed}"));
+        harness::test_size::seeds(0..200).for_each(|seed| assert!(writes_all_in_order(seed), "seed {seed}"));
         base::mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
         assert!(!(0..200).all(writes_all_in_order), "the planted fault is not found");
         base::mutants::plant_fault(None);

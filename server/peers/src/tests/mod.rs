@@ -21,7 +21,7 @@ use net::front::http::{HttpRequest, HttpResponse};
 use net::front::loops::{BoundSocket, Listener, Protocols, Security};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
-use test_support::{TIMEOUT, http, wait_until};
+use harness::test_support::{TIMEOUT, http, wait_until};
 
 use crate::*;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 use net::tls::testing::TestCa;
 
 use super::*;

@@ -107,7 +107,7 @@ fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
 
 #[test]
 fn the_size_does_not_show_whether_a_guess_of_a_secret_is_right() {
-    let noise = test_support::incompressible(6000);
+    let noise = harness::test_support::incompressible(6000);
     let (right, wrong) = noise.split_at(3000);
     // The second secret lies across the end of a chunk.
     let guess = [&b"a page ".repeat(8800), right].concat();

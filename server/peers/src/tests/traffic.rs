@@ -2,7 +2,7 @@
 
 use std::os::unix::net::UnixListener;
 
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use super::*;
 

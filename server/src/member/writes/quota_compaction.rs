@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn tombstones_are_freed_by_the_revision_after_them() {
-        let file = fake_disk::Disk::new(Default::default()).file("db");
+        let file = harness::fake_disk::Disk::new(Default::default()).file("db");
         let mut store = Store::open(Arc::new(file), FAKE_DISK_OPTIONS).unwrap();
         let keys = || (0..100).map(|key| [key; 200]);
         let mut write = store.begin();

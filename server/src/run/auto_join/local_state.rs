@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_directory_that_takes_the_path_is_neither_marked_nor_moved() -> Result<()> {
-        let parent = test_support::memory_dir();
+        let parent = harness::test_support::memory_dir();
         let [path, moved] = ["data", "moved"].map(|name| parent.path().join(name));
         let (data_dir, local) = (DataDir::open(&path, None)?, LocalState::new(&path));
         local.bind(&data_dir);

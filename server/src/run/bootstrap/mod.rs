@@ -78,7 +78,7 @@ fn has_run_before(member_id: u64) -> anyhow::Error {
 
 #[cfg(test)]
 mod tests {
-    use test_support::Port;
+    use harness::test_support::Port;
 
     use super::*;
     use crate::config::{Flags, Parsed};

@@ -19,7 +19,7 @@ use prost::Message as _;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_support::Port;
+use harness::test_support::Port;
 use net::tls::testing::TestCa;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinHandle;
@@ -353,7 +353,7 @@ async fn send(socket: TcpListener, bytes: &'static [u8]) {
 #[test]
 fn the_probes_and_the_decision_agree_with_the_conditions_of_the_peers() {
     let sites = [Version::Tls12, Version::Tls13].map(Site::new);
-    for seed in test_size::seeds(0..test_size::sized(200, 5000)) {
+    for seed in harness::test_size::seeds(0..test_size::sized(200, 5000)) {
         println!("seed {seed}");
         sites[seed as usize % 2].check(seed).unwrap();
     }

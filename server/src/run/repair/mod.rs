@@ -242,7 +242,7 @@ pub(super) fn remove_old_quarantines(data_dir: &DataDir) {
 #[cfg(test)]
 mod tests {
     use api::graven::MemberRecord;
-    use fake_disk::directory::{self, Tree};
+    use harness::fake_disk::directory::{self, Tree};
     use replication::Identity;
 
     use super::*;

@@ -180,7 +180,7 @@ mod tests {
     use api::graven::MemberRecord;
     use replication::Identity;
     use state::cluster::encode_member;
-    use test_support::wait_until;
+    use harness::test_support::wait_until;
 
     use super::*;
     use crate::run::bootstrap::Origin;
@@ -206,7 +206,7 @@ mod tests {
                 let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{headers}\r\n\r\n{body}");
             }
         });
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let (identity, members) =
             (Identity { cluster_id: 7, member_id: 1 }, vec![member(1, &url), member(2, &url)]);
         InitialPeers { identity, origin: Origin::Recovering, members }.keep(&dir.path().join(FILE)).unwrap();
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn keeps_the_files_of_a_directory_that_takes_the_path() {
-        let parent = test_support::memory_dir();
+        let parent = harness::test_support::memory_dir();
         let [member, moved] = ["member", "moved"].map(|name| parent.path().join(name));
         let create = || {
             fs::create_dir_all(member.join("damaged"))

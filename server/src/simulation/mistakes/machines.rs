@@ -65,7 +65,7 @@ impl Site {
             outdated_member: 0,
             ..plan(Case::of(seed, None)).0
         };
-        let (mut world, root) = (World::idle(seed, settings), test_support::memory_dir());
+        let (mut world, root) = (World::idle(seed, settings), harness::test_support::memory_dir());
         (settings.voters..MACHINES as u64).for_each(|_| _ = world.add_host(Bootstrap::Join));
         let (mut volumes, mut homes, mut machines) = (Volumes::default(), BTreeMap::new(), Vec::new());
         for (machine, host) in mem::take(&mut world.hosts).into_values().enumerate() {

@@ -27,7 +27,7 @@ mod starts;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use base::mutants::OperatorFault;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::world::Counts;
 use machines::Site;
@@ -52,7 +52,7 @@ const SITUATIONS: &[&str] = &[
 fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
     base::mutants::plant_fault(fault.map(Into::into));
     let mut site = Site::new(seed);
-    site.world.is_verbose = test_size::chosen_seed_count() == Some(1);
+    site.world.is_verbose = harness::test_size::chosen_seed_count() == Some(1);
     let Err(panic) = catch_unwind(AssertUnwindSafe(|| site.play())) else { return Ok(site.world.counts) };
     let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     Err(format!("seed {seed} at {} ms: {}", site.world.now, why.unwrap_or_default()))
@@ -60,7 +60,7 @@ fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
 
 #[test]
 fn members_survive_the_mistakes_of_operators() {
-    let seeds = test_size::seeds(0..sized(1, SEEDS));
+    let seeds = harness::test_size::seeds(0..sized(1, SEEDS));
     let count = seeds.end - seeds.start;
     let (mut totals, mut failures) = (Counts::new(), Vec::new());
     for seed in seeds {

@@ -25,7 +25,7 @@ use prost::Message;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use state::kv::Operation;
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use super::Result;
 use crate::Member;
@@ -441,7 +441,7 @@ fn find_applied_write(role: Role, place: Place, count: i64) -> Option<Case> {
 
 fn check_all_places(role: Role) {
     for place in PLACES {
-        let applied = find_applied_write(role, place, test_size::sized(9, i64::MAX));
+        let applied = find_applied_write(role, place, harness::test_size::sized(9, i64::MAX));
         assert!(applied.is_none(), "a canceled write is applied: {applied:?}");
     }
 }

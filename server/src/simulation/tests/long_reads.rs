@@ -100,7 +100,7 @@ fn read(keys: usize, value_bytes: usize, budget_bytes: usize) -> (usize, bool) {
     let outcome = member.read_keys(&mut call, read, identity::<CountedRange>);
     assert!(matches!(outcome, Outcome::Pending(_)));
     // The read thread is a real one.
-    let completion = test_support::poll(|| {
+    let completion = harness::test_support::poll(|| {
         member.drain_posts(call.id.loop_id(), call.buffer);
         front::testing::take_completions(&process.shared.loops).pop()
     });

@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replication::ReadGate;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::Result;
 use crate::simulation::plan::ELECTION;
@@ -78,7 +78,7 @@ fn restore_from_different_moments(seed: u64) -> Result {
 
 #[test]
 fn the_member_with_the_later_disk_stops_and_the_others_serve() -> Result {
-    for seed in test_size::seeds(0..sized(2, SEEDS)) {
+    for seed in harness::test_size::seeds(0..sized(2, SEEDS)) {
         println!("seed {seed}");
         restore_from_different_moments(seed)?;
     }

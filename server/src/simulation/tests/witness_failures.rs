@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use base::mutants::AdmissionFault;
 use rand::RngExt as _;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::Result;
 use crate::simulation::disk_faults::Disk;
@@ -177,7 +177,7 @@ fn no_request_fails_beside_a_full_disk() {
 /// The members lead in turn. With `GRAVEN_SEEDS`, each leads in every partition. The quick size has ten partitions.
 #[test]
 fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() -> Result {
-    let step = if test_size::chosen_seed_count().is_some() { 1 } else { sized(7, 1) };
+    let step = if harness::test_size::chosen_seed_count().is_some() { 1 } else { sized(7, 1) };
     for round in 0..seed_count(1).min(2) {
         for cuts in (0..64_u64).step_by(step) {
             let leader = 1 + (round + u64::from(cuts.count_ones())) % 2;

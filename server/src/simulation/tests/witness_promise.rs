@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use base::mutants::TakeoverFault;
 use rand::RngExt as _;
-use test_size::sized;
+use harness::test_size::sized;
 
 use crate::simulation::plan::{ELECTION, Millis, TICK};
 use crate::simulation::scenario::Scenario;
@@ -212,7 +212,7 @@ fn describe(cluster: &mut Scenario) -> String {
 
 #[test]
 fn the_loss_of_either_member_is_survived_whenever_the_status_promises_it() {
-    let seeds = test_size::seeds(0..sized(1, 5));
+    let seeds = harness::test_size::seeds(0..sized(1, 5));
     let fails = |seed: &u64| {
         catch_unwind(|| Run::check(*seed, STATES_PER_SEED))
             .inspect_err(|_| println!("seed {seed} fails"))

@@ -11,7 +11,7 @@ use etcd_store::etcd::{Cluster, Directory, Error, Member};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use support::{APPLIED, IDENTITY, TestDir, database, make, member, put, records, varint};
-use test_size::sized;
+use harness::test_size::sized;
 
 /// Some are longer than a sector, and some shorter.
 fn entries() -> Vec<Bytes> {
@@ -117,7 +117,7 @@ fn a_corrupt_length_is_no_torn_write() {
 fn rejects_flipped_bits() {
     let test_dir = make(single_member(), &entries());
     let whole = fs::read(&test_dir.log).expect("the log");
-    for seed in test_size::seeds(0..sized(300, 4000)) {
+    for seed in harness::test_size::seeds(0..sized(300, 4000)) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut file = whole.clone();
         let (at, bit) = (random.random_range(0..file.len()), random.random_range(0..8));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster_tests::Member;
-use test_support::{Process, TestCommand};
+use harness::test_support::{Process, TestCommand};
 use tests::SeededRng;
 
 /// The backing files are never synced, so only the injected delay counts.

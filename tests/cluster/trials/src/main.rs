@@ -23,6 +23,7 @@ mod traffic;
 mod upgrade;
 mod witness;
 
+use harness::test_size;
 use clap::{Parser, Subcommand};
 use tests::SeededRng;
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role};
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 /// Graven logs this when it replaces corrupt files with the data of its peers.
 pub(crate) const REPAIRED: &str = "put the damaged files aside";

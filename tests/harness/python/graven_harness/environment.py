@@ -1,4 +1,4 @@
-"""The variables of every program that a test starts. tests/harness/support/src/environment.rs describes them."""
+"""The variables of every program that a test starts. tests/harness/src/test_support/environment.rs describes them."""
 
 import os
 import re

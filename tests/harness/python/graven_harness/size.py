@@ -1,4 +1,4 @@
-"""The sizes and the seeds of the tests, as in tests/harness/size."""
+"""The sizes and the seeds of the tests, as in tests/harness/src/test_size."""
 
 import os
 import sys

@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Member, eventually};
 use base::mutants::FreezeFault;
-use test_support::Signal;
+use harness::test_support::Signal;
 use tokio::time::timeout;
 
 use self::resources::{BUCKETS_AND_OUTPUTS, Effect, LINKS, Resource, SOLE_DISKS, Setup};
@@ -249,7 +249,7 @@ mod timed {
             let member = &setup.cluster[0];
             // The warm-up, scrubbing and the first checkpoint read pages.
             for line in ["into the page cache", "verified everything stored", "saved snapshot to disk"] {
-                test_support::wait_until(line, || member.log()[logged..].contains(line));
+                harness::test_support::wait_until(line, || member.log()[logged..].contains(line));
             }
             // A page counts as cached until its verification expires.
             tokio::time::sleep(2 * engine::VERIFICATION_LIFETIME).await;

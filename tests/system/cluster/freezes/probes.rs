@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberListRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Client, Member};
-use test_support::http::{self, Response};
+use harness::test_support::http::{self, Response};
 use tokio::task::{JoinSet, spawn_blocking};
 use tonic::codegen::tokio_stream;
 

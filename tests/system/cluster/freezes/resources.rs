@@ -1,5 +1,6 @@
 //! What a member uses outside of its process, and how a test freezes each.
 
+use harness::test_size;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,7 +13,7 @@ use anyhow::{Result, bail};
 use cluster_tests::{Cluster, Member, Plan, WITNESS};
 use rustix::fs::{CWD, Mode, OFlags};
 use tempfile::TempDir;
-use test_support::{Port, Process, TestCommand, binary, memory_dir, server_binary, until};
+use harness::test_support::{Port, Process, TestCommand, binary, memory_dir, server_binary, until};
 
 use super::Case;
 use crate::cluster::witness::bucket::{self, Bucket, Conditions};
@@ -349,7 +350,7 @@ impl Socket {
 
     fn start_reading(&self) -> io::Result<()> {
         let reader = self.0.try_clone()?;
-        reader.set_read_timeout(Some(test_support::TIMEOUT))?;
+        reader.set_read_timeout(Some(harness::test_support::TIMEOUT))?;
         std::thread::spawn(move || while reader.recv(&mut [0]).is_ok() {});
         Ok(())
     }

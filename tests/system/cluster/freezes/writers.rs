@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tests::{Client, Member, eventually};
-use test_support::until;
+use harness::test_support::until;
 use tokio::task::JoinSet;
 
 use crate::cluster::metrics::counter;

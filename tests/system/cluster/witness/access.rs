@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use test_support::http;
+use harness::test_support::http;
 use net::tls::testing::TestCa;
 
 use super::*;
@@ -110,7 +110,7 @@ async fn a_follower_that_was_frozen_is_ready_only_when_it_can_take_over() -> Res
     pair[1 - leader].pause()?;
     pair[leader].client().put("key", "alone").await?;
     pair[1 - leader].resume()?;
-    test_support::until("it is ready", async || {
+    harness::test_support::until("it is ready", async || {
         Ok(http::get(pair[1 - leader].endpoint(), "/readyz")?.status == 200)
     })
     .await?;

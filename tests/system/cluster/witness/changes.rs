@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::server_binary;
+use harness::test_support::server_binary;
 
 use super::{KEY, expect_refusal, status, wait_for_copies};
 

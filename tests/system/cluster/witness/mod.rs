@@ -17,7 +17,7 @@ use api::etcdserverpb::{
 };
 use cluster_tests::{Cluster, Member, Plan, eventually};
 use serde_json::Value;
-use test_support::server_binary;
+use harness::test_support::server_binary;
 use tests::dir_contents;
 
 use super::snapshots::etcd;

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::Value;
-use test_support::{TestCommand, binary, memory_dir, server_binary};
+use harness::test_support::{TestCommand, binary, memory_dir, server_binary};
 use tests::dir_contents;
 
 use super::super::snapshots::etcd;

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, eventually};
-use test_support::http::{self, Response};
+use harness::test_support::http::{self, Response};
 
 use super::super::admission::{Denials, STATUS, proxy_of};
 use super::super::retry::expect_error;

@@ -3,6 +3,7 @@
 //!
 //! The format is documented in `engine/src/btree/mod.rs`. This file parses it independently.
 
+use harness::test_support;
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, LazyLock};

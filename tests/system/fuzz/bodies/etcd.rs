@@ -21,7 +21,7 @@ struct Base {
 
 impl Base {
     fn make() -> Base {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let (snap, wal) = (dir.path().join("member/snap"), dir.path().join("member/wal"));
         [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a temporary directory"));
         let mut sizes = bolt::Sizes::new();

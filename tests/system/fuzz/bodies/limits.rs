@@ -18,7 +18,7 @@ fn limiter(role: &str, now: Instant) -> Arc<Limiter> {
 
 /// On the first page of a list, and a rejected read.
 fn report() -> Vec<u8> {
-    let (dir, now) = (test_support::memory_dir(), Instant::now());
+    let (dir, now) = (harness::test_support::memory_dir(), Instant::now());
     let file = OsFile::open(&dir.path().join("db")).expect("a file");
     let mut store = Store::open(Arc::new(file), Options::default()).expect("a store");
     let mut write = store.begin();

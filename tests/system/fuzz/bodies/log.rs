@@ -24,7 +24,7 @@ struct Base {
 
 impl Base {
     fn make() -> Base {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let io = Arc::new(OsIo::new());
         let options = Options { segment_bytes: 64 << 10, ..Options::default() };
         let mut log = Wal::create(dir.path(), io.clone(), Metadata("m".into()), Start::default(), options)

@@ -31,7 +31,7 @@ pub(super) fn files() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn file(bytes: &[u8]) {
-    static DIR: LazyLock<tempfile::TempDir> = LazyLock::new(test_support::memory_dir);
+    static DIR: LazyLock<tempfile::TempDir> = LazyLock::new(harness::test_support::memory_dir);
     let path = DIR.path().join(format!("{:?}", std::thread::current().id()));
     fs::write(&path, bytes).expect("a file");
     validate(Flags::parse(["--config-file".to_owned(), path.display().to_string()], []));

@@ -17,7 +17,7 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use api::etcdserverpb::*;
 use engine::{PageCounts, count_pages};
 use features::limiter::Limiter;
-use test_size::sized;
+use harness::test_size::sized;
 use tests::twin::Request;
 
 use super::data::{self, OBJECT_BYTES, OBJECT_COUNT, OBJECTS};
@@ -38,7 +38,7 @@ const DICTIONARY_PAGES: usize = (1 << 20) / PAGE_BYTES;
 fn each_operation_reads_what_the_manual_says() -> Result<()> {
     let is_plain = |seed: &u64| draw(*seed).iter().all(|feature| feature.name != "compressed");
     let usual = (0..SEEDS_PER_GROUP).find(is_plain).unwrap_or(0);
-    for seed in test_size::seeds(usual..usual + 1) {
+    for seed in harness::test_size::seeds(usual..usual + 1) {
         for size in sized(vec![1], vec![1, 10]) {
             let features = draw(seed);
             println!("seed {seed}, size {size}: {:?}", features.iter().map(|it| it.name).collect::<Vec<_>>());

@@ -132,7 +132,7 @@ fn the_last_deletion_is_found_in_the_backup() {
 
 #[test]
 fn a_snapshot_from_before_or_after_the_deletion_gives_the_namespace() {
-    let (cluster, dir) = (Fixture::start(&[]).with_shop(), test_support::memory_dir());
+    let (cluster, dir) = (Fixture::start(&[]).with_shop(), harness::test_support::memory_dir());
     let dir = dir.path().display();
     cluster.ctl(&format!("snapshot save {dir}/before"));
     let before = cluster.delete_shop();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 use super::{assert_rejected, disk, entries, quick};
 use crate::reserve_port;
@@ -200,7 +200,7 @@ fn rejects_a_block_device() {
     let script = r#"mount -t tmpfs -o nodev none "$1"; mknod "$1/disk" b 60 0 || exit 77; exec "$2" qualify --quick "$1/disk""#;
     let output = in_namespace(script);
     if output.status.code() == Some(77) && !rustix::process::geteuid().is_root() {
-        test_size::skip("only root can make a block device");
+        harness::test_size::skip("only root can make a block device");
     } else {
         assert_rejected(&output, "is a block device, and writing to it");
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use super::{assert_rejected, disk, entries, signal};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use test_support::{memory_dir, wait_until};
+use harness::test_support::{memory_dir, wait_until};
 
 use super::bad_input::in_namespace;
 use super::{assert_rejected, disk, entries, signal};

@@ -169,7 +169,7 @@ mod timed {
             let faulty = FaultyDisk::new(&[("sync-latency", "5ms")]);
             let file = faulty.mountpoint.path().join("graven-disk.work/companions/reader");
             let stall = |_: &Child| {
-                test_support::wait_until("the large file is created", || file.exists());
+                harness::test_support::wait_until("the large file is created", || file.exists());
                 faulty.layer.set("stall", "3s/3010ms").unwrap();
                 sleep(Duration::from_secs(2));
                 faulty.layer.set("stall", "none").unwrap();

@@ -10,8 +10,8 @@ use std::sync::mpsc;
 use layer::{Cut, Layer, Options};
 use tempfile::TempDir;
 
-use test_size::sized;
-use test_support::{Port, TIMEOUT, wait_until};
+use harness::test_size::sized;
+use harness::test_support::{Port, TIMEOUT, wait_until};
 
 use crate::reserve_port;
 
@@ -172,7 +172,7 @@ impl Fixture {
 #[test]
 fn an_honest_disk_always_passes() {
     for cut in [Cut::Lost, Cut::Reordered, Cut::Torn, Cut::Nothing] {
-        for seed in test_size::seeds(sized(1..2, 1..3)) {
+        for seed in harness::test_size::seeds(sized(1..2, 1..3)) {
             let fixture = Fixture::new(&[]);
             let syncs = 37 + 211 * seed % 1500;
             fixture.write_until_cut(seed, None, syncs, cut);

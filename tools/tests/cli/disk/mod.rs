@@ -22,7 +22,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 fn disk(arguments: &[&str]) -> Command {
     let mut command = Command::for_test(env!("CARGO_BIN_EXE_graven-disk"));

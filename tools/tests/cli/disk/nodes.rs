@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use test_support::memory_dir;
+use harness::test_support::memory_dir;
 
 use super::compare::compared;
 use super::saved::{read, shown};

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStderr, Command, Stdio};
 
 use anyhow::ensure;
 use tempfile::TempDir;
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use super::{disk, ensure_puts_were_measured, entries, repeat_until_plausible, signal};
 

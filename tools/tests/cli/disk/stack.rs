@@ -5,7 +5,7 @@ mod timed {
     use std::process::Command;
 
     use layer::{Layer, Options};
-    use test_support::TestCommand;
+    use harness::test_support::TestCommand;
 
     /// `overlay UPPER POINT [,OPTIONS]` and `image DIR POINT [,OPTIONS]` each mount a layer, as do `fuse COMMAND...
     /// POINT`, `fuse_overlay` and `journaled TYPE JOURNAL_DIR POINT`. The loop devices detach themselves when the mount
@@ -155,7 +155,7 @@ mod timed {
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
     fn a_stack_that_cannot_be_followed_gets_one_line() {
-        let backing = test_support::memory_dir();
+        let backing = harness::test_support::memory_dir();
         let point = tempfile::tempdir().unwrap();
         let _layer = Layer::mount(backing.path(), point.path(), &Options::default()).unwrap();
         for (script, line) in [
@@ -214,7 +214,7 @@ mod timed {
     }
 
     fn simulated_disk(settings: &[(&str, &str)]) -> (Layer, [tempfile::TempDir; 2]) {
-        let dirs = [test_support::memory_dir(), tempfile::tempdir().unwrap()];
+        let dirs = [harness::test_support::memory_dir(), tempfile::tempdir().unwrap()];
         let mut options = Options::default();
         settings.iter().for_each(|(name, value)| options.set(name, value).unwrap());
         (Layer::mount(dirs[0].path(), dirs[1].path(), &options).unwrap(), dirs)
@@ -295,7 +295,7 @@ mod timed {
 
         let urls = "--listen-client-urls http://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0 \
             --advertise-client-urls http://127.0.0.1:0";
-        let member = format!("{script}; {:?} --data-dir d/data {urls}", test_support::server_binary());
+        let member = format!("{script}; {:?} --data-dir d/data {urls}", harness::test_support::server_binary());
         let (_, text) = run(&member, "--version");
         assert!(text.contains(cause) && !text.contains("ulimit"), "{text}");
     }

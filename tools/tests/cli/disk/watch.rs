@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use test_support::{MetricsPage, http, wait_until};
+use harness::test_support::{MetricsPage, http, wait_until};
 
 use super::{disk, entries, signal};
 

@@ -17,7 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use test_size::{sized, variable};
+use harness::test_size::{sized, variable};
 
 /// Multiplies by `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.
 pub(crate) fn scaled(default: u64) -> u64 {

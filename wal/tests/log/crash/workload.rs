@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fake_disk::{Disk, Note};
+use harness::fake_disk::{Disk, Note};
 use base::mutants::{Fault, WalFault, planted_fault};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

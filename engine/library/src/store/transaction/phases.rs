@@ -98,7 +98,7 @@ mod tests {
                     let _write = phases.enter(phase);
                     order.lock().unwrap().push(phase);
                 });
-                test_support::wait_until("it waits", || {
+                harness::test_support::wait_until("it waits", || {
                     phases.lock().waiting.iter().sum::<usize>() > earlier
                 });
             }

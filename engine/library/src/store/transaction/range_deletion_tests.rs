@@ -14,7 +14,7 @@ use crate::{Batch, KeyRange, Options, Retention, Store};
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn store_with(buffer_bytes: usize, contents: &Model) -> (TempDir, Store) {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let store = Options::new().buffer_bytes(buffer_bytes).retention(Retention::All).open(&dir).unwrap();
     let mut batch = Batch::new();
     contents.iter().for_each(|(key, value)| _ = batch.put(key, value));
@@ -49,7 +49,7 @@ fn assert_same_range(txn: &Transaction, model: &Model, range: &KeyRange) {
 
 #[test]
 fn reads_and_the_commit_agree_with_a_map() {
-    for seed in test_size::seeds(0..40) {
+    for seed in harness::test_size::seeds(0..40) {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let before = Model::from_iter((0..150).map(|at| (random_key(rng, 1 + at % 70), b"old".to_vec())));

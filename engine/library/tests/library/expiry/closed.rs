@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fake_disk::{Disk, Hooked, Image};
+use harness::fake_disk::{Disk, Hooked, Image};
 use graven::{Retention, Store};
-use test_support::{memory_dir, poll};
+use harness::test_support::{memory_dir, poll};
 
 use super::clocks::{Clocks, YEAR_SECONDS};
 use super::lease_of;

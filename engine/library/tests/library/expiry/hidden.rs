@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use graven::{Batch, Condition, Error, Store};
 use tempfile::TempDir;
-use test_support::{memory_dir, wait_until};
+use harness::test_support::{memory_dir, wait_until};
 
 use super::clocks::Clocks;
 use super::{HOUR, lease_of};

@@ -11,9 +11,9 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fake_disk::{Hooked, Operation};
+use harness::fake_disk::{Hooked, Operation};
 use graven::{Error, KeyRange, LeaseId, Options, Store};
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use crate::held_log::Log;
 use crate::setup::{Clock, new_store, small};
@@ -236,10 +236,10 @@ fn written_bytes() -> u64 {
 #[test]
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 fn a_run_that_only_reads_writes_a_few_pages() {
-    let Some(dir) = test_support::child_argument() else {
+    let Some(dir) = harness::test_support::child_argument() else {
         let dir = tempfile::tempdir().unwrap();
         let name = "expiry::a_run_that_only_reads_writes_a_few_pages";
-        let output = test_support::child_command(name, dir.path()).output().unwrap();
+        let output = harness::test_support::child_command(name, dir.path()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         return;
     };
@@ -276,16 +276,16 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn a_million_keys_have_their_own_ttls() {
-        let Some(dir) = test_support::child_argument() else {
+        let Some(dir) = harness::test_support::child_argument() else {
             let dir = tempfile::tempdir().unwrap();
             let name = "expiry::long::a_million_keys_have_their_own_ttls";
-            let output = test_support::child_command(name, dir.path()).output().unwrap();
+            let output = harness::test_support::child_command(name, dir.path()).output().unwrap();
             println!("{}", String::from_utf8_lossy(&output.stdout));
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             return;
         };
 
-        let keys: u64 = test_size::variable("GRAVEN_EXPIRING_KEYS").unwrap_or(1_000_000);
+        let keys: u64 = harness::test_size::variable("GRAVEN_EXPIRING_KEYS").unwrap_or(1_000_000);
         let options = Options::new().sync_writes(false).memory_bytes(16 << 20);
         let store = options.open(&dir).unwrap();
         let bytes_before = anonymous_bytes();

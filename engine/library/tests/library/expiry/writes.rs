@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use fake_disk::{Disk, Image};
+use harness::fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Error, Store, Table, TableDefinition};
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use super::clocks::Clocks;
 use super::{HOUR, lease_of};

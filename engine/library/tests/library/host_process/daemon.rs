@@ -13,7 +13,7 @@ use graven::{Error, Options, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::Mode;
-use test_support::{child_argument, incompressible, memory_dir};
+use harness::test_support::{child_argument, incompressible, memory_dir};
 
 use super::system::{self, Demotion, DescriptorLimit};
 
@@ -30,7 +30,7 @@ fn the_store_equals_the_model_whatever_its_process_does() {
         return Daemon::start(seed.parse().unwrap(), Path::new(top)).run();
     }
     let is_root = system::is_root_or_skip();
-    for seed in test_size::seeds(0..8) {
+    for seed in harness::test_size::seeds(0..8) {
         let on_disk = || tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let top = if seed.is_multiple_of(4) { on_disk() } else { memory_dir() };
         for name in ["store", "log", "jail"] {

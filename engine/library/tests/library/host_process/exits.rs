@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use graven::{Batch, Options, Store};
 use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
-use test_support::{Process, child_argument, child_command, memory_dir};
+use harness::test_support::{Process, child_argument, child_command, memory_dir};
 
 use crate::setup::contents;
 

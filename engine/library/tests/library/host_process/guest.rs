@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use graven::{Error, Options, Store};
-use test_support::{child_argument, incompressible, memory_dir, poll, wait_until};
+use harness::test_support::{child_argument, incompressible, memory_dir, poll, wait_until};
 
 use super::system::{self, Demotion, DescriptorLimit, SERVICE};
 

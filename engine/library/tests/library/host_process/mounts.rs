@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use graven::Store;
-use test_support::incompressible;
+use harness::test_support::incompressible;
 
 use super::{in_own_process, system};
 

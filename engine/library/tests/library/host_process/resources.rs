@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use graven::{Batch, Error, Options, Retention, Store};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use test_support::{incompressible, memory_dir, wait_until};
+use harness::test_support::{incompressible, memory_dir, wait_until};
 
 use super::in_own_process;
 use crate::setup::{Clock, new_store, small};

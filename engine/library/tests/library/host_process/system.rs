@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::{fs, mem, ptr, thread};
 
 use rustix::process::{Resource, Rlimit, getpriority_process, getrlimit, setpriority_process, setrlimit};
-use test_support::{Process, child_command};
+use harness::test_support::{Process, child_command};
 
 /// A user and a group without privileges.
 pub(super) const SERVICE: u32 = 61234;
@@ -37,7 +37,7 @@ pub(super) fn run_child(test: &str, argument: &str) -> String {
 pub(super) fn is_root_or_skip() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
-        test_size::skip("chroot and setuid need root");
+        harness::test_size::skip("chroot and setuid need root");
     }
     is_root
 }
@@ -54,7 +54,7 @@ pub(super) fn unshare_mounts() -> bool {
 pub(super) fn may_mount_or_skip() -> bool {
     let may_mount = thread::spawn(unshare_mounts).join().unwrap();
     if !may_mount {
-        test_size::skip("a mount namespace needs root");
+        harness::test_size::skip("a mount namespace needs root");
     }
     may_mount
 }

@@ -9,7 +9,7 @@ use graven::{Error, LeaseId, Result, Store, Transaction};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use state::local::{Check, Request};
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use super::naive::{Key, Range, Record, Write};
 use super::transactions::write_to;

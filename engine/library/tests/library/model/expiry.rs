@@ -1,5 +1,6 @@
 //! Puts with a TTL, and puts that keep a lease.
 
+use harness::test_size;
 use std::collections::BTreeSet;
 
 use graven::{Batch, Store};
@@ -15,7 +16,7 @@ use super::{TTL, Test};
 fn expiring_keys_agree_with_the_model() {
     for seed in test_size::seeds(test_size::sized(1..2, 1..9)) {
         println!("seed {seed}");
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let mut path = dir.path().to_owned();
         let mut outcomes = BTreeSet::new();
         let mut test = Test::new(seed, &mut outcomes);

@@ -11,6 +11,7 @@ mod large_writes;
 mod naive;
 mod transactions;
 
+use harness::test_size;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use graven::{Batch, Error, LeaseId, Store, View, Watcher};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use features::{Environment, Features};
 use inputs::Inputs;
@@ -49,7 +50,7 @@ fn the_store_agrees_with_the_model() {
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed and features")]
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let mut test = Test::new(seed, outcomes);
     let mut path = dir.path().to_owned();
     let mut resumed = Vec::new();

@@ -1,5 +1,6 @@
 //! Tables that record their types.
 
+use harness::test_support;
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::ops::ControlFlow;

@@ -1,5 +1,6 @@
 //! Bytes that do not have a table's types.
 
+use harness::test_size;
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::io;

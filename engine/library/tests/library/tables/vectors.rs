@@ -14,7 +14,7 @@ use crate::setup::{new_store, small};
 
 #[test]
 fn keys_are_encoded_as_by_the_python_package() {
-    let vectors = match test_size::variable::<PathBuf>("GRAVEN_TUPLE_VECTORS") {
+    let vectors = match harness::test_size::variable::<PathBuf>("GRAVEN_TUPLE_VECTORS") {
         Some(path) => std::fs::read_to_string(path).unwrap(),
         None => include_str!("vectors.txt").to_owned(),
     };

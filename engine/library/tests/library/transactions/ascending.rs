@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
 
-use fake_disk::FailingFile;
+use harness::fake_disk::FailingFile;
 use graven::{Error, Store, Transaction};
 use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;

@@ -7,7 +7,7 @@ use std::thread;
 use graven::{Batch, Error, Result, Retention, Store, Transaction};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::{increment, number};
 use crate::held_log::Log;
@@ -48,7 +48,7 @@ fn a_closure_does_not_starve_beside_direct_writes() {
                 let began = store.revision()?;
                 attempts += 1;
                 if attempts == 1 {
-                    test_support::wait_until("the key is written", || store.revision().unwrap() > began);
+                    harness::test_support::wait_until("the key is written", || store.revision().unwrap() > began);
                 }
                 increment(txn, "hot")
             };

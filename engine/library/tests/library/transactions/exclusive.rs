@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use fake_disk::FailingFile;
+use harness::fake_disk::FailingFile;
 use graven::{Batch, Error, KeyRange, Options, Result, Retention, Store, Transaction};
 use base::mutants::ExclusiveFault;
 use rand::{Rng as _, SeedableRng as _};
-use test_support::wait_until;
+use harness::test_support::wait_until;
 
 use super::{increment, number};
 use crate::setup::{Clock, contents, new_store, small};
@@ -400,7 +400,7 @@ mod long {
     use std::sync::mpsc::{self, RecvTimeoutError};
     use std::time::Instant;
 
-    use test_support::{Process, child_argument, child_command};
+    use harness::test_support::{Process, child_argument, child_command};
 
     use super::*;
 

@@ -1,5 +1,6 @@
 //! Transactions that meet writes which are not durable yet.
 
+use harness::test_support;
 use base::mutants;
 use std::sync::mpsc;
 use std::thread;

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use graven::{Error, Options, Result, Store, Transaction};
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 
 use crate::setup::{new_store, small};
 

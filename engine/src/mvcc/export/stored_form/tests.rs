@@ -1,5 +1,6 @@
 //! Copies of stores in every kind of state, and streams that are damaged or forged.
 
+use harness::test_size;
 use std::sync::Arc;
 
 use rand::{RngExt, SeedableRng};

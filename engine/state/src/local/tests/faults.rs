@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use std::{io, thread};
 
 use entries::SpaceEffect;
-use fake_disk::{FailingFile, Hooked, Operation};
+use harness::fake_disk::{FailingFile, Hooked, Operation};
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{DeleteRangeRequest, RequestOp, TxnRequest};
-use fake_disk::FailingFile;
-use test_support::half_compressible;
+use harness::fake_disk::FailingFile;
+use harness::test_support::half_compressible;
 
 use super::*;
 
@@ -79,12 +79,12 @@ fn deleting_old_keys_makes_room() {
 /// The disk accepts the growth of the file but not the write, as one that copies on write may.
 #[test]
 fn deletions_and_compactions_do_not_wait_for_a_checkpoint_that_cannot_be_written() {
-    let disk = fake_disk::Disk::default();
-    let dir = test_support::memory_dir();
+    let disk = harness::fake_disk::Disk::default();
+    let dir = harness::test_support::memory_dir();
     let database = Arc::new(disk.database());
     let options = Options { database: Some(database), max_changed_bytes: Some(128 << 10), ..options() };
     let member = try_open(dir.path(), options).unwrap();
-    disk.set_hook(|op| matches!(op, fake_disk::Op::Write { .. }).then_some(fake_disk::Fault::Enospc));
+    disk.set_hook(|op| matches!(op, harness::fake_disk::Op::Write { .. }).then_some(harness::fake_disk::Fault::Enospc));
     put(&member, "old/large", &incompressible(1 << 20)).unwrap();
     assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
     assert!(matches!(put(&member, "new", b""), Err(Error::NoSpace { .. })));

@@ -169,7 +169,7 @@ fn the_attributes_that_a_server_publishes_replace_the_lease_clock_with_remaining
 fn no_put_tick_or_checkpoint_visits_all_leases() {
     const LEASES: u64 = 3000;
     const FEW: u64 = 60;
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let mut options = Options { syncs_writes: false, ..options() };
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();

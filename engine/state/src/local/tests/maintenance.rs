@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use api::etcdserverpb::DeleteRangeRequest;
-use fake_disk::{Hooked, Operation};
+use harness::fake_disk::{Hooked, Operation};
 
 use super::*;
 use crate::local::AutoCompaction;

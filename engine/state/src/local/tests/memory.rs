@@ -17,7 +17,7 @@ impl Observer for Silent {}
 #[test]
 fn the_limits_follow_the_memory_at_most_once_a_second() {
     const MIB: u64 = 1 << 20;
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let start = Instant::now();
     let file = OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(1 << 40);
     let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
@@ -54,7 +54,7 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
 #[test]
 fn the_limit_for_changes_follows_an_index_that_fits() {
     const MIB: u64 = 1 << 20;
-    let file = OsFile::new(fake_disk::memory_file());
+    let file = OsFile::new(harness::fake_disk::memory_file());
     let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
     let mut write = store.begin();
     // Two of these keys fill a leaf, so the index has 47 MiB.

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
 use prost::Message;
-use test_support::{TIMEOUT, incompressible, wait_until};
+use harness::test_support::{TIMEOUT, incompressible, wait_until};
 
 use super::{ChangeSink, Error, LocalMember, Options, Request};
 

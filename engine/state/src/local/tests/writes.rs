@@ -7,7 +7,7 @@ use api::etcdserverpb::{
     AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, Compare, InternalRaftRequest,
     RequestOp, TxnRequest,
 };
-use fake_disk::{Hooked, Operation as IoOperation};
+use harness::fake_disk::{Hooked, Operation as IoOperation};
 
 use super::*;
 use crate::kv::Operation;

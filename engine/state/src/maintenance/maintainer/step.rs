@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn awaited_work_runs_at_full_speed_while_no_request_arrives() {
-        let dir = test_support::memory_dir();
+        let dir = harness::test_support::memory_dir();
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
         let options = Options {

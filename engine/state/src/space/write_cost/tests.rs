@@ -16,7 +16,7 @@ fn name(number: usize) -> Vec<u8> {
 
 /// Every 100th key has the lease.
 fn checkpointed_store() -> Store {
-    let file = OsFile::new(fake_disk::memory_file());
+    let file = OsFile::new(harness::fake_disk::memory_file());
     let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
     let mut write = store.begin();
     for number in 0..KEYS {

@@ -8,7 +8,7 @@ use base::mutants::{BackupFault, plant_fault};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::*;
 
@@ -48,7 +48,7 @@ struct Simulation {
 #[test]
 fn every_restore_is_the_recorded_state_or_is_rejected_with_its_reason() {
     let (mut restored, mut asked) = (0, 0);
-    for seed in test_size::seeds(sized(5..6, 0..9)) {
+    for seed in harness::test_size::seeds(sized(5..6, 0..9)) {
         let results = simulate(seed, None).unwrap();
         (restored, asked) = (restored + results.iter().flatten().count(), asked + results.len());
     }

@@ -5,6 +5,7 @@ mod expiry;
 mod reads;
 mod small_reads;
 
+use harness::fake_disk;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -457,7 +458,7 @@ fn any_prefix_has_a_role_and_invalid_limits_have_none() {
 
 #[test]
 fn the_index_finds_every_rule_whose_prefix_a_key_has() {
-    for seed in test_size::seeds(0..100) {
+    for seed in harness::test_size::seeds(0..100) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut name = || {
             (0..rng.random_range(1..7)).map(|_| ['a', 'b', 'z'][rng.random_range(0..3)]).collect::<String>()

@@ -142,7 +142,7 @@ fn check_largest(response: pb::SpaceResponse, request: &pb::SpaceRequest, mut ex
 
 #[test]
 fn sums_equal_a_full_scan_across_writes_compactions_and_canceled_requests() {
-    for seed in test_size::seeds(0..6) {
+    for seed in harness::test_size::seeds(0..6) {
         println!("seed {seed}");
         let (rng, dir) = (&mut ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap());
         let (mut store, mut model, mut index) = (open(&dir), Model::default(), SpaceIndex::default());

@@ -156,7 +156,7 @@ mod tests {
 
     /// The server's socket has a small send buffer.
     async fn connect() -> (Socket, TlsStream<UnixStream>) {
-        let (dir, ca) = (test_support::memory_dir(), TestCa::new());
+        let (dir, ca) = (harness::test_support::memory_dir(), TestCa::new());
         ca.identity("server").write(dir.path(), "server");
         let settings = Settings {
             endpoint: Endpoint::Client,

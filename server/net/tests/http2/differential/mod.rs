@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use net::http2::frame::{Frame, HEADER_BYTES, PREFACE, flag, kind};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use self::differences::{DATA_AFTER_REFUSAL, DIFFERENCES};
 use self::divergence::Divergence;
@@ -125,7 +125,7 @@ fn compare(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
 #[test]
 fn behaves_like_h2() {
     let default_streams = sized(500, 10_000);
-    let seeds = test_size::seeds(0..default_streams);
+    let seeds = harness::test_size::seeds(0..default_streams);
     let first = seeds.start;
     let streams = seeds.end - first;
     let mut counts = Counts::default();

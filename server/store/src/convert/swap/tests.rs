@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::path::Path;
 use std::sync::Arc;
 
-use fake_disk::directory::{Tree, at_every_operation, read, tree};
+use harness::fake_disk::directory::{Tree, at_every_operation, read, tree};
 use base::files::Disk;
 
 use super::{Directories, Swap};

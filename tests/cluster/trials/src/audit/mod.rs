@@ -17,7 +17,7 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use clap::ValueEnum;
 use cluster_tests::{Client, Cluster, Plan, eventually};
-use test_support::{MetricsPage, Signal};
+use harness::test_support::{MetricsPage, Signal};
 use tokio::time::timeout;
 use tonic::Code;
 use tonic::body::Body;

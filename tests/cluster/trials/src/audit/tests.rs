@@ -1,5 +1,6 @@
 //! The trial in a short form, and the planted faults that it must find.
 
+use harness::test_size;
 use ::tests::SeededRng;
 use clap::Parser;
 
@@ -13,7 +14,7 @@ struct Arguments {
 
 async fn run(seed: u64, flags: &str) -> anyhow::Result<()> {
     println!("seed {seed}: {flags}");
-    let program = test_support::server_binary().to_string_lossy();
+    let program = harness::test_support::server_binary().to_string_lossy();
     let Arguments { options } =
         Arguments::try_parse_from(["audit", &*program].into_iter().chain(flags.split(' ')))?;
     tokio::task::LocalSet::new().run_until(super::run(&options, &mut SeededRng::new(seed))).await

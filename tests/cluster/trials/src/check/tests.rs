@@ -7,7 +7,7 @@ use crate::history::*;
 
 #[test]
 fn accepts_valid_histories() {
-    for seed in test_size::seeds(0..200) {
+    for seed in harness::test_size::seeds(0..200) {
         let found = violations(&valid_history(seed));
         assert!(found.is_empty(), "seed {seed}: {found:?}");
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, eventually, within};
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tests::SeededRng;
 
 use crate::program::{Members, Program, close_checked};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use cluster_tests::{Client, Cluster};
 use futures_util::future::try_join_all;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tokio::time::{sleep, timeout};
 
 use crate::program::{Members, close_checked};

@@ -10,7 +10,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use cluster_tests::Member;
 use futures_util::{StreamExt, stream};
-use test_support::http;
+use harness::test_support::http;
 use tonic::Streaming;
 
 use super::write::LargeWrite;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use cluster_tests::{Client, Cluster, Plan, eventually};
 use futures_util::future::join_all;
 use prost::Message;
-use test_support::{MetricsPage, Proxy, half_compressible, http, incompressible};
+use harness::test_support::{MetricsPage, Proxy, half_compressible, http, incompressible};
 use tests::SeededRng;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};

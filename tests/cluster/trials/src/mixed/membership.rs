@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use api::etcdserverpb::{MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest};
 use cluster_tests::{Role, eventually};
 use futures_util::future::try_join_all;
-use test_support::Port;
+use harness::test_support::Port;
 
 use super::Run;
 

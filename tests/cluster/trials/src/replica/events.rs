@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use cluster_tests::Member;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tokio::task::{JoinHandle, spawn_local};
 use tonic::Streaming;
 use tonic::codegen::tokio_stream;

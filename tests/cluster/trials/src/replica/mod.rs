@@ -13,7 +13,7 @@ use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use cluster_tests::{Cluster, Member, Plan, Role};
 use serde_json::Value;
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 
 use crate::program::close_checked;
 

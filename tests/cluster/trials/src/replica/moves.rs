@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use api::etcdserverpb::LeaseGrantRequest;
-use test_support::{TestCommand, eventually, until};
+use harness::test_support::{TestCommand, eventually, until};
 
 use super::Sites;
 use super::events::{Events, LAST_KEY};

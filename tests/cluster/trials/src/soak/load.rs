@@ -11,7 +11,7 @@ use api::etcdserverpb::{
 };
 use api::v3lockpb::LockRequest;
 use cluster_tests::Client;
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, Member, eventually};
-use test_support::MetricsPage;
+use harness::test_support::MetricsPage;
 use tests::SeededRng;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};

@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use api::etcdserverpb::MemberAddRequest;
 use cluster_tests::{Cluster, Member, Role, eventually};
 use etcd_store::etcd::{Directory, RaftState};
-use test_support::{Port, http};
+use harness::test_support::{Port, http};
 use tests::SeededRng;
 
 use super::{

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use api::etcdserverpb::HashKvRequest;
 use cluster_tests::{Member, eventually};
-use test_support::{Process, TIMEOUT};
+use harness::test_support::{Process, TIMEOUT};
 use tests::SeededRng;
 
 use super::{Programs, QUICK_ELECTION, fill, serving};

@@ -15,7 +15,7 @@ use anyhow::ensure;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use cluster_tests::{Cluster, Member, Plan, eventually};
-use test_support::TestCommand;
+use harness::test_support::TestCommand;
 use tests::SeededRng;
 
 use crate::program::{Program, REPAIRED};
@@ -101,7 +101,7 @@ enum Reachable {
 
 /// Starts a new member, and kills it as soon as it has a log.
 async fn begin_to_join(member: &mut Member, reachable: Reachable) -> anyhow::Result<()> {
-    let elsewhere = test_support::Port::reserve()?;
+    let elsewhere = harness::test_support::Port::reserve()?;
     if reachable == Reachable::No {
         member.set_flag(&format!("--listen-peer-urls=http://{}", elsewhere.address()));
     }

@@ -27,7 +27,7 @@ use crate::program::Program;
 pub(crate) use errors::is_outage;
 pub(crate) use leases::TTL;
 use session::Session;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 
 /// The maximum calls per second of one client.
 const CLIENT_RATE: u32 = 50;

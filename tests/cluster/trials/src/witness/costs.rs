@@ -12,7 +12,7 @@ use cluster_tests::Client;
 use futures_util::future::try_join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-use test_support::{MetricsPage, TestCommand};
+use harness::test_support::{MetricsPage, TestCommand};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

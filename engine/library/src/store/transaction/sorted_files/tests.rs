@@ -34,9 +34,9 @@ fn random_key(rng: &mut ChaCha8Rng) -> Vec<u8> {
 
 #[test]
 fn files_agree_with_a_map_and_their_number_is_logarithmic() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let store = Store::open(&dir).unwrap();
-    for seed in test_size::seeds(0..2) {
+    for seed in harness::test_size::seeds(0..2) {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut sorted_files = SortedFiles::default();
@@ -74,7 +74,7 @@ fn files_agree_with_a_map_and_their_number_is_logarithmic() {
 
 #[test]
 fn ascending_buffers_continue_one_file_and_need_no_filter() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let store = Store::open(&dir).unwrap();
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let all =
@@ -105,7 +105,7 @@ fn ascending_buffers_continue_one_file_and_need_no_filter() {
 
 #[test]
 fn only_many_searches_in_several_files_merge_them() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let store = Store::open(&dir).unwrap();
     let mut sorted_files = SortedFiles::default();
     for number in 1..=5 {
@@ -128,7 +128,7 @@ fn only_many_searches_in_several_files_merge_them() {
 
 #[test]
 fn a_changed_byte_is_found() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let store = Store::open(&dir).unwrap();
     for value_bytes in [1000, 10_000] {
         let mut sorted_files = SortedFiles::default();
@@ -145,7 +145,7 @@ fn a_changed_byte_is_found() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_full_disk_is_no_space() {
-    let dir = test_support::memory_dir();
+    let dir = harness::test_support::memory_dir();
     let mut file = TemporaryFile::create(&Store::open(&dir).unwrap()).unwrap();
     file.file = std::fs::File::options().write(true).open("/dev/full").unwrap().into();
     assert!(matches!(file.append(b"block").and_then(|_| file.flush()), Err(Error::NoSpace { .. })));

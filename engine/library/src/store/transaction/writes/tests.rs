@@ -28,7 +28,7 @@ fn assert_same_range(writes: &Writes, model: &Model, range: &KeyRange) {
 
 #[test]
 fn writes_in_any_order_agree_with_a_map() {
-    for seed in test_size::seeds(0..3) {
+    for seed in harness::test_size::seeds(0..3) {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut keys = Vec::from_iter((0..4000).map(key_of));

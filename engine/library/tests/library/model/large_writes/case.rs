@@ -196,7 +196,7 @@ impl Case {
     fn free_all_space(&mut self) -> Result<(), String> {
         self.delete_and_compact(&(0..NUMBERS))?;
         self.store.defragment().map_err(|error| format!("defragment: {error}"))?;
-        test_support::poll(|| self.store.put("small", "value").ok()).ok_or("no put succeeds")?;
+        harness::test_support::poll(|| self.store.put("small", "value").ok()).ok_or("no put succeeds")?;
         Ok(())
     }
 

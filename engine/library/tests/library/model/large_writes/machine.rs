@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use test_support::TestCommand as _;
+use harness::test_support::TestCommand as _;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
 

@@ -22,8 +22,8 @@ use std::path::Path;
 use std::process::Command;
 
 use base::mutants::CommitFault;
-use test_size::sized;
-use test_support::{Process, TestCommand as _, child_argument, child_command, memory_dir};
+use harness::test_size::sized;
+use harness::test_support::{Process, TestCommand as _, child_argument, child_command, memory_dir};
 
 /// Begins the line of a failed check.
 const FAILED: &str = "failed check: ";
@@ -55,14 +55,14 @@ fn check_seeds(usual: std::ops::Range<u64>) {
     if !can_mount_or_skip() {
         return;
     }
-    let failed: Vec<_> = test_size::seeds(usual).filter(|seed| run(*seed, None).contains(FAILED)).collect();
+    let failed: Vec<_> = harness::test_size::seeds(usual).filter(|seed| run(*seed, None).contains(FAILED)).collect();
     assert!(failed.is_empty(), "the seeds {failed:?} have failed");
 }
 
 fn can_mount_or_skip() -> bool {
     let can_mount = in_own_namespace().arg("true").status().is_ok_and(|status| status.success());
     if !can_mount {
-        test_size::skip("a tmpfs needs `unshare --map-root-user --mount`");
+        harness::test_size::skip("a tmpfs needs `unshare --map-root-user --mount`");
     }
     can_mount
 }

@@ -1,10 +1,11 @@
 //! Power cuts, failed operations, a full disk and a corrupt meta page.
 
-use fake_disk::{DATABASE, Fault, Note, Op, Sampling, crash_points};
+use harness::test_size;
+use harness::fake_disk::{DATABASE, Fault, Note, Op, Sampling, crash_points};
 use base::mutants::ExclusiveFault;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::*;
 

@@ -1,5 +1,6 @@
 //! The end of a lease whose deletions do not fit into memory.
 
+use harness::fake_disk;
 use super::*;
 
 const KEYS: u64 = 3000;

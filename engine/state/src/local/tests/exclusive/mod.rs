@@ -8,8 +8,8 @@ mod waiting;
 use std::collections::BTreeMap;
 
 use engine::{KeyRange, View};
-use fake_disk::{Disk, Image};
-use test_support::memory_dir;
+use harness::fake_disk::{Disk, Image};
+use harness::test_support::memory_dir;
 
 use super::*;
 use crate::local::{Exclusive, KeyWriter};

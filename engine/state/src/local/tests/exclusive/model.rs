@@ -3,10 +3,10 @@
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use engine::End;
-use fake_disk::{DATABASE, Op};
+use harness::fake_disk::{DATABASE, Op};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::*;
 use crate::kv::Operation;
@@ -53,7 +53,7 @@ fn start_maintenance(rng: &mut ChaCha8Rng, member: &LocalMember, revision: i64) 
 
 #[test]
 fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
-    for seed in test_size::seeds(0..sized(6, 60)) {
+    for seed in harness::test_size::seeds(0..sized(6, 60)) {
         println!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let disk = Disk::new(Image::default());

@@ -9,7 +9,7 @@ use api::etcdserverpb::*;
 use cluster_tests::{Role, eventually};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use test_support::{Port, TestCommand, http};
+use harness::test_support::{Port, TestCommand, http};
 use tonic::Code;
 
 use super::super::round_trips::put_v2_key;

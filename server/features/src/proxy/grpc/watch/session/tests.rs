@@ -1,6 +1,7 @@
 //! Random schedules against a model of a member. Clients come, stall and leave, members fail and lag, history is
 //! compacted, and confirmations overtake other responses as they do in etcd. Each client checks what it receives.
 
+use harness::test_size;
 use net::front;
 use std::task::Waker;
 
@@ -9,7 +10,7 @@ use api::mvccpb::{Event, KeyValue};
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use test_size::sized;
+use harness::test_size::sized;
 
 use super::super::outbox::Next;
 use super::*;

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use signal_hook::consts::{SIGBUS, SIGXFSZ};
 
-use crate::{Process, TIMEOUT, TestCommand, poll, wait_until};
+use crate::test_support::{Process, TIMEOUT, TestCommand, poll, wait_until};
 
 const ARGUMENT: &str = "GRAVEN_TEST_CHILD";
 const BEGIN: &str = "\nthe body begins\n";
@@ -26,7 +26,7 @@ pub fn child_command(test: &str, argument: impl AsRef<OsStr>) -> Command {
     command
         .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(ARGUMENT, argument)
-        .env("GRAVEN_TEST_CORES", crate::cores().to_string());
+        .env("GRAVEN_TEST_CORES", crate::test_support::cores().to_string());
     command
 }
 

@@ -5,7 +5,7 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest,
     RangeRequest, RangeResponse, WatchCreateRequest,
 };
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;

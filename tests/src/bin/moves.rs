@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
-use test_support::{Server, ServerBuilder, TestCommand};
+use harness::test_support::{Server, ServerBuilder, TestCommand};
 use tests::twin::{difference, populate};
 use tests::{VisibleState, enable_auth, visible_state};
 
@@ -22,7 +22,7 @@ struct Flags {
     #[arg(required = true, num_args = 2)]
     etcds: Vec<String>,
     /// Determines every request. The default is `GRAVEN_SEED`, if that is set.
-    #[arg(long, default_value_t = test_size::seed(11))]
+    #[arg(long, default_value_t = harness::test_size::seed(11))]
     seed: u64,
     /// The number of requests before each move.
     #[arg(long, env = "GRAVEN_MOVES_REQUESTS", default_value_t = 600)]

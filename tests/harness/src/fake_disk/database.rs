@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use engine::{Map, OsFile};
 use rustix::io::Errno;
 
-use crate::{DATABASE, Disk, Op};
+use crate::fake_disk::{DATABASE, Disk, Op};
 
 /// An anonymous file in memory.
 pub fn memory_file() -> std::fs::File {

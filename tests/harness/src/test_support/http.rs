@@ -6,7 +6,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
-use crate::TIMEOUT;
+use crate::test_support::TIMEOUT;
 
 /// An HTTP response.
 #[derive(Debug)]

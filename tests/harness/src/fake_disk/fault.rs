@@ -1,6 +1,6 @@
 //! Injected faults: which operation fails, and how.
 
-use crate::{DATABASE, Op};
+use crate::fake_disk::{DATABASE, Op};
 
 /// How an operation fails. Where a variant does not mention an operation, that operation succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

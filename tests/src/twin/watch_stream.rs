@@ -11,7 +11,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::{Event, event};
 use bytes::Bytes;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::{Port, Process, TestCommand};
+use crate::test_support::{Port, Process, TestCommand};
 
 /// Graven and etcd both log one of these when the proxy accepts clients.
 const READY: [&str; 2] = ["started gRPC proxy", "ready to proxy client requests"];

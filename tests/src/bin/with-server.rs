@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use clap::Parser;
-use test_support::{Proxy, Server, TestCommand};
+use harness::test_support::{Proxy, Server, TestCommand};
 
 #[derive(Parser)]
 #[command(about)]

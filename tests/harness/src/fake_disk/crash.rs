@@ -6,8 +6,8 @@
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use crate::device::{Device, Unit};
-use crate::{Image, Note, Op};
+use crate::fake_disk::device::{Device, Unit};
+use crate::fake_disk::{Image, Note, Op};
 
 /// How many subsets of the pending changes [`CrashPoint::images`] tries.
 #[derive(Clone, Copy, Debug)]

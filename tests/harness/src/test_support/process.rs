@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 
-use crate::{TIMEOUT, poll};
+use crate::test_support::{TIMEOUT, poll};
 
 /// A child process whose stdout and stderr go to a log file. It is killed when dropped.
 #[derive(Debug)]

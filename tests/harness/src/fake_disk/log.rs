@@ -5,8 +5,8 @@ use std::path::Path;
 
 use wal::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, Overwriting, UnsyncedFile};
 
-use crate::database::aligned;
-use crate::{Disk, DiskFile, Op};
+use crate::fake_disk::database::aligned;
+use crate::fake_disk::{Disk, DiskFile, Op};
 
 fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Value, json};
-use test_support::http;
+use harness::test_support::http;
 
 use super::step::{Compared, Step, Summary};
 

@@ -12,7 +12,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use prost::Message;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 
 use super::endpoint::Target;
 use super::run::{Options, Report};

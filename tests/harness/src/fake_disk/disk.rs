@@ -9,9 +9,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::io::Errno;
 
-use crate::device::{Device, random_chance};
-use crate::fault::Injector;
-use crate::{DATABASE, Fault, Image, Note, Op, SECTOR};
+use crate::fake_disk::device::{Device, random_chance};
+use crate::fake_disk::fault::Injector;
+use crate::fake_disk::{DATABASE, Fault, Image, Note, Op, SECTOR};
 
 /// Properties of a disk that a test can change at any time, with [`Disk::configure`].
 #[derive(Clone, Debug, Default)]
@@ -62,7 +62,7 @@ impl Disk {
         Disk::from_state(State { device: Device::new(image.clone()), cache: image, ..State::default() })
     }
 
-    /// Like [`Disk::new`], and keeps a journal for [`crate::crash_points`].
+    /// Like [`Disk::new`], and keeps a journal for [`crate::fake_disk::crash_points`].
     pub fn recording(image: Image) -> Disk {
         let disk = Disk::new(image);
         disk.lock().journal = Some(Vec::new());

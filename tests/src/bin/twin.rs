@@ -14,7 +14,7 @@ struct Flags {
     /// HOST:PORT of the server under test, freshly started.
     subject: String,
     /// Determines every request. The default is `GRAVEN_SEED`, if that is set.
-    #[arg(long, default_value_t = test_size::seed(9))]
+    #[arg(long, default_value_t = harness::test_size::seed(9))]
     seed: u64,
     #[arg(long, env = "GRAVEN_TWIN_REQUESTS", default_value_t = 8000)]
     requests: usize,

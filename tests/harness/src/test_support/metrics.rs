@@ -3,7 +3,7 @@
 use std::io;
 use std::net::ToSocketAddrs;
 
-use crate::http;
+use crate::test_support::http;
 
 /// The text of a page of metrics.
 #[derive(Debug)]

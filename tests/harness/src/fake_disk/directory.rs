@@ -17,7 +17,7 @@ use base::files::{Disk, OsDisk};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use crate::{DATABASE, Image, Note, Op, crash_points};
+use crate::fake_disk::{DATABASE, Image, Note, Op, crash_points};
 
 const SEED: u64 = 1;
 const MAX_STATES_PER_CUT: usize = 1024;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use crate::{DATABASE, Image, Op, SECTOR};
+use crate::fake_disk::{DATABASE, Image, Op, SECTOR};
 
 /// A change that reaches the device atomically.
 #[derive(Clone)]

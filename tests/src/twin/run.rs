@@ -11,7 +11,7 @@ use api::etcdserverpb::{
     WatchCreateRequest, WatchResponse,
 };
 use api::mvccpb::Event;
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 
 use super::compare::{difference, mask, mask_omitted_leases};
 use super::endpoint::Endpoint;

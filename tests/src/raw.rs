@@ -1,7 +1,7 @@
 //! Calls any gRPC method with pre-encoded bytes.
 
 use bytes::{Buf, BufMut, Bytes};
-use test_support::TIMEOUT;
+use harness::test_support::TIMEOUT;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;

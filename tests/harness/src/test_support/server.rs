@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use tempfile::TempDir;
 
-use crate::conditions::SEGMENT_BYTES;
-use crate::{Port, Process, Storage, TestCommand, Timers, server_binary};
+use crate::test_support::conditions::SEGMENT_BYTES;
+use crate::test_support::{Port, Process, Storage, TestCommand, Timers, server_binary};
 
 /// Graven and etcd both log this when they accept clients.
 const READY: &str = "ready to serve client requests";
