@@ -11,7 +11,7 @@ from posixpath import dirname, join, normpath
 
 ROOTS = [".ci/run", "tests/campaigns"]
 WITH_PARTS = [".ci/steps", "tests/campaigns", "tests/cluster/run", "tests/compat/run"]
-TRIALS = "tests/cluster/trials/src/main.rs"
+TRIALS = "tests/cluster/trials/main.rs"
 SHELL_FUNCTION = re.compile(r"^([\w-]+)\(\) [{(](?:([^\n]*; )[})] *$|(.*?)^[})]$)", re.MULTILINE | re.DOTALL)
 
 
