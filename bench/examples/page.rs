@@ -1,6 +1,6 @@
 //! Writes a page with every kind of block and chart, from invented data. tests/release/pages checks it in a browser.
 //!
-//! `cargo run -p graven-measure --example page -- page.html`
+//! `cargo run -p graven-bench --example page -- page.html`
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn page() -> Page {
             Fact::new("io_uring", "refused").why("The log falls back to RWF_DSYNC, a system call more for each commit.").tone(Tone::Warn),
         ],
         sections: vec![matrix(), commit(), time(), tables()],
-        footer: "Made by cargo run -p graven-measure --example page.".to_owned(),
+        footer: "Made by cargo run -p graven-bench --example page.".to_owned(),
     }
 }
 

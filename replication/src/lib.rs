@@ -90,7 +90,7 @@ mod transport;
 pub mod witness;
 
 #[cfg(test)]
-use {driver::tests::scheduler as sync, threads::Kind};
+use driver::tests::scheduler as sync;
 
 pub use driver::start_with_cores;
 pub use driver::{Driver, start, start_with};

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
-use net::resolver as _;
 use server::{
     Config, ConfigError, FlagError, Flags, Logging, Parsed, Removal, Removed, Server, ServiceManager,
 };
@@ -19,6 +18,7 @@ use base::threads::CoreCount;
 use tracing::{error, info};
 
 fn main() -> ExitCode {
+    net::resolver::use_built_in_services();
     if server::program::run_system_call_probe() {
         return ExitCode::SUCCESS;
     }

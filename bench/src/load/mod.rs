@@ -46,8 +46,8 @@ mod workload;
 
 use std::time::{Duration, SystemTime};
 
-use measure::Timeline;
-use measure::report::Page;
+use crate::measure::Timeline;
+use crate::measure::report::Page;
 
 pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,

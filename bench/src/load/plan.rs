@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::measure::{check_outputs, note};
+use crate::measure::{check_outputs};
 
 use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments, TxnMixedArguments};
 use super::keys::{Distribution, KeyFormat};

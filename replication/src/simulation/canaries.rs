@@ -16,7 +16,7 @@ fn found(seed: u64, planted: Planted) -> bool {
 
 #[test]
 fn detects_acknowledgments_before_durability() {
-    let seeds = 0..test_size::sized(2, 20);
+    let seeds = 0..harness::test_size::sized(2, 20);
     let found = seeds.clone().filter(|seed| found(*seed, Planted::AckBeforeDurable)).count();
     assert!(found as u64 >= seeds.end / 2, "found with {found} of {} seeds", seeds.end);
     assert!(!self::found(0, Planted::Nothing), "a run without the fault passes");

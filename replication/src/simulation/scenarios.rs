@@ -5,7 +5,7 @@ use entries::format_v1::writer;
 use super::*;
 
 pub(super) fn seeds() -> std::ops::Range<u64> {
-    harness::test_size::seeds(0..test_size::sized(4, 40))
+    harness::test_size::seeds(0..harness::test_size::sized(4, 40))
 }
 
 fn stable_cluster(voters: u64) -> Cluster {

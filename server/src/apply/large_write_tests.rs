@@ -280,7 +280,7 @@ fn a_kill_or_a_power_cut_within_a_large_write_leaves_the_state_before_it() {
     member.apply(&delete_range());
     assert!(member.disk.database().len().unwrap() > length, "the write has spilled");
 
-    let cuts = harness::test_size::seeds(0..test_size::sized(1, 20)).map(|seed| {
+    let cuts = harness::test_size::seeds(0..harness::test_size::sized(1, 20)).map(|seed| {
         println!("seed {seed}");
         member.disk.power_cut(seed)
     });

@@ -31,7 +31,7 @@ fn s17_malformed_requests_do_not_crash_the_member() {
         let (last, others): (Vec<_>, Vec<_>) =
             Method::ALL.iter().partition(|method| **method == Method::AuthDisable);
         for &method in others.into_iter().chain(last) {
-            for _ in 0..test_size::sized(60, 300) {
+            for _ in 0..harness::test_size::sized(60, 300) {
                 let mut bytes = request(method);
                 for _ in 0..rng.random_range(1..8) {
                     let at = rng.random_range(0..=bytes.len());

@@ -147,6 +147,7 @@ impl Member {
 
 // The handles that the member shares with its state machine.
 impl Member {
+    #[cfg(test)]
     pub(crate) fn handles(&self) -> &Handles {
         &self.handles
     }

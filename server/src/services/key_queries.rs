@@ -35,21 +35,21 @@ impl Decode for KeyHistory {
 pub(super) fn search(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<SearchRequest>) -> Outcome {
     let Admitted { request, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
-        Ok(SearchResponse { header, ..console::search(contents, readable, &request, pacer).await? })
+        Ok(SearchResponse { header, ..features::console::search(contents, readable, &request, pacer).await? })
     })
 }
 
 pub(super) fn key_history(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<KeyHistory>) -> Outcome {
     let Admitted { request: KeyHistory { request, .. }, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |contents, _, pacer, header| {
-        Ok(HistoryResponse { header, ..console::history(contents, &request, pacer).await? })
+        Ok(HistoryResponse { header, ..features::console::history(contents, &request, pacer).await? })
     })
 }
 
 pub(super) fn changes(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<ChangesRequest>) -> Outcome {
     let Admitted { request, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
-        Ok(ChangesResponse { header, ..console::changes(contents, readable, &request, pacer).await? })
+        Ok(ChangesResponse { header, ..features::console::changes(contents, readable, &request, pacer).await? })
     })
 }
 
@@ -67,7 +67,7 @@ pub(super) fn deletions(
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
         Ok(DeletionsResponse {
             header,
-            ..console::deletions(contents, readable, &request, times, pacer).await?
+            ..features::console::deletions(contents, readable, &request, times, pacer).await?
         })
     })
 }

@@ -89,7 +89,7 @@ fn the_log_and_the_engine_need_neither_replication_nor_the_server() {
 #[test]
 fn the_tests_of_the_library_build_nothing_of_replication_or_the_server() {
     let crates = features(&["--package=graven", "--edges=dev"]);
-    assert!(crates.keys().any(|name| name.starts_with("graven-fake-disk ")), "the tests' crates are missing");
+    assert!(crates.keys().any(|name| name.starts_with("graven-harness ")), "the tests' crates are missing");
     let folders = crates.keys().filter_map(|name| folder_of(name.split(' ').next()?));
     let add_ons = folders.filter(|folder| folder.starts_with("replication") || folder.starts_with("server"));
     assert_eq!(Vec::from_iter(add_ons), [""; 0]);
@@ -155,9 +155,7 @@ fn overrides(profile: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn packages_are_built_without_the_exceptions_of_release() {
-    let (mut release, dist) = (overrides("release"), overrides("dist"));
-    // This crate generates files for the packages, and is not in them.
-    assert!(release.remove("graven-package.opt-level").is_some());
+    let (release, dist) = (overrides("release"), overrides("dist"));
     for name in release.keys() {
         let best = if name.ends_with(".opt-level") { "3" } else { "1" };
         assert_eq!(dist.get(name).map(String::as_str), Some(best), "{name} of the profile dist");
@@ -196,7 +194,7 @@ fn testing_only_the_server_compiles_nothing_again() {
 fn the_library_has_no_raft_async_runtime_tls_or_http_by_default() {
     let found = |package: &str| {
         let crates = features(&[package]);
-        let mut unwanted = vec!["tokio", "mio", "rustls", "ring", "http", "h2", "graven-front", "prometheus"];
+        let mut unwanted = vec!["tokio", "mio", "rustls", "ring", "http", "h2", "graven-net", "prometheus"];
         unwanted.extend(["raft", "protobuf", "slog"]);
         unwanted.retain(|name| crates.keys().any(|used| used.split(' ').next() == Some(name)));
         unwanted
@@ -214,7 +212,7 @@ fn only_the_library_computes_hashes_without_the_instructions_of_the_cpu() {
             .iter()
             .any(|(name, features)| name.starts_with("graven-engine ") && features.contains("crc32c"))
     };
-    for package in ["graven-server", "graven-ctl", "graven-state", "graven-engine"] {
+    for package in ["graven-server", "graven-tools", "graven-state", "graven-engine"] {
         assert!(has_feature(package), "{package}");
     }
     assert!(!has_feature("graven"));

@@ -115,7 +115,7 @@ fn many_starts_on_one_port_and_directory_leak_nothing() {
     in_own_process(test, &[], || {
         let (dir, port) = (memory_dir(), Port::reserve().unwrap());
         let listen = format!("--listen-client-urls=http://{}", port.address());
-        for round in 0..test_size::sized(6, 100) {
+        for round in 0..harness::test_size::sized(6, 100) {
             let server =
                 Server::start_with(with_cores([&data_dir(dir.path()), &listen, LONG_ELECTION])).unwrap();
             block_on(async {

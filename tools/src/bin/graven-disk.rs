@@ -1,7 +1,7 @@
 //! Measures whether a disk is fast enough for a control plane.
 
-use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
+    net::resolver::use_built_in_services();
     disk::main(std::env::args_os())
 }

@@ -1,7 +1,7 @@
 //! The command-line client.
 
-use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
+    net::resolver::use_built_in_services();
     tools::gravenctl(std::env::args_os())
 }

@@ -1,7 +1,7 @@
 //! The command-line tool for the files of a stopped member.
 
-use net::resolver as _;
 
 fn main() -> std::process::ExitCode {
+    net::resolver::use_built_in_services();
     tools::gravenutl(std::env::args_os())
 }

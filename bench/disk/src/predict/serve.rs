@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use bench::measure::{Error, Result, WalMethod, print_line};
-use server::{Flags, MemberConfig, Parsed, Server};
+use server::{Flags, Config, Parsed, Server};
 
 use crate::outcome::Outcome;
 
@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// The defaults of `graven`, except for free ports. Environment variables are ignored.
-fn config(arguments: &Arguments) -> Result<MemberConfig> {
+fn config(arguments: &Arguments) -> Result<Config> {
     const ANY_PORT: &str = "http://127.0.0.1:0";
     let dir = arguments.dir.to_str().ok_or_else(|| {
         Error::Usage(format!("{} is not UTF-8, which the server's flags require", arguments.dir.display()))
@@ -54,7 +54,7 @@ fn config(arguments: &Arguments) -> Result<MemberConfig> {
     let words = words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()]);
     let invalid = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server's flags: {error}"));
     match Flags::parse(words, []).map_err(|error| invalid(&error))? {
-        Parsed::Run(flags) => MemberConfig::from_flags(&flags).map_err(|error| invalid(&error)),
+        Parsed::Run(flags) => Config::from_flags(&flags).map_err(|error| invalid(&error)),
         Parsed::Help => unreachable!("no flag above requests help"),
     }
 }
@@ -67,7 +67,7 @@ mod tests {
     fn a_member_has_the_defaults_of_graven() {
         let arguments = Arguments { dir: "/nowhere/data".into(), method: wal::Method::Dsync.into() };
         let Parsed::Run(flags) = Flags::parse([], []).unwrap() else { panic!("no flag requests help") };
-        let (found, plain) = (config(&arguments).unwrap(), MemberConfig::from_flags(&flags).unwrap());
+        let (found, plain) = (config(&arguments).unwrap(), Config::from_flags(&flags).unwrap());
         let storage = &found.storage;
         assert_eq!((storage.wal_method.as_str(), &storage.data_dir), ("dsync", &arguments.dir));
         let mut adjusted = found.clone();

@@ -66,7 +66,7 @@ fn eight_processes_all_get_their_turns() {
 
 #[test]
 fn waiters_that_race_to_create_a_store_all_open_it() {
-    for round in 0..test_size::sized(12, 300) {
+    for round in 0..harness::test_size::sized(12, 300) {
         let parent = memory_dir();
         let dir = parent.path().join("new/store");
         let options = match round % 3 {

@@ -29,6 +29,8 @@ use std::time::Duration;
 use base::mutants::{DriverFault, Fault, Mutant, plant_fault};
 use harness::test_size::sized;
 
+use base::threads::Kind;
+use self::scheduler as sync;
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};
 use crate::WritePolicy;

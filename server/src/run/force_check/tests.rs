@@ -353,7 +353,7 @@ async fn send(socket: TcpListener, bytes: &'static [u8]) {
 #[test]
 fn the_probes_and_the_decision_agree_with_the_conditions_of_the_peers() {
     let sites = [Version::Tls12, Version::Tls13].map(Site::new);
-    for seed in harness::test_size::seeds(0..test_size::sized(200, 5000)) {
+    for seed in harness::test_size::seeds(0..harness::test_size::sized(200, 5000)) {
         println!("seed {seed}");
         sites[seed as usize % 2].check(seed).unwrap();
     }

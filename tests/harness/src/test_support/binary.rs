@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use anyhow::{Context, ensure};
 
-use crate::TestCommand;
+use crate::test_support::TestCommand;
 
 /// The path of `graven`, `gravenctl`, `gravenutl` or `graven-layer`.
 ///

@@ -6,8 +6,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
-use crate::threads::Kind;
-use crate::threads::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, Retry, Starter};
+use super::Kind;
+use super::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, Retry, Starter};
 
 /// After a failed start, a pool tries no further thread for this long, unless a job would have none.
 const START_BACKOFF: Duration = Duration::from_millis(10);

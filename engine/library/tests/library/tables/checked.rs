@@ -221,7 +221,7 @@ fn a_load_that_is_sorted_records_the_types_and_respects_a_record() {
 #[test]
 fn of_two_first_puts_with_different_types_one_fails() {
     let (_dir, store) = new_store(&small());
-    for round in 0..test_size::sized(20, 500) {
+    for round in 0..harness::test_size::sized(20, 500) {
         let keyspace = store.keyspace(&format!("t{round}")).unwrap();
         let unsigned = Table::<u8, u8>::new(keyspace.clone()).checked().unwrap();
         let signed = Table::<u8, i8>::new(keyspace.clone()).checked().unwrap();

@@ -132,7 +132,7 @@ fn fill(store: &Store, table: &Table<Triple, u32>, rng: &mut ChaCha8Rng) -> BTre
 
 #[test]
 fn ranges_and_prefixes_of_any_length_agree_with_a_sorted_map() {
-    for seed in harness::test_size::seeds(0..test_size::sized(2, 50)) {
+    for seed in harness::test_size::seeds(0..harness::test_size::sized(2, 50)) {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let (_dir, store) = new_store(&small());
