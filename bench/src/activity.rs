@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use base::text::{Series, metric_value};
+use serde::{Deserialize, Serialize};
 
 use crate::client::Target;
 use crate::scrape::read_metrics_within;

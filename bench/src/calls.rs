@@ -3,11 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::measure::Stop;
-
 use crate::client::{Client, Events, Failure, Method, Outcome, Until};
 use crate::error::{Error, Result};
 use crate::login::Login;
+use crate::measure::Stop;
 
 /// The longest delay before Ctrl-C is noticed while no response arrives.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,15 +1,16 @@
 //! The command line.
 
-use crate::measure;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use crate::measure::note;
 
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
+use crate::measure::note;
 use crate::recording::record;
-use crate::{cold, compare, etcd_flags, local_cluster, preset, report, server, ssd_command, storage};
+use crate::{
+    cold, compare, etcd_flags, local_cluster, measure, preset, report, server, ssd_command, storage,
+};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use clap::{Args, ValueEnum, value_parser};
-use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
 use prost::Message;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -15,6 +14,7 @@ use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Servers, Target, call_unary, log_in};
 use crate::error::{Error, Result};
 use crate::load::response;
+use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
 use crate::prefix::end_of;
 
 const PREFIX: &str = "graven-bench/cold/";

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use crate::measure::report::Page;
-use crate::measure::{Timeline, hdr_log, write_output};
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
+use crate::measure::report::Page;
+use crate::measure::{Timeline, hdr_log, write_output};
 
 pub(crate) const FORMAT: &str = "graven-bench";
 /// Incremented when an older reader would misinterpret a document.

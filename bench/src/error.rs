@@ -1,8 +1,9 @@
 //! The errors of `graven-bench`. Each message is one line with the problem and a remedy.
 
-use crate::measure;
 use std::path::Path;
 use std::process::ExitCode;
+
+use crate::measure;
 
 /// Why a measurement did not start or did not finish.
 #[derive(Debug, thiserror::Error)]

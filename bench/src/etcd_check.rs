@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::measure::Stop;
 use rustls::ClientConfig;
 
 use crate::client::{Endpoint, Target, log_in};
 use crate::error::{Error, Result};
 use crate::login::Login;
+use crate::measure::Stop;
 use crate::preset::{self, CheckConfig, Size};
 
 /// The duration of etcd's `check perf`.

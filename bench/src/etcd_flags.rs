@@ -2,10 +2,9 @@
 
 use std::ffi::OsString;
 
-use crate::measure::note;
-
 use crate::error::{Error, Result};
 use crate::etcd_defaults::{is_for_etcd, missing, value_of};
+use crate::measure::note;
 
 /// The commands that `benchmark` has too.
 const COMMANDS: [&str; 9] =

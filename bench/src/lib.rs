@@ -1,7 +1,5 @@
 //! The `graven-bench` binary, and the loads that `gravenctl` and `graven-disk` share with it.
 
-pub mod measure;
-pub mod ssd;
 mod activity;
 mod calls;
 mod cli;
@@ -16,6 +14,7 @@ mod etcd_flags;
 mod load;
 mod local_cluster;
 mod login;
+pub mod measure;
 #[cfg(feature = "testing")]
 pub mod parsers;
 mod prefix;
@@ -26,6 +25,7 @@ mod recording;
 mod report;
 mod scrape;
 mod server;
+pub mod ssd;
 mod ssd_command;
 mod stages;
 mod storage;

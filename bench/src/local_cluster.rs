@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use crate::measure::{DirOwner, Reserve, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
 
 use crate::client::Target;
 use crate::error::{Error, Result};
+use crate::measure::{DirOwner, Reserve, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
 use crate::server::{Cluster, MemberAddresses, Reaper, Server, find_program};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::measure::machine::status_bytes;
 use rustix::process::Pid;
+
+use crate::measure::machine::status_bytes;
 
 /// The resource usage of a process, or the sum over several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

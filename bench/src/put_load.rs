@@ -1,15 +1,15 @@
 //! `graven-bench put --clients N` as a library, so that `graven-disk` makes the same measurement. Connections, keys,
 //! values and all other settings are that command's defaults.
 
-use crate::measure;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Parser;
-use crate::measure::{Latencies, Progress, Stop};
 
 use crate::error::{Error, Result};
 use crate::load::{self, Ending, Kind, LoadArguments, Plan, Process};
+use crate::measure;
+use crate::measure::{Latencies, Progress, Stop};
 
 /// A closed loop of puts.
 #[derive(Clone, Copy, Debug)]

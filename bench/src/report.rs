@@ -1,14 +1,13 @@
 //! `report`: shows the results in a file that `--json` wrote.
 
-use crate::ssd;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use crate::measure::{Format, SavedReport, check_outputs_beside, read_text};
 
 use crate::document::{Document, FORMAT, VERSION, write_json, write_log, write_page};
 use crate::error::{Error, Result};
-use crate::{compare, load, preset, storage};
+use crate::measure::{Format, SavedReport, check_outputs_beside, read_text};
+use crate::{compare, load, preset, ssd, storage};
 
 /// `graven-bench report`.
 #[derive(Args, Clone, Debug)]

@@ -1,12 +1,11 @@
 //! Reads a server's metrics.
 
-use net::dial;
-use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
+use net::dial;
 use tokio_rustls::TlsConnector;
 
 use crate::client::Target;

@@ -1,13 +1,12 @@
 //! `ssd`: runs the measurement of the crate `graven-ssd`, and shows and saves its report.
 
-use crate::ssd;
-use crate::measure::print_line;
-use crate::measure::report::Page;
-use crate::ssd::Arguments;
-use crate::ssd::report::Report;
-
 use crate::document::{Document, write_json, write_page};
 use crate::error::Result;
+use crate::measure::print_line;
+use crate::measure::report::Page;
+use crate::ssd;
+use crate::ssd::Arguments;
+use crate::ssd::report::Report;
 
 /// The report is shown and saved also after Ctrl-C or an error.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {

@@ -3,9 +3,10 @@
 //! Only one core at a time runs a stage. So a stage that needs 2 us for a write allows at most 500,000 writes a second,
 //! on any number of such cores.
 
-use crate::measure::{median, units};
-use serde::{Deserialize, Serialize};
 use base::text::Series;
+use serde::{Deserialize, Serialize};
+
+use crate::measure::{median, units};
 
 const STAGE_SECONDS: &str = "graven_stage_cpu_seconds_total";
 /// The applied index. Each write is one entry.

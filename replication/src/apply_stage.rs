@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::mutants::fault;
 use entries::format_v1::BatchV1;
 use entries::{
     ConcurrentWork, Entry, EntryKind, Error, Leadership, Maintenance, MembershipChange, PREFETCH_ENTRIES,
     Position, Progress, RejectReason, ReplicatedState, Status, prefetch,
 };
-use base::mutants::fault;
 
 use crate::known_commit::KnownCommit;
 use crate::policy::MIN_PREPARED_ENTRIES;

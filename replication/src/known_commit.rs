@@ -9,8 +9,8 @@
 //! voter serves no data after a restart until it has caught up with a leader. A learner may, so it publishes only entries
 //! that its log has (`raft_core/persist.rs`).
 
-use entries::Position;
 use base::mutants::fault;
+use entries::Position;
 
 use crate::node::InitialState;
 

@@ -91,17 +91,14 @@ pub mod witness;
 
 #[cfg(test)]
 use driver::tests::scheduler as sync;
-
-pub use driver::start_with_cores;
-pub use driver::{Driver, start, start_with};
+pub use driver::{Driver, start, start_with, start_with_cores};
 pub use entries::{
-    Apply, Bootstrap, Config, Detached, Entry, EntryKind, Error, FailStop, HardState, Identity,
-    InitialMember, Inspect, LARGE_PROPOSAL_BYTES, Lag, Leadership, Limits, Log, LogOpener, LogRange,
-    LoggedChange, Maintain, Maintenance, MarkerFile, Membership, MembershipChange, MembershipKind,
-    PeerProgress, Position, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
-    Status, check_entry, decode_identity, encode_identity,
+    Apply, Bootstrap, ConcurrentWork, Config, Detached, Entry, EntryKind, Error, FailStop, HardState,
+    Identity, InitialMember, Inspect, LARGE_PROPOSAL_BYTES, Lag, Leadership, Limits, Log, LogOpener,
+    LogRange, LoggedChange, Maintain, Maintenance, MarkerFile, Membership, MembershipChange, MembershipKind,
+    PeerProgress, Position, Prepared, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots,
+    SpaceEffect, Status, check_entry, decode_identity, encode_identity,
 };
-pub use entries::{ConcurrentWork, Prepared};
 pub use node::ready::{Output, Persist};
 pub use node::validate::DropReason;
 pub use node::{InitialState, Node, NodeConfig, Placement};
@@ -114,5 +111,4 @@ pub use read_index::ReadIndexResult;
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
 pub use stepper::Stepper;
 pub use storage::job::LogWrite;
-pub use transport::{DiskCatchUp, Flush};
-pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};
+pub use transport::{DiskCatchUp, Flush, Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -28,8 +28,8 @@ pub(crate) mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use entries::{Entry, Error, HardState, Leadership, LogRange, Membership, MembershipChange, Position};
 use base::mutants::fault;
+use entries::{Entry, Error, HardState, Leadership, LogRange, Membership, MembershipChange, Position};
 
 use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};

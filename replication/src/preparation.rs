@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
-use entries::{ConcurrentWork, Entry, Position, Prepared};
 use base::mutants::fault;
+use entries::{ConcurrentWork, Entry, Position, Prepared};
 
 use crate::sync::{Mutex, MutexGuard};
 

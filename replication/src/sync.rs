@@ -6,8 +6,8 @@ pub(crate) use std::sync::{Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, Thread, current, park_timeout};
 use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
 pub(crate) use base::threads::{Pool as ThreadPool, spawn};
+use rustix::time::{ClockId, clock_gettime};
 
 #[inline]
 pub(crate) fn now() -> Instant {

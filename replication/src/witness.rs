@@ -33,9 +33,9 @@
 //!
 //! While a leader is alone, nobody can be elected without its vote. So its reads need neither a clock nor the record.
 
+use base::mutants::fault;
 use entries::Position;
 pub use entries::witness::{FORCED_REMOVAL, WitnessStatus, is_witness, witness_id};
-use base::mutants::fault;
 
 /// The part of the stored record that raft uses. The member ID 0 means nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

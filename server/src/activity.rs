@@ -16,8 +16,8 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use base::mutants::fault;
-use tokio::sync::Notify;
 use features::usage::wall_ms;
+use tokio::sync::Notify;
 
 /// A member is idle after one to two of these without activity. At higher rates no request pays for a wake-up.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(1);

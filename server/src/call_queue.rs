@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
-use net::front::grpc::CallId;
 use base::threads::{JobQueue, Pool, lock};
+use net::front::grpc::CallId;
 
 /// Stands for a connection in the jobs that belong to no call.
 const NO_CONNECTION: u64 = u64::MAX;

@@ -3,8 +3,8 @@
 //! A member without free descriptors cannot create the next log segment. It then waits as on a full disk, and clients
 //! must not be able to cause that.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use base::threads::CoreCount;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Reserved for log segments, the database, outgoing connections, and connections that are being rejected.
 const RESERVED: u64 = 64;

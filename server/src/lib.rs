@@ -48,23 +48,21 @@ mod version;
 mod wal_method;
 mod witness_handle;
 
-use net::listen::os_error;
-use member::running::Member;
-use state::memory;
-
 pub use arch::unsupported_arch;
-pub use config::flag_table;
 pub use config::{
-    Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, ClusterOptions, ConfigError,
-    ConfigNote, FeatureGate, FlagError, Flags, HttpOptions, InitialCluster, InitialMember, JwtOptions,
-    Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed, Rotation, SHADOWED, Security, SelfSigned,
-    SlowThresholds, Tls, help,
+    Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Clients as ClientConfig,
+    Cluster as ClusterConfig, ClusterOptions, Config, ConfigError, ConfigNote, FeatureGate, FlagError, Flags,
+    HttpOptions, InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging,
+    MemberSource, Parsed, Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, Storage as StorageConfig,
+    Tls, flag_table, help,
 };
-pub use config::{Clients as ClientConfig, Cluster as ClusterConfig, Config, Storage as StorageConfig};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
+use member::running::Member;
+use net::listen::os_error;
 pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
 pub use state::data_dir::{DataDir, DataDirError};
+use state::memory;
 pub use systemd::{LivenessProbe, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};
 

@@ -1,20 +1,20 @@
 //! `graven`: one member, or a proxy.
 
-use features::proxy;
-use server_base::allocator;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
+use base::threads::CoreCount;
+use features::proxy;
 use server::{
     Config, ConfigError, FlagError, Flags, Logging, Parsed, Removal, Removed, Server, ServiceManager,
 };
+use server_base::allocator;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
-use base::threads::CoreCount;
 use tracing::{error, info};
 
 fn main() -> ExitCode {

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::MemberFacts;
 use api::graven::MemberRecord;
-use features::diagnosis::{PeerProbe, PeerState, ReplicaState};
 use base::mutants::fault;
+use features::diagnosis::{PeerProbe, PeerState, ReplicaState};
 use peers::{Client, Contact, Request, Response};
 use prost::Message as _;
+use server_base::admin_api::gravenpb::MemberFacts;
 use tokio::task::JoinHandle;
 
 /// The path of a member's facts on its peer URLs. etcd does not have it.

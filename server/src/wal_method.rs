@@ -3,13 +3,13 @@
 //! A measurement takes a quarter of a second, which is long for a restart. So the result is cached for the device and
 //! kernel, in a file that may be deleted.
 
-use base::files;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Instant;
 
+use base::files;
 use prometheus::GaugeVec;
 use state::wal_method::{automatic, cache_text, cached, explicit};
 use tracing::{info, warn};

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
+use features::witness::Problem;
 use replication::PeerInbox;
 use replication::witness::{Operation, Request, Response};
 use state::apply::Received;
-use base::threads::lock;
 use tokio::sync::Notify;
-use features::witness::Problem;
 
 /// A slower store leaves too little margin below the timeout of a request.
 pub(crate) const MAX_LATENCY: Duration = Duration::from_millis(2500);

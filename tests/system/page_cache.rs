@@ -13,8 +13,8 @@ use api::etcdserverpb::{
     WatchCreateRequest, WatchRequest, request_op,
 };
 use bytes::Bytes;
-use rustix::fs::{Advice, fadvise};
 use harness::test_support::{MetricsPage, Server, incompressible, server_binary, wait_until};
+use rustix::fs::{Advice, fadvise};
 use tests::Clients;
 use tonic::codegen::tokio_stream;
 

@@ -2,10 +2,9 @@
 //! (`tests/log/handoff.rs`).
 
 use std::sync::PoisonError;
-use std::time::Duration;
-
 pub(crate) use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::JoinHandle;
+use std::time::Duration;
 
 pub(crate) use base::threads::Starter;
 

@@ -1,9 +1,8 @@
 //! One durable write, which runs without access to the log.
 
-use std::io;
-use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{io, mem};
 
 use base::mutants::fault;
 

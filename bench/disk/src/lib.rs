@@ -13,7 +13,6 @@
 //!
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
-pub mod honesty;
 mod arguments;
 mod check;
 mod cluster;
@@ -25,6 +24,7 @@ mod endurance;
 mod endure;
 mod endure_banner;
 mod environment;
+pub mod honesty;
 mod matrix;
 mod member_calls;
 mod neighbors;
@@ -42,16 +42,17 @@ mod terminal;
 mod verdict;
 mod watch;
 
-use bench::measure;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use arguments::{Cli, Command};
+use bench::measure;
+use bench::measure::note;
 use clap::{CommandFactory, Parser};
 use document::Fitness;
-use crate::honesty::Judgment;
-use bench::measure::note;
 use outcome::Outcome;
+
+use crate::honesty::Judgment;
 
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use engine::{File as _, OsFile};
 use bench::measure::{BLOCK, Error, Result};
+use engine::{File as _, OsFile};
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 

@@ -1,7 +1,8 @@
 //! Exit codes.
 
-use bench::measure;
 use std::process::ExitCode;
+
+use bench::measure;
 
 /// The shell's exit code for SIGINT.
 const INTERRUPTED: u8 = 130;

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use clap::Args;
 use bench::measure::report::{Block, Fact, Page, Section};
 use bench::measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
+use clap::Args;
 
 use super::document::Document;
 use super::outcome::Outcome;

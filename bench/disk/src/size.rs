@@ -5,15 +5,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use clap::{Args, value_parser};
-use crate::honesty::Durability;
 use bench::measure::{
     Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Storage, Table,
     WorkDir, free_bytes, guard, note, parse_duration, print_line, public_path, units,
 };
+use clap::{Args, value_parser};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::honesty::Durability;
 use crate::member_calls;
 use crate::outcome::Outcome;
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
-use crate::measure::check_outputs_beside;
 
 use super::command::{Command, check_dir, make_names_unique};
 use super::cores::Cores;
@@ -16,6 +15,7 @@ use crate::load::{
     Kind, OPEN_CLIENTS, ReadOptions, STAMP_BYTES, ValueSizes, WatchOptions, parse_duration,
     parse_duration_or_zero, rate,
 };
+use crate::measure::check_outputs_beside;
 
 pub(super) const KEY_BYTES: usize = 16;
 /// The connections of an open loop to each member that gets requests.

@@ -12,7 +12,6 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, StatusRequest,
     StatusResponse,
 };
-use crate::measure::{Stop, Table, median, units};
 use serde::{Deserialize, Serialize};
 
 use super::disks::Disks;
@@ -22,6 +21,7 @@ use super::placement::all_except;
 use crate::client::Method;
 use crate::error::{Error, Result};
 use crate::load::{self, LIVE_BYTES, WRITTEN_BYTES};
+use crate::measure::{Stop, Table, median, units};
 use crate::preset::slow_call;
 use crate::process::usage_of_all;
 use crate::server::{Cluster, Relay};

@@ -6,12 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::measure::machine::{Counters, Device, Machine, WriteCache};
-use crate::measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, guard};
-
 use super::arguments::Arguments;
 use super::layer::Layer;
 use crate::error::{Error, Result};
+use crate::measure::machine::{Counters, Device, Machine, WriteCache};
+use crate::measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, guard};
 use crate::server::find_program;
 
 /// The size of the file for baseline probes.

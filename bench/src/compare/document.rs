@@ -1,7 +1,5 @@
 //! The results of a comparison as JSON. The table and the HTML page are rendered from it.
 
-use crate::measure::machine::Machine;
-use crate::measure::{Latencies, Probe, Timeline, median};
 use serde::{Deserialize, Serialize};
 
 use super::bytes::ReplayBytes;
@@ -10,6 +8,8 @@ use super::maintenance::Beside;
 use super::parity::{Durability, ParitySample, Verdict};
 use crate::activity::Activity;
 use crate::load::{Ending, FailureCount, Limit, Results};
+use crate::measure::machine::Machine;
+use crate::measure::{Latencies, Probe, Timeline, median};
 use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "compare";

@@ -6,7 +6,6 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
-use crate::measure::{Stop, Table, median, units};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +14,7 @@ use super::document::Document;
 use super::placement::all_except;
 use crate::client::{Client, Events, Method, Outcome, Until, call_unary};
 use crate::error::{Error, Result};
+use crate::measure::{Stop, Table, median, units};
 use crate::server::Cluster;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);

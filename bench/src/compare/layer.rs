@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::measure::machine::Counters;
-use crate::measure::{PanicCleanup, Stop};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::error::{Error, Result};
+use crate::measure::machine::Counters;
+use crate::measure::{PanicCleanup, Stop};
 
 /// The file in the root of a mount that takes settings and shows counters.
 const CONTROL_FILE: &str = ".layer";

@@ -39,16 +39,15 @@ use command::{Command, check_dir};
 use disks::Disks;
 pub(crate) use document::{Document, KIND};
 use document::{Load, RoundResult, Sample, Server, Settings, load_of};
-use crate::measure::machine::WriteCache;
-use crate::measure::report::Page;
-use crate::measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, guard, median, units};
-use crate::measure::{note, print_line};
 use placement::ClientsAt;
 use rounds::{Rounds, Version};
 
 use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
 use crate::error::{Error, Result};
 use crate::load::{Ending, ReplayLoad};
+use crate::measure::machine::WriteCache;
+use crate::measure::report::Page;
+use crate::measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, guard, median, note, print_line, units};
 use crate::recording::Recording;
 use crate::server::Reaper;
 

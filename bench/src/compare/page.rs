@@ -1,13 +1,12 @@
 //! The HTML page of a comparison.
 
+use super::document::{Document, KindLatency, Load, Server};
+use super::{bytes, failover, maintenance, sustained, table};
 use crate::measure::report::{
     Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load as Point, Page, Percentiles, Scale,
     Section, Verdict,
 };
 use crate::measure::{Tone, units};
-
-use super::document::{Document, KindLatency, Load, Server};
-use super::{bytes, failover, maintenance, sustained, table};
 
 /// A page with the ratios, the charts and the conditions of the measurement.
 pub(super) fn page(document: &Document) -> Page {

@@ -10,8 +10,9 @@
 //! not counted, the verdict is "unknown". Without a block device (tmpfs, network storage), latency can only disprove
 //! durability: no server syncs faster than its storage.
 
-use crate::measure::machine::{Counters, WriteCache};
 use serde::{Deserialize, Serialize};
+
+use crate::measure::machine::{Counters, WriteCache};
 
 /// The device operations per put that count as durable. Less than 1, because the block layer merges concurrent flushes.
 const MIN_OPS_PER_PUT: f64 = 0.8;

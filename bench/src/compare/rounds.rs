@@ -1,15 +1,11 @@
 //! One server's turn in a round: probe, start, parity check, loads, stop, probe.
 
-use crate::measure;
 use std::cell::Cell;
 use std::path::Path;
 use std::process;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use crate::measure::machine::Counters;
-use crate::measure::{Progress, Stop};
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::bytes::{Meter, ReplayBytes};
@@ -27,6 +23,9 @@ use crate::calls::drive;
 use crate::client::{Client, Target};
 use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, Ending, KeyFormat, Kind, Pace, Plan, ReplayLoad};
+use crate::measure;
+use crate::measure::machine::Counters;
+use crate::measure::{Progress, Stop};
 use crate::process::{ContextSwitches, usage_of_all};
 use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
 

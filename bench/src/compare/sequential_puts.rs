@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use api::etcdserverpb::PutRequest;
-use crate::measure::Latencies;
 use prost::Message;
 
 use crate::calls::{CallResult, CallSource, NextCall};
 use crate::client::Method;
 use crate::error::Result;
+use crate::measure::Latencies;
 
 /// Sends one put at a time until a deadline.
 pub(super) struct SequentialPuts {

@@ -4,12 +4,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use api::etcdserverpb::{CompactionRequest, CompactionResponse, StatusRequest, StatusResponse};
-use crate::measure::{Table, Timeline, median, units};
 
 use super::document::Document;
 use super::table::{each, name_of};
 use crate::client::{Method, Target};
 use crate::error::Result;
+use crate::measure::{Table, Timeline, median, units};
 use crate::preset::slow_call;
 
 /// Enough for the keys and for the history between two compactions at a million puts a second.

@@ -1,11 +1,10 @@
 //! The tables of a comparison, for the terminal and the HTML page.
 
-use crate::measure::{Align, Cell, Table, Tone, units};
-
 use super::document::{Document, KINDS, KindLatency, Load, Server};
 use super::parity::Verdict;
 use crate::activity::Activity;
 use crate::load::Ending;
+use crate::measure::{Align, Cell, Table, Tone, units};
 
 const SWITCHES: &str = "context switches per request";
 

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-pub(crate) use crate::measure::{parse_duration, parse_duration_or_zero};
 
 use super::keys::{Distribution, KeyFormat};
 use super::part::{Part, parse_time};
 use super::values::ValueSizes;
 use crate::client::Servers;
+pub(crate) use crate::measure::{parse_duration, parse_duration_or_zero};
 
 /// The flags of one load, followed by the shared ones.
 #[derive(Args, Clone, Debug)]

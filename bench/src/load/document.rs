@@ -3,8 +3,6 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::measure::machine::Machine;
-use crate::measure::{Latencies, Summary, Timeline, units};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::driver::Ending;
@@ -17,6 +15,8 @@ use super::snapshot::SnapshotPart;
 use super::stats::{EMPTY_READS, Stats, Streamed};
 use crate::activity::{Activity, ActivityMeter};
 use crate::document::{FORMAT, VERSION};
+use crate::measure::machine::Machine;
+use crate::measure::{Latencies, Summary, Timeline, units};
 use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "load";

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::measure::Stop;
-
 use super::keys::Distribution;
 use super::plan::Plan;
 use super::workload::{Put, RequestSource, Workload as _};
 use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 
 const CLIENTS: usize = 256;
 /// The fill fails if the server rejects all puts for this long.

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use crate::measure::units;
 use serde_json::{Value, json};
 
 use super::document::{Count, Document, Ending, Settings};
 use super::limit::Limit;
 use super::part::Part;
 use crate::error::{Error, Result};
+use crate::measure::units;
 
 /// With a larger difference between the starts, the seconds of two timelines are mostly not the same.
 const MAX_START_DIFFERENCE_SECONDS: f64 = 0.5;

@@ -3,11 +3,11 @@
 //! CPU time is checked before the disk: with group commit, a sync is in flight most of the time even if the disk could
 //! take much larger ones.
 
-use crate::measure::units::{bytes, micros, number, percent};
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;
 use super::plan::{Kind, OPEN_CLIENTS};
+use crate::measure::units::{bytes, micros, number, percent};
 
 /// From this utilization on, a thread, a machine or a disk is saturated.
 const SATURATED: f64 = 0.8;

@@ -46,9 +46,6 @@ mod workload;
 
 use std::time::{Duration, SystemTime};
 
-use crate::measure::Timeline;
-use crate::measure::report::Page;
-
 pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
     parse_duration, parse_duration_or_zero, rate,
@@ -77,6 +74,9 @@ pub(crate) use watching::{
     STAMP_BYTES, WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions,
 };
 pub(crate) use workload::ReadOptions;
+
+use crate::measure::Timeline;
+use crate::measure::report::Page;
 
 impl crate::document::Document for Document {
     fn print(&self) {

@@ -1,13 +1,12 @@
 //! The HTML page of a load.
 
+use super::document::{Document, Ending};
+use super::plan::Kind;
+use super::table;
 use crate::measure::report::{
     Block, Curve, Fact, Figure, HeatMap, Line, Lines, Page, Percentiles, Section, Verdict,
 };
 use crate::measure::{Align, Table, Timeline, Tone, units};
-
-use super::document::{Document, Ending};
-use super::plan::Kind;
-use super::table;
 
 /// A page with the key results, the percentiles, and their course over time.
 pub(super) fn page(document: &Document) -> Page {

@@ -4,10 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use crate::measure::units;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::measure::units;
 
 const MAX_PARTS: u64 = 1000;
 const MAX_WAIT: Duration = Duration::from_secs(3600);

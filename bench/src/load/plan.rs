@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::measure::{check_outputs};
-
 use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments, TxnMixedArguments};
 use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
@@ -23,6 +21,7 @@ use super::watching::WatchOptions;
 use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
+use crate::measure::check_outputs;
 use crate::prefix;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.

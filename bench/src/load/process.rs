@@ -1,8 +1,8 @@
 //! Monitors the server's process during a load.
 
 use crate::error::{Error, Result};
-use crate::process::{self, Usage};
 use crate::measure::note;
+use crate::process::{self, Usage};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process {

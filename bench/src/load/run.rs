@@ -5,8 +5,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
-
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{Driver, ThreadResult, ThreadShare};
 use super::fill::fill;
@@ -31,6 +29,7 @@ use crate::activity::ActivityMeter;
 use crate::client::{Client, find_leader, identify_cluster, log_in};
 use crate::document::{Document as _, write_json, write_log, write_page};
 use crate::error::{Error, Result};
+use crate::measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
 
 /// How often the server's process is sampled.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,11 +5,11 @@
 
 use std::time::Instant;
 
-use crate::measure::Arrivals;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::plan::Pace;
+use crate::measure::Arrivals;
 
 /// The start times that all threads share.
 #[derive(Clone, Copy, Debug)]

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::measure::report::{Figure, Line, Lines, Scale, Section, Threshold};
-use crate::measure::{Align, Table, units};
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;
 use super::limit::Limit;
 use super::plan::{End, Pace, Plan};
 use crate::error::Result;
+use crate::measure::report::{Figure, Line, Lines, Scale, Section, Threshold};
+use crate::measure::{Align, Table, units};
 
 pub(super) const FIRST_RATE: f64 = 1000.0;
 pub(super) const STEP_DURATION: Duration = Duration::from_secs(3);

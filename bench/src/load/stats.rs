@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::measure::{Latencies, Timeline};
-
 use super::limit::ThreadUsage;
 use super::live::LiveLatencies;
+use crate::measure::{Latencies, Timeline};
 
 /// Failures are counted by message. This limits the distinct messages, which the server controls.
 const MAX_FAILURE_TEXTS: usize = 50;

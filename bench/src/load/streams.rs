@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::measure::Stop;
-
 use super::schedule::Clock;
 use super::stats::Stats;
 use super::workload::Violation;
 use crate::client::Client;
 use crate::error::Result;
+use crate::measure::Stop;
 
 /// This bit marks the tags of streams. Other tags are client indexes.
 pub(super) const STREAM_TAG: u64 = 1 << 63;

@@ -1,10 +1,9 @@
 //! Prints the results of a load.
 
-use crate::measure::{Align, Latencies, Table, print_line, units};
-
 use super::document::{Count, Document, Results, Settings, Verified};
 use super::plan::Kind;
 use crate::activity::Activity;
+use crate::measure::{Align, Latencies, Table, print_line, units};
 
 /// A table with one row per kind of request and one column per percentile.
 pub(super) fn latencies(results: &Results) -> Table {

@@ -1,11 +1,10 @@
 //! Checks that run before anything is written.
 
-use base::files;
-use std::fs;
-use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
+use std::{fs, io};
 
+use base::files;
 use rustix::fs::Access;
 
 use crate::measure::error::Result;

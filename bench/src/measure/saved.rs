@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use base::text::Encoding;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use base::text::Encoding;
 
 use crate::measure::error::{Error, Result};
 

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use crate::measure::check_outputs;
 
 use super::config::CheckConfig;
 use super::document::Document;
@@ -12,6 +11,7 @@ use crate::activity::ActivityMeter;
 use crate::client::{Servers, log_in};
 use crate::document::{write_json, write_page};
 use crate::error::{Error, Result};
+use crate::measure::check_outputs;
 
 /// A cluster size, as etcd names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -4,7 +4,6 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, DeleteRangeRequest,
     DeleteRangeResponse, RangeRequest, RangeResponse,
 };
-use crate::measure::{PanicCleanup, Stop, print_line};
 use prost::Message;
 
 use super::config::CheckConfig;
@@ -12,6 +11,7 @@ use crate::calls::{CallResult, CallSource, NextCall, drive_with_login};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::login::Login;
+use crate::measure::{PanicCleanup, Stop, print_line};
 use crate::prefix::end_of;
 
 /// Fails if the prefix has a key.

@@ -2,8 +2,6 @@
 
 use std::time::SystemTime;
 
-use crate::measure::{Progress, Stop, note, print_line};
-
 use super::arguments::{Datascale, DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::config::CheckConfig;
@@ -13,6 +11,7 @@ use super::puts::{Pace, Puts};
 use crate::calls::drive_with_login;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::measure::{Progress, Stop, note, print_line};
 
 /// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (512, 512);

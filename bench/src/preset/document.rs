@@ -2,14 +2,13 @@
 
 use std::time::SystemTime;
 
-use crate::measure::machine::Machine;
-use crate::measure::print_line;
-use crate::measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
-use crate::measure::{Latencies, Table, Tone, units};
 use serde::{Deserialize, Serialize};
 
 use crate::document::{self, FORMAT, VERSION};
 use crate::load::{FailureCount, Server};
+use crate::measure::machine::Machine;
+use crate::measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
+use crate::measure::{Latencies, Table, Tone, print_line, units};
 
 pub(crate) const PERF: &str = "perf";
 pub(crate) const DATASCALE: &str = "datascale";

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::measure::{Progress, Stop, note, print_line};
-
 use super::arguments::{Perf, PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::config::CheckConfig;
@@ -12,6 +10,7 @@ use super::puts::{Pace, PutStats, Puts};
 use crate::calls::drive_with_login;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::measure::{Progress, Stop, note, print_line};
 
 /// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (256, 1024);

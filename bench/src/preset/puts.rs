@@ -1,11 +1,9 @@
 //! The puts of both checks: random fixed-size keys under a prefix, with values of zeros.
 
-use crate::measure;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
-use crate::measure::{Latencies, Progress};
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -15,6 +13,8 @@ use crate::calls::{CallResult, CallSource, NextCall};
 use crate::client::Method;
 use crate::error::Result;
 use crate::load::FailureCount;
+use crate::measure;
+use crate::measure::{Latencies, Progress};
 
 /// When puts are sent, and when they stop.
 pub(super) enum Pace {

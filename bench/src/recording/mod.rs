@@ -16,9 +16,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::measure::units;
-
 use crate::error::{Error, Result};
+use crate::measure::units;
 
 const HEADER_BYTES: usize = 9;
 /// The limit for one key and its value. It is far above the requests that servers accept.

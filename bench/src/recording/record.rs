@@ -14,7 +14,6 @@ use api::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchRe
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use clap::Args;
-use crate::measure::{Stop, note, parse_duration_or_zero, print_line, units};
 use prost::Message;
 
 use super::write_change;
@@ -23,6 +22,7 @@ use crate::client::{
     is_token_rejection, log_in,
 };
 use crate::error::{Error, Result};
+use crate::measure::{Stop, note, parse_duration_or_zero, print_line, units};
 use crate::prefix::end_of;
 
 const PAGE_KEYS: i64 = 200;

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
-use crate::measure::Stop;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use super::{EXIT_GRACE, POLL_INTERVAL, Relay, START_TIMEOUT, Server};
 use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberAddresses {

@@ -15,7 +15,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::measure::{PanicCleanup, ScratchDir, Stop};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
 pub(crate) use self::cluster::{Cluster, MemberAddresses};
@@ -23,6 +22,7 @@ pub(crate) use self::reaper::{REAPER_COMMAND, Reaper, run_reaper};
 pub(crate) use self::relay::Relay;
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
+use crate::measure::{PanicCleanup, ScratchDir, Stop};
 use crate::process;
 
 /// How long a server may take to become ready.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use crate::measure::{parse_bytes, parse_duration};
 
+use crate::measure::{parse_bytes, parse_duration};
 use crate::ssd::values::HEADER_BYTES;
 
 pub(crate) const MIN_SPACE_BYTES: u64 = 64 << 20;

@@ -7,7 +7,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::measure::{Latencies, Result, cpu};
-
 use crate::ssd::stores::no_thread;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

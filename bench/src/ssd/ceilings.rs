@@ -4,7 +4,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::measure::{BLOCK, DirectIo, DiskBaseline, Result, ScratchDir};
-
 use crate::ssd::callers::{Caller, Callers, Calls, ratio, timed};
 use crate::ssd::limit::{self, Ceilings};
 use crate::ssd::report::{Ceiling, DeviceLoad, Limit};

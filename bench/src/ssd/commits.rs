@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use graven::{Options, Retention, Store};
-use crate::measure::{BLOCK, Result};
 
+use crate::measure::{BLOCK, Result};
 use crate::ssd::callers::{Caller, timed};
 use crate::ssd::limit::{self, Ceilings, Measured};
 use crate::ssd::plan::{EMPTY_STORE_BYTES, Plan, Shape};

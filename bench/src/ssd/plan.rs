@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Result};
-
 use crate::ssd::arguments::{Arguments, MIN_SPACE_BYTES, MIN_WRITE_BYTES};
 
 const DEFAULT_SPACE_BYTES: u64 = 16 << 30;

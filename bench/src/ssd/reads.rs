@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use graven::{Batch, Options, View};
-use crate::measure::{BLOCK, Result};
 
+use crate::measure::{BLOCK, Result};
 use crate::ssd::callers::{Caller, Callers, timed};
 use crate::ssd::commits::{self, Puts, RECORD_OVERHEAD_BYTES, SPACE_FACTOR, WRITE_FACTOR};
 use crate::ssd::limit::{self, Ceilings, Measured};

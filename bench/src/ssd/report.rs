@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use serde::{Deserialize, Serialize};
+
 use crate::measure::report::Fact;
 use crate::measure::units::bytes;
 use crate::measure::{Format, Latencies, Setup, printable, public_command, public_path, run_facts};
-use serde::{Deserialize, Serialize};
 
 /// The format of all reports of `graven-bench`.
 pub const FORMAT: Format = Format { program: "graven-bench", version: 1 };

@@ -7,7 +7,6 @@ use crate::measure::{
     BLOCK, Cgroups, DirOwner, DirectIo, Error, Progress, Reserve, Result, Root, SpaceGuard, SpaceNeed, Stop,
     Storage, WorkDir, check_outputs, guard, machine, note,
 };
-
 use crate::ssd::arguments::Arguments;
 use crate::ssd::bus_error::clean_up_after_bus_error;
 use crate::ssd::limit::{Ceilings, MAX_SHARE};

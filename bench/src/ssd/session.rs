@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Progress, Result, ScratchDir, SpaceGuard, Stop, WorkDir};
-
 use crate::ssd::callers::{Callers, Calls, Poll};
 use crate::ssd::limit::Resources;
 use crate::ssd::plan::Plan;

@@ -1,14 +1,13 @@
 //! Opens and closes stores, and removes their files from the page cache.
 
 use std::fs::{self, File};
-use std::io;
 use std::path::Path;
-use std::thread;
+use std::{io, thread};
 
 use graven::{Options, Store};
-use crate::measure::{Error, Result, printable};
 use rustix::fs::{Advice, fadvise};
 
+use crate::measure::{Error, Result, printable};
 use crate::ssd::values::wrong_data;
 
 /// A store that plans for this little memory reads exactly the pages that it needs, as one that exceeds the memory does.

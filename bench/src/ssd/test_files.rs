@@ -8,9 +8,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
+use crate::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
 use crate::ssd::callers::{Caller, timed};
 use crate::ssd::values::{HEADER_BYTES, Values, header, scramble, set_header, wrong_data};
 

@@ -2,7 +2,6 @@
 
 use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
 use crate::measure::{Align, Latencies, Table, printable};
-
 use crate::ssd::report::{Load, Report, Row};
 
 const MIB: f64 = (1 << 20) as f64;

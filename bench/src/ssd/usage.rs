@@ -1,15 +1,17 @@
 //! What the device, the processors and the cgroups have done during a measurement, by the kernel's counters.
 
-use crate::measure;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::measure::disks::{DeviceStack, Disk};
-use crate::measure::units::{bytes, number};
-use crate::measure::{Cgroups, CpuQuota, DeviceCounter, IoLimit, IoResource, Root, Storage, cpu, read_trimmed};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
+use crate::measure;
+use crate::measure::disks::{DeviceStack, Disk};
+use crate::measure::units::{bytes, number};
+use crate::measure::{
+    Cgroups, CpuQuota, DeviceCounter, IoLimit, IoResource, Root, Storage, cpu, read_trimmed,
+};
 use crate::ssd::callers::ratio;
 use crate::ssd::report::Traffic;
 

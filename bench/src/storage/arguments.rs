@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use engine::CheckpointPolicy;
-use crate::measure::WalMethod;
 use state::local;
+
+use crate::measure::WalMethod;
 
 /// Options of `graven-bench storage`.
 #[derive(Args, Clone, Debug)]

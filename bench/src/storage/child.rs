@@ -11,17 +11,15 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use engine::{CheckpointPolicy, KeyRange};
-use crate::measure::{WalMethod, cpu, print_line};
 use serde::{Deserialize, Serialize};
 use state::local::LocalMember;
 
-use super::Bench;
 use super::arguments::Sizes;
 use super::drive::{Pace, drive};
 use super::fill::{fill, random_puts};
-use super::load;
+use super::{Bench, load};
 use crate::error::{Error, Result};
-use crate::measure::Stop;
+use crate::measure::{Stop, WalMethod, cpu, print_line};
 
 /// Options of the hidden `storage-child`.
 #[derive(Args, Clone, Debug)]

@@ -3,12 +3,12 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use crate::measure::{Latencies, Stop, cpu};
 use state::local::{self, LocalMember};
 
 use super::load::Arrivals;
 use super::request::RequestBuffer;
 use crate::error::Result;
+use crate::measure::{Latencies, Stop, cpu};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {

@@ -27,9 +27,6 @@ use std::sync::Arc;
 pub(crate) use arguments::Arguments;
 use arguments::Sizes;
 pub(crate) use child::{ChildArguments, run_child};
-use crate::measure::machine::{Device, Machine};
-use crate::measure::{DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_bytes, guard};
-use crate::measure::{note, print_line};
 use report::FORMAT;
 pub(crate) use report::Report;
 use rows::RowKind;
@@ -37,6 +34,10 @@ use state::local::LocalMember;
 use timings::Recorder;
 
 use crate::error::{Error, Result};
+use crate::measure::machine::{Device, Machine};
+use crate::measure::{
+    DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_bytes, guard, note, print_line,
+};
 
 pub(crate) struct Bench {
     arguments: Arguments,

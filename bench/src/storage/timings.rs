@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use engine::SliceKind;
-use crate::measure::cpu;
 use state::local::{MaintenanceStep, Options};
+
+use crate::measure::cpu;
 
 /// More than the clock readings of one step.
 const MAX_READINGS: usize = 16;

@@ -8,9 +8,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::measure::{Latencies, Mailbox, Received, Stop};
-
 use crate::error::{Error, Result};
+use crate::measure::{Latencies, Mailbox, Received, Stop};
 
 pub(crate) struct Written {
     pub(crate) latencies: Latencies,

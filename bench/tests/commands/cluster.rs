@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
+use harness::test_support::{memory_dir, server_binary};
 use serde_json::Value;
 use tempfile::TempDir;
-use harness::test_support::{memory_dir, server_binary};
 
 use crate::compare::{compare, graven_command};
 use crate::{command, entries, send_ctrl_c, text};

@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
-use serde_json::Value;
 use harness::test_support::{TIMEOUT, memory_dir, poll, server_binary};
+use serde_json::Value;
 
 use crate::fake::process as fake_process;
 use crate::{assert_error, command, entries, in_parallel, pause, send_ctrl_c, text};

@@ -1,7 +1,7 @@
 //! The KV loads and `login`: the counts, the detected violations, stalls and lost servers.
 
-use serde_json::Value;
 use harness::test_support::{memory_dir, poll};
+use serde_json::Value;
 
 use crate::fake::{Fake, Faults};
 use crate::{command, failures, in_parallel, interrupt_load, load, load_line, measured, rejected, text};

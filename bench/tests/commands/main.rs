@@ -31,11 +31,10 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use fake::Fake;
+use harness::test_support::{Port, TestCommand, memory_dir, poll};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
-use harness::test_support::{Port, TestCommand, memory_dir, poll};
-
-use fake::Fake;
 
 fn command(arguments: &[&str]) -> Command {
     let mut command = Command::for_test(env!("CARGO_BIN_EXE_graven-bench"));

@@ -5,9 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use harness::test_support::{binary, memory_dir, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use harness::test_support::{binary, memory_dir, wait_until};
 
 use crate::cluster::graven_member;
 use crate::compare::{compare, compare_for, wait_for};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
+use harness::test_support::memory_dir;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use harness::test_support::memory_dir;
 
 use crate::fake::{Fake, Faults};
 use crate::{assert_error, command, counts, failures, golden, load_line, measured, text};

@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
+use harness::test_support::{memory_dir, server_binary};
 use serde_json::Value;
 use tempfile::TempDir;
-use harness::test_support::{memory_dir, server_binary};
 
 use crate::cluster::graven_member;
 use crate::fake::watch::Fault;

@@ -4,12 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use serde_json::{Value, json};
 use harness::test_support::memory_dir;
+use serde_json::{Value, json};
 
 use crate::fake::{Fake, Faults};
-use crate::golden;
-use crate::{command, load, measured, text};
+use crate::{command, golden, load, measured, text};
 
 fn report(file: &Path, more: &[&str]) -> Output {
     command(&["report", file.to_str().unwrap()]).args(more).output().unwrap()

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 
 use bench::measure::disks::DeviceStack;
+use harness::test_support::{memory_dir, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use harness::test_support::{memory_dir, poll};
 
 use crate::{assert_error, command, entries, golden, json, measured, text};
 

@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use serde_json::Value;
 use harness::test_support::{memory_dir, server_binary};
+use serde_json::Value;
 
 use crate::{assert_error, command, entries, json as report, send_ctrl_c, text};
 

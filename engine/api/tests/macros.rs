@@ -2,7 +2,8 @@
 
 use std::fmt::Debug;
 
-use api::etcdserverpb::{self as pb, compare, watch_create_request::FilterType};
+use api::etcdserverpb::watch_create_request::FilterType;
+use api::etcdserverpb::{self as pb, compare};
 use prost::Message;
 
 /// Messages as prost-build declares them.

@@ -1,12 +1,13 @@
 //! Wire compatibility with etcd: the names and streaming types of all methods, and the encoded bytes of messages.
 
+use std::collections::BTreeSet;
+
 use api::authpb::{Permission, permission};
-use api::etcdserverpb as pb;
-use api::mvccpb::{Event, KeyValue, event::EventType};
-use api::{METHODS, Rpc};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use api::{METHODS, Rpc, etcdserverpb as pb};
 use bytes::Bytes;
 use prost::Message;
-use std::collections::BTreeSet;
 
 /// Each service with its methods. `>` marks server streaming and `<>` bidirectional streaming.
 const SERVICES: &[(&str, &str)] = &[

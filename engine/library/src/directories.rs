@@ -1,11 +1,11 @@
 //! Rejects paths at which a store would hide another one, or take over its log.
 
-use base::files;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
+use base::files;
 use state::data_dir::ID_FILE;
 use state::local::Unavailable;
 

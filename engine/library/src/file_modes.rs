@@ -3,12 +3,12 @@
 //! They are created private, and changed once the store is open. The member sets the mode of the files that it creates
 //! later.
 
-use base::files;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use base::files;
 use state::data_dir::ID_FILE;
 use state::local::{self, OpenMode};
 

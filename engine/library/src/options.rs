@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use state::local::{self, AutoCompaction, OpenMode};
 use base::threads::CoreCount;
+use state::local::{self, AutoCompaction, OpenMode};
 
 use crate::{Error, Result, Retention, file_modes};
 

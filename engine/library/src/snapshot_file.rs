@@ -1,14 +1,14 @@
 //! Writes a view to a snapshot file, as `etcdctl snapshot save` does: a bbolt database followed by its SHA-256.
 
-use state::snapshot;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use state::snapshot::SnapshotWriter;
 use state::local::LocalMember;
+use state::snapshot;
+use state::snapshot::SnapshotWriter;
 
 use crate::{Error, Result, Revision};
 

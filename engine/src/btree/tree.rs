@@ -4,11 +4,6 @@ use std::sync::Arc;
 
 use base::mutants::fault;
 
-use crate::error::Error;
-use crate::file::File;
-use crate::limits::PAGE_BYTES;
-use crate::schema::Bucket;
-
 use super::address_space::{self, MapGrowth};
 use super::checkpoint::early_values::EarlyValues;
 use super::checkpoint::meta::{self, FileState, META_PAGE_COUNT, Meta};
@@ -25,6 +20,10 @@ use super::space::reserve::Reserve;
 use super::tail::OpenValue;
 use super::working_state::WorkingState;
 use super::{Cursor, TreeOptions, WriteSettings};
+use crate::error::Error;
+use crate::file::File;
+use crate::limits::PAGE_BYTES;
+use crate::schema::Bucket;
 
 /// The single writer of a tree.
 ///

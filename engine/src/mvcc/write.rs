@@ -19,8 +19,8 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
 use base::mutants::fault;
+use bytes::Bytes;
 
 use super::deferred_changes::ChangeSummary;
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};

@@ -1,16 +1,16 @@
 //! Exclusive writes and the spills of logged writes against a model, beside views that outlive them.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::time::Instant;
 
-use harness::fake_disk::{Disk, Image};
 use base::mutants::ExclusiveFault;
+use harness::fake_disk::{Disk, Image};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::memory_file;
 use crate::{

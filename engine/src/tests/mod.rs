@@ -15,15 +15,14 @@ mod schedules;
 
 use std::io;
 
-use harness::fake_disk::DiskFile;
-
-use crate::{File, Map};
-
 pub(crate) use campaign::memory_file;
 pub(crate) use costs::{on_copy, on_descent};
+use harness::fake_disk::DiskFile;
 pub(crate) use range_costs::on_prefetched_record;
 pub(crate) use read_ahead::on_first_verification;
 pub(crate) use schedules::on_page_visit;
+
+use crate::{File, Map};
 
 /// The fake disk implements the library's `File`, but unit tests compile their own copy of the trait.
 impl File for DiskFile {

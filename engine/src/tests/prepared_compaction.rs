@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use base::mutants::CompactionFault;
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::memory_file;
 use crate::{Compression, Options, Store, count_pages, schema};

@@ -1,13 +1,13 @@
 //! Reads through the table of runs, while the store appends, repacks, frees and moves extents.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::{Defragment, KeyRange, Options, Revision, Store, View};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::memory_file;
 use crate::maintenance::Defragmentation;

@@ -3,13 +3,13 @@
 //! only the scheduler is simulated. Memory ordering is not explored: it relies on `Arc`, `ArcSwap`, and the release
 //! stores and acquire loads of patches.
 
-use harness::test_size;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use engine::{File, KeyRange, Options, Store, View};
 use base::mutants::{EngineFault, ShortcutFault};
+use engine::{File, KeyRange, Options, Store, View};
+use harness::test_size;
 use shuttle::thread;
 
 use super::campaign::{memory_file, plant, scaled};

@@ -27,11 +27,10 @@
 //! | [`watch_index`] | finds the watchers of a key |
 //! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
-pub mod bolt;
-pub mod snapshot;
 pub mod alarm;
 pub mod apply;
 pub mod auth;
+pub mod bolt;
 pub mod cluster;
 pub mod compaction;
 pub mod compression;
@@ -44,6 +43,7 @@ pub mod local;
 pub mod maintenance;
 pub mod memory;
 pub mod metrics;
+pub mod snapshot;
 pub mod space;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]

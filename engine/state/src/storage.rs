@@ -11,11 +11,11 @@
 
 pub(crate) mod unsynced;
 
-use base::files;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
+use base::files;
 use engine::{OsFile, Store, SystemBucket};
 use entries::{LogOpener, Position};
 use tracing::{info, warn};

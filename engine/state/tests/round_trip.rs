@@ -8,13 +8,13 @@ use std::sync::Arc;
 use api::etcdserverpb::AlarmMember;
 use api::graven::MemberRecord;
 use api::{authpb, leasepb};
-use state::bolt::Reader;
 use engine::{KeyRange, Options, OsFile, Store, SystemBucket, View};
+use harness::test_size::sized;
 use prost::Message as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use state::bolt::Reader;
 use state::snapshot::{Compacted, Error, SnapshotWriter, name_key, restore};
-use harness::test_size::sized;
 
 const WRITES: usize = 120;
 const LEASES: i64 = 4;

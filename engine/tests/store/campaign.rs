@@ -1,12 +1,12 @@
 //! Support for test campaigns: their size, their threads and planted faults. The unit tests include this file too.
 
-use base::mutants;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use engine::OsFile;
+use base::mutants;
 use base::mutants::EngineFault;
+use engine::OsFile;
 use harness::test_size::{sized, variable};
 
 /// `amount` times `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.

@@ -18,8 +18,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
-use entries::{Config, Error, FailStop, Log, LogOpener, RejectReason, ReplicatedState, Status};
 use base::threads::{CoreCount, Kind};
+use entries::{Config, Error, FailStop, Log, LogOpener, RejectReason, ReplicatedState, Status};
 
 use self::jobs::NextApply;
 use self::pool::Pool;

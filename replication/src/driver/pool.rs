@@ -13,8 +13,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
 
-use entries::{Error, RejectReason, ReplicatedState, Status};
 use base::mutants::fault;
+use entries::{Error, RejectReason, ReplicatedState, Status};
 
 use super::cpu_time::Sample;
 use super::jobs::{Jobs, NextApply};

@@ -17,8 +17,8 @@
 //!
 //! The follower commits exactly what the leader would commit on receiving its acknowledgment.
 
-use entries::Position;
 use base::mutants::fault;
+use entries::Position;
 
 use super::Node;
 use super::raft_rs::ProgressState;

@@ -3,9 +3,9 @@
 //! In the usual case, where entries only continue the log, they do not pass through raft-rs; see `log.rs`. Raft still
 //! decides everything else: what is sent, acknowledged and committed.
 
+use base::mutants::fault;
 use bytes::Bytes;
 use entries::{Entry, EntryKind, Leadership, MembershipChange, Position, RejectReason};
-use base::mutants::fault;
 
 use super::log::to_raft;
 use super::raft_rs::{MessageType, RaftEntry, RaftMessage, StateRole};
@@ -143,8 +143,8 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use entries::{HardState, Membership};
     use base::mutants::{DriverFault, plant_fault};
+    use entries::{HardState, Membership};
 
     use super::*;
     use crate::node::{InitialState, NodeConfig};

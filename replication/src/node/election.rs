@@ -15,8 +15,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use entries::Position;
 use base::mutants::fault;
+use entries::Position;
 
 use super::Node;
 use super::raft_rs::{RaftError, RaftMessage, StateRole};

@@ -14,10 +14,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use base::mutants::fault;
 use bytes::Bytes;
 use entries::{ConfChange, ENTRY_OVERHEAD, Entry, EntryKind, HardState, Position};
 use memmap2::MmapMut;
-use base::mutants::fault;
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState as RaftHardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};

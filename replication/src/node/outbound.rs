@@ -1,7 +1,7 @@
 //! Builds outputs from raft's `Ready`, and decides which messages must wait for the disk.
 
-use entries::{Entry, Position};
 use base::mutants::fault;
+use entries::{Entry, Position};
 
 use super::Node;
 use super::raft_rs::{MessageType, RaftMessage, Ready};

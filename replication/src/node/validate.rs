@@ -6,8 +6,8 @@
 
 use std::fmt;
 
-use entries::{Entry, EntryKind, Membership, MembershipChange, Position};
 use base::mutants::fault;
+use entries::{Entry, EntryKind, Membership, MembershipChange, Position};
 
 use crate::extension::Extension;
 use crate::transport::Message;

@@ -16,8 +16,8 @@ mod removal;
 mod requests;
 mod votes;
 
-use entries::Position;
 use base::mutants::fault;
+use entries::Position;
 
 use self::copies::Evidence;
 use self::peer_monitor::{Cause, PeerMonitor};

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::{fmt, mem};
 
+use base::mutants::fault;
 use bytes::Buf;
 use entries::{ENTRY_OVERHEAD, RejectReason, SpaceEffect};
-use base::mutants::fault;
 
 use super::handoff::Wake;
 use super::proposer::Rejected;

@@ -12,8 +12,8 @@ use std::mem;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use entries::RejectReason;
 use base::mutants::fault;
+use entries::RejectReason;
 
 use super::{Hold, Inputs};
 use crate::due::Due;

@@ -5,11 +5,11 @@ use std::mem;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use base::mutants::fault;
 use entries::{
     Entry, EntryKind, Error, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintenance, Position, Progress,
     ReplicatedState, decode_change_in, set_flag,
 };
-use base::mutants::fault;
 
 use super::RaftCore;
 use super::held_changes::HeldChanges;

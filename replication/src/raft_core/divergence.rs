@@ -14,8 +14,8 @@
 //! The member then writes a marker and stops. Without the marker, a later start could accept a snapshot, which would
 //! replace what may be the only copy of acknowledged writes.
 
-use entries::{Entry, EntryKind, Error, Inspect, Markers, Membership, Position};
 use base::mutants::fault;
+use entries::{Entry, EntryKind, Error, Inspect, Markers, Membership, Position};
 
 use crate::extension::{Extension, History};
 use crate::node::Node;

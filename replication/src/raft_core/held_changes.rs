@@ -11,8 +11,8 @@
 
 use std::collections::VecDeque;
 
-use entries::{Entry, Inspect, ReplicatedState};
 use base::mutants::fault;
+use entries::{Entry, Inspect, ReplicatedState};
 
 use super::RaftCore;
 use crate::node::Node;

@@ -2,8 +2,8 @@
 
 use std::mem;
 
-use entries::{Entry, Error, ReplicatedState};
 use base::mutants::fault;
+use entries::{Entry, Error, ReplicatedState};
 
 use super::RaftCore;
 use super::held_changes::is_held;

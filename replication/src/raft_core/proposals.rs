@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use entries::{Entry, Inspect, MembershipChange, RejectReason, ReplicatedState};
 use base::mutants::fault;
+use entries::{Entry, Inspect, MembershipChange, RejectReason, ReplicatedState};
 
 use super::clock::Clock;
 use crate::apply_stage::Outcomes;

@@ -1,7 +1,7 @@
 //! Turns local proposals and membership changes into entries, if there is a leader and space in the log.
 
-use entries::{ENTRY_OVERHEAD, RejectReason, ReplicatedState, SpaceEffect};
 use base::mutants::fault;
+use entries::{ENTRY_OVERHEAD, RejectReason, ReplicatedState, SpaceEffect};
 
 use super::RaftCore;
 use super::proposals::WaitingChange;

@@ -11,8 +11,8 @@
 //!
 //! These steps run under raft's lock. The member is silent meanwhile, but it is too far behind to be part of a quorum.
 
-use entries::{Error, MarkerFile, Membership, Position, RejectReason, ReplicatedState, Snapshot};
 use base::mutants::fault;
+use entries::{Error, MarkerFile, Membership, Position, RejectReason, ReplicatedState, Snapshot};
 
 use super::RaftCore;
 use crate::node::ready::{Output, Persist};

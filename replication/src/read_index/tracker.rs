@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
+use base::mutants::fault;
 use bytes::{Buf, BufMut, Bytes};
 use entries::{Entry, EntryKind, Leadership, RejectReason};
-use base::mutants::fault;
 
 use crate::extension::Extension;
 use crate::read_index::ReadIndexResult;

@@ -1,7 +1,7 @@
 //! The early election of `node/election.rs`, with reports and messages in any order, and without a tick.
 
-use harness::test_size;
 use base::mutants::{FailoverFault, plant_fault};
+use harness::test_size;
 use rand::seq::SliceRandom as _;
 
 use super::*;

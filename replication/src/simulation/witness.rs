@@ -137,7 +137,8 @@ fn random_faults_find_broken_rules_of_the_witness() {
         let fails = |seed| {
             catch_unwind(AssertUnwindSafe(|| Pair::new(seed).run(6000))).map_or(true, |run| run.is_err())
         };
-        let seed = harness::test_size::sized(Some(known), None).into_iter().chain(0..200).find(|seed| fails(*seed));
+        let seed =
+            harness::test_size::sized(Some(known), None).into_iter().chain(0..200).find(|seed| fails(*seed));
         WitnessFault::clear();
         println!("{fault:?} is found with seed {seed:?}");
         assert!(seed.is_some(), "{fault:?} is not found");

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeSet;
 
+use base::mutants::fault;
 use bytes::Bytes;
 use entries::{Entry, EntryKind, Error, HardState, MembershipChange, MembershipKind, decode_change_in};
-use base::mutants::fault;
 
 use crate::node::InitialState;
 use crate::node::ready::Persist;

@@ -1,11 +1,11 @@
 //! Model test with random logs, written under changing leaders, and random initial states. The replay must apply
 //! exactly what a simple walk over the log predicts. Replay and driver together must apply each entry once, in order.
 
-use harness::test_size;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use base::mutants::{ReplayFault, plant_fault};
 use bytes::Bytes;
 use entries::format_v1::{BatchV1, writer};
 use entries::{
@@ -13,10 +13,10 @@ use entries::{
     Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, RejectReason,
     Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
 };
-use base::mutants::{ReplayFault, plant_fault};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use crate::driver::tests::scheduler;
 use crate::simulation::check;

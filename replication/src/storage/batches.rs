@@ -5,8 +5,8 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::vec;
 
-use entries::{Entry, HardState, hard_state_to_wal, to_wal};
 use base::mutants::fault;
+use entries::{Entry, HardState, hard_state_to_wal, to_wal};
 
 use crate::node::ready::Persist;
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use base::mutants::OperatorFault;
 use bytes::Bytes;
 use harness::fake_disk::{Disk, Fault};
-use base::mutants::OperatorFault;
 use replication::witness::FORCED_REMOVAL;
 use replication::{
     Bootstrap, Config, Entry, EntryKind, Error, InitialMember, LogOpener, MembershipKind, Message,

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
+use base::mutants::WitnessFault;
 use bytes::Bytes;
 use harness::fake_disk::Disk;
-use base::mutants::WitnessFault;
 use replication::witness::{self, Decision, Operation, Outcome, WitnessRecord, witness_id};
 use replication::{
     Bootstrap, InitialMember, LogWrite, MembershipKind, Message, MessageKind, Position, ReadGate,

@@ -2,17 +2,17 @@
 
 pub(crate) mod contact;
 
-use base::threads;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
+use base::threads;
 use bytes::Bytes;
-use net::front::NetStream;
 use http::{HeaderMap, Method};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
+use net::front::NetStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinHandle, JoinSet};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use net::front::NetStream;
-use net::front::tls::{AllowedNames, Connector, Suite, Version};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use net::front::NetStream;
+use net::front::tls::{AllowedNames, Connector, Suite, Version};
 use tokio::net::{TcpSocket, UnixStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -90,7 +90,8 @@ impl Dialer {
     pub(crate) fn new(options: DialOptions) -> Dialer {
         let (cert, key) = options.identity.clone().unzip();
         let cacert = options.authorities.clone();
-        let files = net::tls::Settings { cacert, cert, key, skip_verify: !options.verify, trusts_nobody: false };
+        let files =
+            net::tls::Settings { cacert, cert, key, skip_verify: !options.verify, trusts_nobody: false };
         Dialer { tls: Arc::new(Connector::new(files, options.suites.clone(), options.versions)), options }
     }
 

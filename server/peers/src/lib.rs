@@ -51,7 +51,6 @@ mod transport;
 mod url;
 
 use base::threads::lock;
-
 pub use client::contact::Contact;
 pub use client::{Client, Request, Response};
 pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};

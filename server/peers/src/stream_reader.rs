@@ -11,8 +11,8 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use net::front::NetStream;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use net::front::NetStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{self, Instant, Sleep};
 

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem};
 
+use base::threads::CoreCount;
 use net::front::loops::Listener;
 use prometheus::GaugeVec;
 use replication::{Flush, Message, MessageKind, WritePolicy};
-use base::threads::CoreCount;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

@@ -1,5 +1,6 @@
 //! Tests of alarms in the log.
 
+use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use net::front::grpc;
@@ -10,7 +11,6 @@ use state::maintenance::CheckpointPolicy;
 use crate::apply::test_fixture::Fixture;
 use crate::apply::tests::put;
 use crate::apply::{InternalProposal, Ticket};
-use api::etcdserverpb::alarm_request::AlarmAction;
 
 const OWN: u64 = 0x3e;
 

@@ -1,8 +1,13 @@
 //! Tests of users, roles and permissions in the log.
 
+use std::sync::Arc;
+
 use api::authpb::Permission;
-use net::front::grpc::USER_EMPTY;
+use api::etcdserverpb::*;
+use bytes::Bytes;
+use net::front::grpc::{self, Status, USER_EMPTY};
 use prost::Message;
+use state::apply::AuthApplier;
 use state::auth::{Access, AuthPolicy};
 use state::kv::{Header, Operation};
 
@@ -11,11 +16,6 @@ use super::host::ServerHost;
 use crate::apply::test_fixture::Fixture;
 use crate::apply::tests::put;
 use crate::auth;
-use api::etcdserverpb::*;
-use bytes::Bytes;
-use net::front::grpc::{self, Status};
-use state::apply::AuthApplier;
-use std::sync::Arc;
 
 /// Applies an entry that a user proposed at an auth revision, and returns its result.
 fn by(
@@ -65,7 +65,8 @@ fn a_snapshot_invalidates_only_tokens_of_changed_users() {
     auth.replace(AuthPolicy::load(ahead.view().contents()).unwrap());
     let is_valid = tokens.map(|token| {
         let metadata = grpc::Metadata::with_token(token.parse().unwrap());
-        let credentials = auth::Credentials::new(&metadata, None, net::front::loops::LoopId(0), own.lessor.now());
+        let credentials =
+            auth::Credentials::new(&metadata, None, net::front::loops::LoopId(0), own.lessor.now());
         own.authorizer.admit(credentials, Access::Identity, &own.machine.store().reader()).is_ok()
     });
     assert_eq!(is_valid, [true, false]);

@@ -1,20 +1,20 @@
 //! Random requests give every member the same state and responses.
 
-use harness::test_size;
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
+use base::mutants::ApplyFault;
 use bytes::Bytes;
 use engine::Change;
+use harness::test_size;
+use harness::test_size::sized;
 use net::front::grpc::CallId;
-use base::mutants::ApplyFault;
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use replication::{Apply, Entry, Maintain, Progress};
 use state::kv::{Header, Operation};
 use state::lease::ExpiredLease;
-use harness::test_size::sized;
 
 use super::Ticket;
 use super::metrics_tests::counts;

@@ -1,10 +1,10 @@
 //! Finishes a published batch: reads and posts its events, encodes and sends its responses, and records its metrics.
 
+use base::mutants::fault;
 use bytes::BytesMut;
 use engine::DeferredChanges;
 use net::front::grpc::{CallId, Frame, Status};
 use net::front::loops::CompletionBatch;
-use base::mutants::fault;
 use state::apply::SimpleResponse;
 use state::metrics::Executed;
 

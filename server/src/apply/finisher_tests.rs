@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::mutants::ApplyFault;
 use engine::{Change, DeferredChanges, OsFile, Store};
 use net::front::grpc::Status;
 use net::front::loops::{LoopId, Loops, PostQueue};
 use net::front::testing::{call_on, count_wakes};
-use base::mutants::ApplyFault;
 use prost::Message;
 use replication::{Apply, Progress};
 use state::kv::Operation;

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use state::lease::Clock;
 use base::threads::lock;
+use state::lease::Clock;
 
 /// Entries of older writes get the time of the oldest one kept.
 const MAX_KEPT: usize = 64;

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use base::threads::lock;
 use net::front::grpc::Status;
 use replication::Leadership;
-use base::threads::lock;
 use tokio::sync::{oneshot, watch};
 
 use crate::activity::Activity;

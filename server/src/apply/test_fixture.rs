@@ -1,6 +1,5 @@
 //! Test harness: a state machine without a log or sockets.
 
-use net::front;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use engine::{Change, OsFile, Store, View};
+use net::front;
 use net::front::grpc::{CallId, Status};
 use net::front::loops::{Loops, PreparedLoops};
 use prost::Message;

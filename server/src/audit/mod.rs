@@ -14,14 +14,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use base::mutants::fault;
 use bytes::Bytes;
 use net::front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
 use net::front::loops::LoopId;
-use base::mutants::fault;
 
+use self::debug::DebugRecord;
 pub(crate) use self::destination::check;
+use self::json::Json;
+use self::request::RequestFields;
+use self::writer::Queue;
 pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
-use self::{debug::DebugRecord, json::Json, request::RequestFields, writer::Queue};
 use crate::auth::{Authorizer, Credentials, without_password};
 use crate::kv::request_log::{header_revision, nested, number};
 use crate::logging::timestamp;
@@ -261,7 +264,8 @@ impl Drop for Record {
 
 #[cfg(test)]
 mod tests {
-    use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion};
+    use api::etcdserverpb::watch_request::RequestUnion;
+    use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
     use prost::Message as _;
 
     use super::*;

@@ -1,14 +1,17 @@
 //! The fields that the audit log takes from each request. It uses the services' decoders, so that no unusual encoding
 //! shows it another key than the one that is served.
 
-use server_base::admin_api::gravenpb::{RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest, SetLimitRequest};
 use api::DecodeFlat;
-use api::etcdserverpb::{watch_request::RequestUnion, *};
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::*;
 use api::v3electionpb::{ProclaimRequest, ResignRequest};
+use base::mutants::fault;
 use bytes::Bytes;
 use net::front::grpc::Method::{self, *};
-use base::mutants::fault;
 use prost::Message;
+use server_base::admin_api::gravenpb::{
+    RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest, SetLimitRequest,
+};
 use state::kv::Op;
 
 use super::json::Json;

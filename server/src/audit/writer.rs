@@ -1,14 +1,14 @@
 //! The audit log's queue, and the thread that writes it. No event loop waits for the file.
 
-use base::threads;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
 use std::{io, mem};
 
 use anyhow::Context as _;
 use base::mutants::fault;
-use prometheus::IntCounter;
+use base::threads;
 use base::threads::lock;
+use prometheus::IntCounter;
 
 use super::destination::{Destination, LineSink};
 use super::json::Json;

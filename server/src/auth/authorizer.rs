@@ -9,23 +9,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use base::threads::CoreCount;
 use engine::{KeyRange, Reader, View};
+use features::limiter::limit_roles;
 use net::front::LogRateLimiter;
 use net::front::grpc::{self, Call, Metadata, Status};
 use net::front::loops::LoopId;
-use features::limiter::limit_roles;
 use ring::rand::SystemRandom;
+use state::auth::{Access, AuthPolicy, Principal, ROOT};
 use state::kv::{Failure, Header};
 use state::lease::Clock;
-use base::threads::CoreCount;
 use tokio::sync::Notify;
 
 use super::jwt::{Jwt, KeyError};
 use super::passwords::Passwords;
 use super::tokens::{TokenHandle, Tokens};
 use crate::config::{Auth, AuthTokens};
-use state::auth::Access;
-use state::auth::{AuthPolicy, Principal, ROOT};
 
 /// The random letters before a token's index: 136 bits.
 const PREFIX_LETTERS: usize = 24;

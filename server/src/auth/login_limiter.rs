@@ -18,9 +18,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use net::front::grpc::Cancellation;
 pub(super) use state::auth::LoginAttempt;
-use base::threads::lock;
 
 /// A call that waits for a password to be verified.
 pub(crate) struct LoginWaiter {

@@ -7,18 +7,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use base::threads::CoreCount;
 use bcrypt::{BcryptError, Version};
 use net::front::LogRateLimiter;
 use net::front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
+use state::auth::{AuthPolicy, NO_PASSWORD_USER, User};
 use state::lease::Clock;
-use base::threads::CoreCount;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
 use super::password_queue::PasswordQueue;
-use state::auth::NO_PASSWORD_USER;
-use state::auth::{AuthPolicy, User};
 
 /// bcrypt ignores bytes beyond this length, so longer passwords are rejected, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
@@ -253,7 +252,6 @@ impl Passwords {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
-
     use std::time::Instant;
 
     use api::authpb;

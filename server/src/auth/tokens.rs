@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use net::front::loops::LoopId;
 use state::lease::Clock;
 use subtle::ConstantTimeEq;
-use base::threads::lock;
 
 /// With more tokens than this, the least recently used ones are evicted.
 const MAX_TOKENS: usize = 1 << 20;

@@ -1,11 +1,12 @@
 //! The flags by which a member without a log finds its cluster. This file sends no requests. An error in the member
 //! list is deferred until the list is needed: as in etcd, a member that has a log ignores these flags.
 
-use net::discovery;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+
+use net::discovery;
 
 use super::command_line::{Flags, default_of};
 use super::urls::Url;

@@ -38,15 +38,14 @@ mod urls;
 mod values;
 mod witness;
 
-use base::text;
 use std::path::PathBuf;
 use std::time::Duration;
-
-use base::threads::CoreCount;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub(crate) use auto_join::{AutoJoinSettings, FoundingRecordLocation};
 pub use backup::Backup;
+use base::text;
+use base::threads::CoreCount;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use clients::Clients;
 pub use cluster::Cluster;

@@ -1,6 +1,7 @@
 //! The flags for distributed tracing.
 
 use net::spans;
+
 use super::{ConfigError, Flags, reject};
 
 const MILLION: i64 = 1_000_000;

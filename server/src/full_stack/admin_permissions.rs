@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use net::front::grpc::{Code, Metadata, Method};
 use http::HeaderValue;
+use net::front::grpc::{Code, Metadata, Method};
 
 use super::member::{Running, run};
 use super::permissions::{Identity, Requirement, identities, rejection, rejection_in, response};

@@ -1,8 +1,8 @@
 //! The limits of the JSON gateway, and how it identifies callers.
 
+use http::Request;
 use net::front::grpc::Services;
 use net::front::http::HttpRequest;
-use http::Request;
 
 use super::member::{Running, run};
 use super::untrusted_input::send;

@@ -1,6 +1,5 @@
 //! The member under test, built from the production components, with its files in a temporary directory.
 
-use harness::test_support;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
@@ -9,14 +8,15 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
+use base::threads::CoreCount;
+use harness::test_support;
+use harness::test_support::{MetricsPage, memory_dir, wait_until};
 use net::front::loops::{Listener, Loops, Options, Protocols, Security};
 use replication::{Apply as _, Bootstrap, Driver, Identity, InitialMember, LogOpener, NoPeers};
 use state::cluster::{cluster_id, encode_member, member_id};
 use state::kv::{Quota, StoreSizes};
 use state::lease::Clock;
 use state::maintenance::{self, CheckpointPolicy, Events, LONG_VIEW_THRESHOLD, ScrubParts};
-use harness::test_support::{MetricsPage, memory_dir, wait_until};
-use base::threads::CoreCount;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -24,7 +24,6 @@ mod untrusted_input;
 mod users;
 mod witness_hub;
 
-use harness::test_support;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -38,10 +37,10 @@ use api::etcdserverpb::*;
 use api::health::HealthCheckRequest;
 use api::health::health_client::HealthClient;
 use bytes::Bytes;
+use harness::test_support;
+use member::{QUOTA_BYTES, Running, Setup, error_of, get, metric, put, run};
 use tonic::Code;
 use tonic::transport::Channel;
-
-use member::{QUOTA_BYTES, Running, Setup, error_of, get, metric, put, run};
 
 #[test]
 fn keys_and_transactions() {

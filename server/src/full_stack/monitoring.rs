@@ -5,13 +5,13 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
-use server_base::admin_api::gravenpb::{DiagnoseRequest, MemberFacts};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
 use harness::fake_disk::{FailingFile, Hooked, Operation};
 use harness::test_support::wait_until;
+use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
+use server_base::admin_api::gravenpb::{DiagnoseRequest, MemberFacts};
 
 use super::http_get;
 use super::member::{Running, Setup, get, metric, put, run};

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::services::Router;
 use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
@@ -13,18 +12,19 @@ use api::etcdserverpb::*;
 use api::v3electionpb::{LeaderKey, LeaderRequest, ResignRequest};
 use api::v3lockpb::LockRequest;
 use bytes::{Bytes, BytesMut};
+use harness::test_support::memory_dir;
+use http::HeaderValue;
 use net::front::grpc::{
     Call, CallTimer, Code, Frame, INVALID_AUTH_TOKEN, Metadata, Method, Outcome, PERMISSION_DENIED, Services,
     Status, USER_EMPTY,
 };
 use net::front::testing::{FakeStreamClient, call};
-use http::HeaderValue;
 use prost::Message;
-use harness::test_support::memory_dir;
 use tonic::codegen::tokio_stream;
 
 use super::member::{Running, error_of, get, put, run};
 use super::users::{Users, by, denied};
+use crate::services::Router;
 
 const READ: i32 = 0;
 const WRITE: i32 = 1;

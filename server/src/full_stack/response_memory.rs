@@ -11,8 +11,8 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
-use net::front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
 use harness::test_support::until;
+use net::front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
@@ -67,7 +67,8 @@ async fn watch(member: &Running, watchers: usize) -> Streaming<WatchResponse> {
 const JSON_RANGE: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
 
 async fn json_range(address: std::net::SocketAddr) -> serde_json::Value {
-    let call = move || harness::test_support::http::call(address, "POST", "/v3/kv/range", &[], JSON_RANGE).unwrap();
+    let call =
+        move || harness::test_support::http::call(address, "POST", "/v3/kv/range", &[], JSON_RANGE).unwrap();
     serde_json::from_str(&tokio::task::spawn_blocking(call).await.unwrap().body).unwrap()
 }
 

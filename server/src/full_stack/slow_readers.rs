@@ -3,9 +3,9 @@
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::{PutRequest, SnapshotRequest};
 use bytes::Bytes;
+use harness::test_support::until;
 use prost::Message;
 use state::maintenance::CheckpointPolicy;
-use harness::test_support::until;
 use tonic::transport::Channel;
 
 use super::member::{Running, Setup, get, metric, put, run};

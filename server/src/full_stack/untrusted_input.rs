@@ -1,13 +1,13 @@
 //! Malformed requests from users, and what anonymous callers can learn.
 
-use harness::test_support;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 use api::etcdserverpb::MemberAddRequest;
 use api::etcdserverpb::kv_client::KvClient;
-use net::front::grpc::{Metadata, Method};
+use harness::test_support;
 use http::HeaderValue;
+use net::front::grpc::{Metadata, Method};
 use prost::Message as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

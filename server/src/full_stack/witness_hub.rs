@@ -1,13 +1,13 @@
 //! This member as the hub: it holds the key of another cluster's witness.
 
-use features::witness;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::AuthUserChangePasswordRequest;
-use replication::witness::WitnessRecord;
-use harness::test_support::MetricsPage;
+use features::witness;
 use features::witness::{Credentials, Identity, Problem, Store, Stored};
+use harness::test_support::MetricsPage;
+use replication::witness::WitnessRecord;
 
 use super::member::{Running, run};
 use super::users::{Users, by};

@@ -1,10 +1,10 @@
 //! Converts the messages and the final status of an RPC to JSON, by the rules of grpc-gateway.
 
-use server_base::protojson;
 use api::schema::{CALLS, Call};
 use bytes::{Bytes, BytesMut};
 use net::front::grpc::{Code, Frame, Kind, Method, Status};
 use net::front::http::{GatewayCodec, HttpResponse};
+use server_base::protojson;
 use server_base::protojson::{PieceWriter, Values, append_text, escape_for_html};
 
 const UNDECODABLE: Status = Status::fixed(Code::Internal, "etcdserver: an answer that is none");

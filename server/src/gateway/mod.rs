@@ -30,8 +30,9 @@ pub(crate) fn is_gateway_path(path: &str) -> bool {
 /// The path of each route.
 #[cfg(test)]
 pub(crate) fn paths() -> impl Iterator<Item = String> {
-    let own =
-        server_base::admin_api::calls().iter().map(|call| call.path.replace("/gravenpb.", ADMIN_PREFIX).to_lowercase());
+    let own = server_base::admin_api::calls()
+        .iter()
+        .map(|call| call.path.replace("/gravenpb.", ADMIN_PREFIX).to_lowercase());
     routes::ROUTES.iter().map(|(path, _)| (*path).to_owned()).chain(own)
 }
 

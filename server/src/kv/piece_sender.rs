@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use base::threads::lock;
 use bytes::Bytes;
 use net::front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
-use base::threads::lock;
 use tokio::sync::Notify;
 
 use crate::limits::VIEW_CHECK_INTERVAL;

@@ -6,19 +6,19 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
-use server_base::admin_api::gravenpb::SlowRequest;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use api::fields;
 use bytes::Bytes;
+use features::usage::RequestKey;
 use net::front::LogRateLimiter;
 use net::front::grpc::{CallId, Frame, Status};
 use net::front::loops::Completions;
 use prost::Message;
 use prost::encoding::encoded_len_varint;
+use server_base::admin_api::gravenpb::SlowRequest;
 use state::kv::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
 use state::kv::{Describe, Op, Operation, Txn, describe};
 use tracing::warn;
-use features::usage::RequestKey;
 
 use crate::logging::events;
 use crate::metrics::{Metrics, Request};

@@ -8,11 +8,11 @@ pub(crate) mod rotated;
 mod sinks;
 pub(crate) mod timestamp;
 
-use features::usage;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
+use features::usage;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;

@@ -4,7 +4,6 @@
 //! caller goes on, also if the process then exits. If the wait times out, later lines are queued without waiting, until
 //! the output has accepted them all. Lines that do not fit are dropped, and a warning then gives their number.
 
-use base::threads;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
 use base::mutants::fault;
+use base::threads;
 use base::threads::{Kind, Pool, lock};
 
 use super::line::Line;
@@ -196,7 +196,9 @@ mod tests {
         let queue = Queue::new(output, threads::io());
         queue.is_enabled.store(true, Ordering::Relaxed);
         queue.push(&line(0)).unwrap();
-        harness::test_support::wait_until("the first line is being written", || lock(&queue.state).bytes == 0);
+        harness::test_support::wait_until("the first line is being written", || {
+            lock(&queue.state).bytes == 0
+        });
         for number in 1..8 {
             queue.push(&line(number)).unwrap();
         }

@@ -10,9 +10,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use base::threads::JobQueue;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use base::threads::JobQueue;
 
 use super::timestamp;
 use crate::config::Rotation;

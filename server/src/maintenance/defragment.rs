@@ -7,12 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use api::etcdserverpb::DefragmentResponse;
+use base::threads::lock;
 use bytes::BytesMut;
 use engine::DefragmentFinished;
 use net::front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use net::front::loops::Completions;
-use base::threads::lock;
-
 use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
 
 use crate::kv::request_log::warn_if_slow_maintenance;

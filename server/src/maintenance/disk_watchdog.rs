@@ -6,13 +6,13 @@
 //!
 //! After a second without writes the thread parks, and the next write unparks it.
 
-use base::threads;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use base::threads;
 use prometheus::IntCounter;
 use state::lease::Clock;
 

@@ -18,7 +18,9 @@ impl Observer for MetricsObserver {
     fn event(&self, event: Event) {
         match event {
             Event::Verified { .. } => {
-                self.metrics.scrub_last_completed_seconds.set(base::text::since_epoch().as_secs().cast_signed());
+                self.metrics
+                    .scrub_last_completed_seconds
+                    .set(base::text::since_epoch().as_secs().cast_signed());
             }
             Event::LogRenewed => self.metrics.log_renewals_total.inc(),
             Event::LongView { .. } => self.metrics.long_views_total.inc(),

@@ -16,8 +16,8 @@
 
 use std::sync::Arc;
 
-use net::front::grpc::{CallId, Cancellation, Method};
 use base::mutants::fault;
+use net::front::grpc::{CallId, Cancellation, Method};
 
 use crate::Member;
 

@@ -3,15 +3,15 @@
 //!
 //! No other file of `member`, `tasks` or `services` reads the system's clocks.
 
-use base::threads;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::threads;
+use features::witness::{Location, Problem, Seen, Store};
 use peers::{Peers, Request, Response};
 use rustix::time::{ClockId, clock_gettime};
-use features::witness::{Location, Problem, Seen, Store};
 
 use crate::Member;
 

@@ -6,11 +6,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::mutants::fault;
+use base::threads::lock;
 use bytes::BytesMut;
 use net::front::grpc::{self, CallId, Cancellations, Frame, Outcome, Status, Timeout};
-use base::mutants::fault;
 use prost::Message;
-use base::threads::lock;
 use tokio::sync::{mpsc, oneshot};
 
 use super::environment::BoxFuture;

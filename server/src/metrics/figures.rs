@@ -1,7 +1,7 @@
 //! The metrics that the member's record keeps.
 
-use prometheus::core::Collector;
 use features::usage::{Figure, Figures};
+use prometheus::core::Collector;
 
 use super::{Metrics, process, requests};
 

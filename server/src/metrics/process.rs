@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
 use features::usage::{Figure, Figures};
+use rustix::process::{Resource, getrlimit};
 
 /// Writes the families in the text format, and omits those that cannot be read.
 pub(super) fn render(out: &mut String) {

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use features::usage::{Figure, Figures};
 use net::front::loops::LoopId;
 pub use state::metrics::Request;
-use features::usage::{Figure, Figures};
 
 use super::Metrics;
 use super::latencies::{self, Latencies};

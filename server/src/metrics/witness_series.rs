@@ -1,7 +1,7 @@
 //! `graven_witness_*`: what a member knows of its witness. A member without one has none of these.
 
-use server_base::admin_api::gravenpb::WitnessView;
 use features::diagnosis::WitnessState::{self, Alone, Changed, Refused, Unreachable};
+use server_base::admin_api::gravenpb::WitnessView;
 
 pub(crate) fn render_witness(view: &WitnessView, text: &mut String) {
     let states = WitnessState::of(view);

@@ -6,9 +6,9 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
+use base::threads::CoreCount;
 use net::front::loops::MachineMeter;
 use rustix::time::{ClockId, clock_gettime};
-use base::threads::CoreCount;
 
 /// The compression of fewer bytes takes a few percent of a core. A saturated machine must reach this rate while it
 /// compresses, or it never skips: three members that share two slow cores reach 13 MB a second.

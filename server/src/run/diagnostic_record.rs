@@ -3,22 +3,21 @@
 //! A start that rejects the directory must leave it unchanged. So the file is opened only after the log is replayed, or
 //! for a failure that came before the directory was examined.
 
-use base::files;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::Setting;
+use base::files;
 use base::files::Contents;
-use state::data_dir::DataDir;
 use features::usage::DiagnosticRecord;
+use server_base::admin_api::gravenpb::Setting;
+use state::data_dir::DataDir;
 
 use super::{force, next_start};
-use crate::Member;
 use crate::config::{Config, Flags};
-use crate::logging;
+use crate::{Member, logging};
 
 /// In `member/`. No other file refers to it, and it may be deleted.
 const FILE: &str = "record";

@@ -12,14 +12,14 @@
 //! A learner removes a witness that never existed. So it needs the format of a witness, until a checkpoint has that
 //! entry: each release that opens this format raises the revision too. Later members begin with a snapshot.
 
-use features::witness;
-use base::files;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use base::files;
+use features::witness;
 use replication::{LogOpener, MembershipChange, MembershipKind};
 use state::cluster::{Membership, Witness};
 use state::data_dir::DataDir;
@@ -186,7 +186,8 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let retired = runtime.block_on(async {
         let store = witness::open(&location, &config.witness);
-        tokio::time::timeout(RETIRE_TIMEOUT, witness::retire(&*store, identity, base::text::since_epoch())).await
+        tokio::time::timeout(RETIRE_TIMEOUT, witness::retire(&*store, identity, base::text::since_epoch()))
+            .await
     });
     retired?.map(drop).map_err(failed)
 }

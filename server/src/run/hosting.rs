@@ -3,7 +3,6 @@
 //! The program `graven` exits after a storage failure, and re-executes itself for a repair. A member inside another
 //! program does neither. It stops acknowledging, records the failure, and wakes the thread that stops it (`embedded/`).
 
-use base::files;
 use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
@@ -11,9 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::files;
+use base::threads::lock;
 use engine::OsFile;
 use state::data_dir::DataDir;
-use base::threads::lock;
 use tracing::{error, warn};
 
 use super::duplicate::DuplicateError;

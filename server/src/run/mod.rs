@@ -40,9 +40,28 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use assembly::Assembled;
+use auto_join::AutoJoin;
+use bootstrap::InitialPeers;
+use continuous_backup::BackupSetup;
+use diagnostic_record::RecordedRun;
+pub use diagnostic_record::{begin_record, record_invalid_flags};
+pub use embedded::{EmbeddedError, EmbeddedServer};
+use hosting::Hosting;
+use listener_tls::ListenerTls;
 use net::front::loops::{Loops, Options, PreparedLoops};
 use net::spans::Exporter;
+pub use removal::{Removal, Removed};
+pub use repair::allow_repair;
+use sockets::{Audience, Sockets};
+pub use start_log::{is_failed_start_fatal, log_settings};
 use tracing::{info, warn};
+use users::DeclaredUsers;
+#[cfg(test)]
+pub(crate) use {
+    readiness::{can_serve_alone, not_ready_reason},
+    replica_file::ReplicaFile,
+};
 
 use crate::audit::{self, AuditWriter};
 use crate::auth::Authorizer;
@@ -54,26 +73,6 @@ use crate::memory;
 use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::LivenessProbe;
-
-use assembly::Assembled;
-use auto_join::AutoJoin;
-use bootstrap::InitialPeers;
-use continuous_backup::BackupSetup;
-use diagnostic_record::RecordedRun;
-pub use diagnostic_record::{begin_record, record_invalid_flags};
-pub use embedded::{EmbeddedError, EmbeddedServer};
-use hosting::Hosting;
-use listener_tls::ListenerTls;
-pub use removal::{Removal, Removed};
-pub use repair::allow_repair;
-use sockets::{Audience, Sockets};
-pub use start_log::{is_failed_start_fatal, log_settings};
-use users::DeclaredUsers;
-#[cfg(test)]
-pub(crate) use {
-    readiness::{can_serve_alone, not_ready_reason},
-    replica_file::ReplicaFile,
-};
 
 /// A running member.
 pub struct Server {

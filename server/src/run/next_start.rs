@@ -1,15 +1,15 @@
 //! Reads again the files that a start reads, with the same code, so that `doctor` can warn before a restart fails. Also
 //! checks that the directories are writable, and that the backup's store responds.
 
-use base::files;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::StartCheck;
 use anyhow::{Context as _, Result, bail, ensure};
+use base::files;
 use features::backup::Location;
 use rustix::fs::Access;
+use server_base::admin_api::gravenpb::StartCheck;
 
 use super::continuous_backup::BackupSetup;
 use super::listener_tls;

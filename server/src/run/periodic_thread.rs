@@ -11,16 +11,15 @@
 //!
 //! A disk can block it, so the other one reports stalled writes (`maintenance/disk_watchdog.rs`).
 
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use server_base::allocator::Trimmer;
 use anyhow::{Context as _, Result};
-use state::data_dir::DataDir;
 use features::usage::StatisticsUpdater;
+use server_base::allocator::Trimmer;
+use state::data_dir::DataDir;
 
 use super::cpu_monitor::CpuMonitor;
 use super::force_requests::ForceRequests;

@@ -4,13 +4,13 @@
 //! that does is allowed to keep growing, until it is below the default at some start. A file records this decision, to
 //! distinguish such a store from one that has reached its quota.
 
-use base::files;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use state::kv::{Quota, StoreSizes};
+use base::files;
 use base::text::byte_size;
+use state::kv::{Quota, StoreSizes};
 use tracing::{info, warn};
 
 use crate::config::Storage;

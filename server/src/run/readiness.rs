@@ -8,8 +8,8 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use engine::KeyRange;
 use base::mutants::fault;
+use engine::KeyRange;
 use replication::{Identity, ReadGate};
 use tracing::warn;
 

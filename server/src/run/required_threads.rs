@@ -2,14 +2,14 @@
 //!
 //! They all start before the member opens its directory. Any further thread only adds speed.
 
-use base::threads;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
-use rustix::process::{Resource, getrlimit};
+use base::threads;
 use base::threads::{Cgroup, Hold, Kind, Pool, Reserve};
+use rustix::process::{Resource, getrlimit};
 use tracing::warn;
 
 use super::hosting::Hosting;

@@ -1,18 +1,17 @@
 //! The steps of a start that judge, mark or move a data directory, for `simulation/mistakes`. They are the production
 //! code, without its sockets.
 
-use base::files;
 use std::path::Path;
 
 use anyhow::Result;
 use api::graven::MemberRecord;
+use base::files;
 use replication::Identity;
 
 pub(crate) use super::auto_join::{AdmissionStep, LocalState};
 use super::bootstrap::{InitialPeers, Origin};
-use super::duplicate;
 pub(crate) use super::duplicate::ListedPeer;
-use super::repair;
+use super::{duplicate, repair};
 
 /// `ask` returns the responses of the members at these URLs.
 pub(crate) fn reject_duplicate(

@@ -1,9 +1,9 @@
 //! etcd's log lines about a start. Start scripts wait for them, and support tools read the settings from them.
 
-use base::text;
 use base::files::Contents;
-use replication::Identity;
+use base::text;
 use base::threads::CoreCount;
+use replication::Identity;
 use tracing::info;
 
 use super::has_log;

@@ -1,10 +1,10 @@
 //! Starts the statistics of the service `gravenpb.Usage`.
 
-use features::usage;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use anyhow::Result;
+use features::usage;
 use replication::{ReadGate, Reads};
 use state::data_dir::DataDir;
 

@@ -4,23 +4,21 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
+use base::text::since_epoch;
 use replication::{Identity, Limits, LogOpener, Position};
 use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
-use base::text::since_epoch;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::force::Forced;
 use super::hosting::Hosting;
-use super::repair;
-use super::{force, has_log, start_log};
+use super::{force, has_log, repair, start_log};
 use crate::config::{Config, MemberSource};
 use crate::limits::batch_bytes;
-use crate::memory;
 use crate::metrics::Metrics;
-use crate::wal_method;
+use crate::{memory, wal_method};
 
 /// A member's log and database. The log is not replayed yet.
 pub(super) struct Opened {

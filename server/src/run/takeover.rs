@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result, ensure};
-use etcd_store::convert::{Directories, Release, Takeover, reported_version_file};
 use base::files::{Contents, OsDisk};
+use base::text::Progress;
+use etcd_store::convert::{Directories, Release, Takeover, reported_version_file};
 use net::front::loops::Loops;
 use replication::Identity;
 use state::data_dir::DataDir;
-use base::text::Progress;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin, peer_queries};

@@ -1,9 +1,9 @@
 //! A background thread that loads the indexes and then the newest values into the page cache after a start.
 
-use base::threads;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Instant;
 
+use base::threads;
 use engine::{Reader, WarmUp};
 use tracing::info;
 

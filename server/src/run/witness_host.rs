@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fs, io};
 
+use features::witness::{Credentials, Location, Problem, Seen, Store};
 use net::front::tls::CertificateExpiry;
 use state::data_dir::{DataDir, DataDirError};
-use features::witness::{Credentials, Location, Problem, Seen, Store};
 
 use super::repair;
 use crate::member::WitnessHost;

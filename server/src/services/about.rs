@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
 use net::front::grpc::{Call, Frame, Outcome};
+use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
 
 use super::admission::Admitted;
 use crate::Member;

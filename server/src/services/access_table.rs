@@ -7,8 +7,8 @@
 //! A member that has not completed its start may not know yet that authentication is on. So list a row for such a state
 //! only if anybody may see its response. `simulation/tests/admission.rs` compares each state with the leader.
 
-use net::front::grpc::{self, Call, Metadata, Method, Status};
 use base::mutants::fault;
+use net::front::grpc::{self, Call, Metadata, Method, Status};
 use state::auth::Access;
 
 use crate::Member;
@@ -303,7 +303,8 @@ mod tests {
     #[test]
     fn each_own_method_has_exactly_one_row() {
         let mut listed: Vec<_> = OWN_ROWS.iter().map(|(name, ..)| *name).collect();
-        let mut declared: Vec<_> = server_base::admin_api::calls().iter().map(|call| own_name(call.path)).collect();
+        let mut declared: Vec<_> =
+            server_base::admin_api::calls().iter().map(|call| own_name(call.path)).collect();
         listed.sort_unstable();
         declared.sort_unstable();
         assert_eq!(listed, declared);

@@ -1,7 +1,6 @@
 //! The validation and the handler of each of Graven's own RPCs. Their messages are in `server/base/proto/`.
 
-use features::console;
-use features::usage;
+use features::{console, usage};
 use net::front::grpc::{Outcome, Status};
 use state::auth::Access;
 

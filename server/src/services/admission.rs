@@ -3,7 +3,6 @@
 
 mod stream;
 
-use features::usage;
 use std::mem;
 use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use api::DecodeFlat;
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
 use engine::{NotCached, Reader, View};
+use features::usage;
 use net::front::grpc::{Call, Outcome, Status};
 use prost::Message;
 use state::auth::Access;

@@ -10,7 +10,8 @@ use net::front::grpc::{
     StreamWaker, Timeout,
 };
 use net::front::loops::LoopId;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 
 use super::admission::{Admission, Attempt};
 use super::router::dispatch;

@@ -6,15 +6,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
 use features::diagnosis::NO_RECORDER;
+use features::usage::{Scope, restrict_record};
 use net::front::grpc::{Call, CallId, Metadata, Outcome};
 use net::front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
+use server_base::admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
 use state::auth::Access;
 use tokio::task::JoinSet;
-use features::usage::{Scope, restrict_record};
 
 use super::admission::Admitted;
 use crate::Member;

@@ -1,15 +1,15 @@
 //! The plain HTTP endpoints of the client and metrics listeners.
 
+use std::sync::Arc;
+
 use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::Protocols;
 
 use super::access_table::{Page, Visitors};
 use super::{debug, probes};
-use crate::Member;
 use crate::config::HttpOptions;
-use crate::gateway;
 use crate::metrics::Metrics;
-use std::sync::Arc;
+use crate::{Member, gateway};
 
 pub(super) const METRICS_TAG: u16 = 2;
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
 use net::front::grpc::{self, Code, Frame, Status, StreamOut, StreamWaker};
 use net::spans::Span;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 
 use super::admission::Handler;
 use super::tracing_spans;

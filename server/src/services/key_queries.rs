@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb::{
-    ChangesRequest, ChangesResponse, DecodeRequest, DeletionsRequest, DeletionsResponse, HistoryRequest,
-    HistoryResponse, RevisionTimesRequest, SearchRequest, SearchResponse,
-};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
 use engine::{Contents, KeyRange};
 use net::front::Pacer;
 use net::front::grpc::{Call, Frame, Outcome, Status};
 use prost::Message;
+use server_base::admin_api::gravenpb::{
+    ChangesRequest, ChangesResponse, DecodeRequest, DeletionsRequest, DeletionsResponse, HistoryRequest,
+    HistoryResponse, RevisionTimesRequest, SearchRequest, SearchResponse,
+};
 
 use super::admission::{Admitted, Decode};
 use crate::Member;
@@ -49,7 +49,10 @@ pub(super) fn key_history(member: &Arc<Member>, call: Call<'_>, admitted: Admitt
 pub(super) fn changes(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<ChangesRequest>) -> Outcome {
     let Admitted { request, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
-        Ok(ChangesResponse { header, ..features::console::changes(contents, readable, &request, pacer).await? })
+        Ok(ChangesResponse {
+            header,
+            ..features::console::changes(contents, readable, &request, pacer).await?
+        })
     })
 }
 

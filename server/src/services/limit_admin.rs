@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb as pb;
 use api::etcdserverpb::{AuthRoleAddRequest, AuthRoleDeleteRequest};
-use net::front::grpc::{self, Call, Code, Outcome, Status};
 use features::limiter::{Limit, StoredLimit, Target, limit_roles};
+use net::front::grpc::{self, Call, Code, Outcome, Status};
+use server_base::admin_api::gravenpb as pb;
 use state::auth::Access;
 use state::kv::Operation;
 

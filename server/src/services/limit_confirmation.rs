@@ -3,14 +3,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb::TrafficRequest;
-use engine::{Error, KeyRange, View};
-use net::front::grpc::{self, Code, Status};
-use server_base::kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
-use features::limiter::Target;
-use state::auth::Principal;
 use base::text::quote;
+use engine::{Error, KeyRange, View};
+use features::limiter::Target;
 use features::usage::Scope;
+use net::front::grpc::{self, Code, Status};
+use server_base::admin_api::gravenpb::TrafficRequest;
+use server_base::kubernetes::{
+    DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit,
+};
+use state::auth::Principal;
 
 use crate::Member;
 

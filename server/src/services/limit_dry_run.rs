@@ -4,11 +4,11 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 
-use server_base::admin_api::gravenpb as pb;
-use net::front::Pacer;
-use net::front::grpc::{self, Call, Code, Outcome, Status};
 use features::limiter::{Limit, largest_sizes};
 use features::usage::MAX_SAMPLED_KEY_BYTES;
+use net::front::Pacer;
+use net::front::grpc::{self, Call, Code, Outcome, Status};
+use server_base::admin_api::gravenpb as pb;
 
 use super::admission::Admitted;
 use super::limit_confirmation::check_kubernetes;

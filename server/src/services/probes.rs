@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::AlarmType;
+use base::mutants::fault;
 use bytes::BytesMut;
 use net::front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
 use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
-use base::mutants::fault;
 use state::alarm::AlarmName;
 
 use crate::Member;

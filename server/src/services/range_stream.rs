@@ -8,29 +8,31 @@
 //! With a sort target and no order, the result matches Range: ascending by the target. All keys are collected and
 //! sorted first, and their records are read chunk by chunk. (etcd sorts each chunk separately, and loses keys.)
 
-use base::threads;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
+use base::threads;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
-use net::front::grpc::{self, Call, CallId, Frame, Method, Reservation, Status, StreamOut, StreamWaker, Timeout};
 use features::limiter::{LimitedRead, Read, Turn};
-use prost::Message;
+use net::front::grpc::{
+    self, Call, CallId, Frame, Method, Reservation, Status, StreamOut, StreamWaker, Timeout,
+};
 use net::spans::Span;
+use prost::Message;
 use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};
 use state::wire;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 
 use super::admission::Handler;
 use super::tracing_spans;
 use crate::Member;
 use crate::auth::Caller;
-use crate::kv::build_frame;
-use crate::kv::{LongRange, SortedKeys};
+use crate::kv::{LongRange, SortedKeys, build_frame};
 use crate::member::Start;
 use crate::metrics::Operations;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use net::front::grpc::Call;
 use features::limiter::Read;
+use net::front::grpc::Call;
 
 use super::admission::{Admitted, Attempt};
 use super::auth_retry::retry_of;

@@ -26,11 +26,10 @@ use super::concurrency::{self, Begin, MultiStepCall};
 use super::health::HealthWatch;
 use super::http::{self, METRICS_TAG};
 use super::keep_alive::KeepAlive;
-use super::probes;
 use super::range_stream::RangeStream;
 use super::snapshot_stream::SnapshotStream;
 use super::while_available::WhileAvailable;
-use super::{admin, auth, cluster, health, kv, lease, maintenance, watch};
+use super::{admin, auth, cluster, health, kv, lease, maintenance, probes, watch};
 use crate::Member;
 use crate::config::HttpOptions;
 

@@ -11,7 +11,6 @@
 //! it. The stream is aborted if the view expires, or if the client has read nothing for a minute and no further snapshot
 //! can begin.
 
-use state::snapshot;
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -21,8 +20,9 @@ use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
 use engine::{ExpiryCause, View, ViewPriority};
 use net::front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
-use state::snapshot::SnapshotWriter;
 use state::kv::Failure;
+use state::snapshot;
+use state::snapshot::SnapshotWriter;
 
 use super::admission::Handler;
 use crate::Member;

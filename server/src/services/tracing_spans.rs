@@ -5,8 +5,8 @@ use api::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
 };
-use prost::Message;
 use net::spans::{Attributes, Span, Value};
+use prost::Message;
 
 pub(super) fn begin(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = span {

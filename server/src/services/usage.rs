@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb as pb;
 use bytes::BytesMut;
+use features::usage::{ConnectionId, Scope, Watchers};
 use net::front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use prost::Message;
+use server_base::admin_api::gravenpb as pb;
 use tokio::sync::oneshot;
-use features::usage::{ConnectionId, Scope, Watchers};
 
 use super::admission::Admitted;
 use crate::Member;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use net::front::grpc::{self, Call, Outcome, Status, Timeout};
+use net::front::http::HttpResponse;
 use server_base::admin_api::gravenpb::{
     AddWitnessRequest, RemoveWitnessRequest, WitnessFailoverRequest, WitnessFailoverResponse,
     WitnessStatusRequest, WitnessStatusResponse,
 };
-use net::front::grpc::{self, Call, Outcome, Status, Timeout};
-use net::front::http::HttpResponse;
 use state::auth::Access;
 use state::cluster::Witness;
 use tokio::sync::oneshot;

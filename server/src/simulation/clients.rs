@@ -1,12 +1,12 @@
 //! The random clients of a seeded run. They propose and read without the RPC handlers.
 
-use net::front;
 use std::mem;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use api::etcdserverpb::CompactionResponse;
 use bytes::Bytes;
+use net::front;
 use net::front::grpc::CallId;
 use prost::Message as _;
 use rand::seq::IndexedRandom as _;

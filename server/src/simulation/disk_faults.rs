@@ -1,9 +1,9 @@
 //! The fake disk of one host, with the faults that the simulation injects into it.
 
-use harness::fake_disk;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use harness::fake_disk;
 use harness::fake_disk::{Fault, Image, Op};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;

@@ -1,13 +1,13 @@
 //! Stands in for a member's event loop: passes the RPCs of scenarios to the production router, and ends each with its
 //! response, its timeout or the loss of its connection.
 
-use net::front;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
+use net::front;
 use net::front::grpc::{
     Call, CallId, CallTimer, Code, Frame, Metadata, Method, Outcome, Services, Status, Stream,
 };

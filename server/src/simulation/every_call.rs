@@ -4,7 +4,6 @@
 //! result of a call is whether the member admits it. The oracle does not know the admitted calls, so the cluster must
 //! not run afterward.
 
-use server_base::admin_api;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,8 +14,8 @@ use features::console::Site;
 use net::front::grpc::{self, Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services, Status};
 use net::front::http::{HttpOutcome, HttpRequest};
 use net::front::testing::FakeStreamClient;
-use prost::Message as _;
-use prost::encoding;
+use prost::{Message as _, encoding};
+use server_base::admin_api;
 
 use super::request::{GUEST, Key, ROOT};
 use crate::config::HttpOptions;

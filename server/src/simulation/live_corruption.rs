@@ -3,11 +3,11 @@
 //! The member may stop and recover from its peers. Its reads may be wrong until its verifications have expired. The oracle
 //! checks all else as usual: its later reads, its hashes, the snapshots that it sends, and its state afterward.
 
-use engine::VERIFICATION_LIFETIME;
 use base::mutants::EngineFault;
+use engine::VERIFICATION_LIFETIME;
+use harness::test_size::sized;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::database::DATABASE;
 use super::host::Host;
@@ -94,6 +94,7 @@ fn a_flipped_bit_does_not_spread() {
 #[test]
 fn a_bit_that_spreads_is_found() {
     let (fault, seeds) = (EngineFault::CopyUnverified, cases(0).take(20).map(|case| case.seed));
-    let found = find(fault, || base::mutants::plant_fault(Some(fault.into())), FIRST_LIVE_CORRUPTION_SEED, seeds);
+    let found =
+        find(fault, || base::mutants::plant_fault(Some(fault.into())), FIRST_LIVE_CORRUPTION_SEED, seeds);
     assert_passes_without_the_fault(found.expect("the fault is found"));
 }

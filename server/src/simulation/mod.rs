@@ -61,13 +61,13 @@ mod watcher;
 mod witness_store;
 mod world;
 
-use harness::test_size;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::{env, thread};
 
-use plan::{Case, FAULTS_END};
+use harness::test_size;
 use harness::test_size::{sized, variable};
+use plan::{Case, FAULTS_END};
 use world::{Counts, World};
 
 const QUICK_SEEDS: u64 = 5;

@@ -184,7 +184,8 @@ impl Apply for Observed {
             let has_caller = waiter.is_some_and(|waiter| waiter.ticket.caller().is_some());
             self.unpublished.push(Seen::MemberProposal { at, id, entry: proposal.clone(), has_caller });
         } else {
-            let is_own = |waiter: Waiter| waiter.ticket.caller() == Some(net::front::testing::call(id as u32));
+            let is_own =
+                |waiter: Waiter| waiter.ticket.caller() == Some(net::front::testing::call(id as u32));
             assert!(waiter.is_none_or(is_own), "a caller got the response of another entry");
             self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
         }

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb::RemoveWitnessResponse;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use net::front::grpc::{Cancellation, Status};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, MembershipChange, MembershipKind};
+use server_base::admin_api::gravenpb::RemoveWitnessResponse;
 use state::cluster;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 
 use super::plan::ELECTION;
 use super::world::{Event, World};

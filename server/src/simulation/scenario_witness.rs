@@ -1,9 +1,9 @@
 //! Scenarios with two members and a witness. [`WITNESS`] is a third party of `partition`, and `world.witness` has the
 //! faults of its store.
 
-use server_base::admin_api::gravenpb::{RemoveWitnessResponse, WitnessView};
 use net::front::grpc::Status;
 use replication::witness::WitnessRecord;
+use server_base::admin_api::gravenpb::{RemoveWitnessResponse, WitnessView};
 use tokio::sync::oneshot;
 
 use super::plan::{Millis, Settings};

@@ -7,15 +7,15 @@
 //!
 //! With `GRAVEN_SEEDS=1`, the test prints a trace.
 
-use harness::test_size;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use harness::test_size;
+use harness::test_size::sized;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replication::{RejectReason, Status};
-use harness::test_size::sized;
 
 use super::capacity::Volume;
 use super::plan::{Case, ELECTION, Millis, Settings, TICK, plan};

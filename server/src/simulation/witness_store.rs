@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, mem};
 
+use features::witness::{Document, Location, Problem, Seen, Store, Stored, async_trait};
 use rand::RngExt as _;
 use replication::witness::{WitnessRecord, is_witness};
 use tokio::sync::oneshot;
-use features::witness::{Document, Location, Problem, Seen, Store, Stored, async_trait};
 
 use super::host::Host;
 use super::plan::{ELECTION, Kind, Millis};

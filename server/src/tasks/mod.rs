@@ -27,14 +27,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use api::membershippb::Attributes;
-use state::lease::Lessor;
-use base::threads::{Kind, Pool};
-use tokio::sync::oneshot;
-
-use crate::Member;
-use crate::config::AutoCompaction;
-use crate::member::IDLE_INTERVAL;
 use auto_compaction::AutoCompactor;
+use base::threads::{Kind, Pool};
 pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
 pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
@@ -45,9 +39,15 @@ use lease_expiry::LeaseExpiry;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 pub(crate) use publish::has_clock_of_library;
 use publish::{promote_itself, publish};
+use state::lease::Lessor;
+use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
 use witness_requests::serve_witness;
+
+use crate::Member;
+use crate::config::AutoCompaction;
+use crate::member::IDLE_INTERVAL;
 
 /// The running background tasks. Dropping this stops them.
 pub struct BackgroundTasks {

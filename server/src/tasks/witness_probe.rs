@@ -6,8 +6,8 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use base::mutants::fault;
-use state::cluster::Witness;
 use features::witness::Problem;
+use state::cluster::Witness;
 
 use crate::Member;
 use crate::member::WitnessHost;

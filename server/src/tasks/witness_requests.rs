@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutants::fault;
+use features::witness::{Client, Health, Seen};
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
-use features::witness::{Client, Health, Seen};
 
 use super::witness_probe::probe_store;
 use crate::Member;

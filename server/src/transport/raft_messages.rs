@@ -1,17 +1,17 @@
 //! Passes raft messages between the driver and the peer connections, in both directions, and starts snapshot transfers.
 
-use state::snapshot;
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use base::text::Counted;
 use engine::{OsFile, Reader, StoredForm, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{DiskCatchUp, Flush, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
-use base::text::Counted;
+use state::snapshot;
 
 use super::snapshot_history::deliver;
 use super::snapshot_receive::{declared_bytes, read_start, receive};

@@ -4,8 +4,8 @@
 //! (`replication/src/raft_core/divergence.rs`). But each key names the revisions of its creation and its last change,
 //! even after a compaction. If one of these is a revision that the member has, the member must have the same.
 
-use engine::{KeyRange, Reader, View};
 use base::mutants::fault;
+use engine::{KeyRange, Reader, View};
 use replication::{PeerInbox, Snapshot};
 use state::apply::Received;
 

@@ -1,16 +1,16 @@
 //! Receives a leader's snapshot into a new store. All validation happens here, where a failure only loses the snapshot.
 
-use etcd_store::etcd;
 use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 
 use api::graven::MemberRecord;
 use engine::Applied;
+use etcd_store::etcd;
 use peers::SnapshotHeader;
 use replication::Snapshot;
-use state::snapshot::{Error, Membership, restore_stream};
 use state::apply::Received;
 use state::cluster;
+use state::snapshot::{Error, Membership, restore_stream};
 
 use super::snapshot_staging::StagingDir;
 

@@ -4,18 +4,18 @@
 //! transfer. `server/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
 //! them with `snapshot_staging.rs`.
 
-use etcd_store::etcd;
-use state::snapshot;
 use std::sync::Arc;
 use std::time::Instant;
 
 use api::graven::MemberRecord;
+use base::text::Counted;
 use engine::{StoredForm, View};
+use etcd_store::etcd;
 use peers::{Peers, SnapshotForm, SnapshotHeader, SnapshotSink};
 use replication::Snapshot;
-use state::snapshot::{SnapshotMeta, SnapshotWriter};
 use state::cluster::{Membership, Witness};
-use base::text::Counted;
+use state::snapshot;
+use state::snapshot::{SnapshotMeta, SnapshotWriter};
 
 use super::snapshot_stored::prepare_stored;
 use crate::apply::FailStop;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use engine::{OsFile, Store};
 use base::mutants::fault;
+use engine::{OsFile, Store};
 use state::apply::Received;
 
 /// The start of the name of every staged file.
@@ -77,7 +77,11 @@ impl StagingDir {
 
     /// Makes the error of a snapshot with `total_bytes` name this directory. A staged store names the database that it
     /// will replace.
-    pub(super) fn explain(&self, mut error: state::snapshot::Error, total_bytes: u64) -> state::snapshot::Error {
+    pub(super) fn explain(
+        &self,
+        mut error: state::snapshot::Error,
+        total_bytes: u64,
+    ) -> state::snapshot::Error {
         use engine::Error::{Damaged, Inconsistent, Io, NoSpace};
         let dir = self.dir.display();
         match &mut error {
@@ -91,7 +95,9 @@ impl StagingDir {
                      current database: free space or enlarge the disk, and the leader sends it again"
                 ));
             }
-            state::snapshot::Error::Store(Io { file, .. } | Damaged { file, .. } | Inconsistent { file, .. }) => {
+            state::snapshot::Error::Store(
+                Io { file, .. } | Damaged { file, .. } | Inconsistent { file, .. },
+            ) => {
                 *file = format!("the snapshot in {dir}");
             }
             _ => {}

@@ -9,10 +9,10 @@ use engine::{Applied, StoredForm, View};
 use peers::SnapshotHeader;
 use replication::Snapshot;
 use ring::digest::{Context, SHA256};
-use state::snapshot::{Error, restore_stored};
 use state::apply::Received;
 use state::cluster::{self, Membership, Witness};
 use state::compression::Compression;
+use state::snapshot::{Error, restore_stored};
 
 use super::snapshot_staging::StagingDir;
 

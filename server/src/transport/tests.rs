@@ -1,21 +1,21 @@
 //! Tests of sending and receiving snapshots, without a network.
 
-use state::snapshot;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
 use api::graven::MemberRecord;
+use base::mutants::EngineFault;
 use engine::{Applied, OsFile, Store, SystemBucket};
 use harness::fake_disk::{Disk, Image, Note, crash_points};
-use base::mutants::EngineFault;
 use peers::SnapshotHeader;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Position, Snapshot};
-use state::snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 use state::cluster::{Effect, Membership, Witness, store_change};
 use state::compression::Compression;
+use state::snapshot;
+use state::snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 
 use super::snapshot_receive::{declared_bytes, read_start, receive};
 use super::snapshot_send::{Prepared, prepare};

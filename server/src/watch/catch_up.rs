@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::{ChangeKind, Contents, Revision, View};
 use net::front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
-use base::mutants::fault;
+use state::watch_index::Index;
 
 use super::candidates::{Candidates, StreamIndex};
 use super::events::StoredEvent;
@@ -17,7 +18,6 @@ use super::large_revision::{self, LargeRevision};
 use super::response::{self, send_events};
 use super::stream_state::StreamState;
 use super::watcher::Watcher;
-use state::watch_index::Index;
 
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;

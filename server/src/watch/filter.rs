@@ -8,10 +8,10 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use engine::{End, KeyRange};
 use base::mutants::fault;
-use state::watch_index::FoldedMultiply;
 use base::threads::lock;
+use engine::{End, KeyRange};
+use state::watch_index::FoldedMultiply;
 
 /// The bits of a bucket.
 pub(super) const MAX_LOOPS: usize = u64::BITS as usize;

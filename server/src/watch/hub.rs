@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
+use base::threads::lock;
 use engine::{KeyRange, Reader};
 use net::front::grpc::{CallId, MemoryBudget, StreamWaker};
 use net::front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
-use base::threads::lock;
 
 use super::events::{EventBatch, LoopBatch};
 use super::router::{Post, Router};

@@ -3,9 +3,9 @@
 //! The ranges are first routed to both loops. The stream takes the events that were posted to the old loop until then,
 //! and gets the later ones on the new loop. An event that reaches both is below the cursor the second time.
 
-use net::front::loops::LoopId;
 use base::mutants::fault;
 use base::threads::lock;
+use net::front::loops::LoopId;
 
 use super::hub::Hub;
 

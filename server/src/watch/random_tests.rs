@@ -1,17 +1,17 @@
 //! Checks watchers against a plain list of all events, under random stalls, compactions and progress requests.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
-use bytes::Bytes;
-use net::front::loops::LoopId;
 use base::mutants::WatchFault;
+use bytes::Bytes;
+use harness::test_size;
+use harness::test_size::sized;
+use net::front::loops::LoopId;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::test_harness::Harness;
 use super::tests::{cancel, progress, request};

@@ -161,8 +161,9 @@ fn encode_fragment(head: &WatchResponse, fragment: bool, events: &[Bytes], buffe
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use api::mvccpb::{Event, KeyValue};
+
+    use super::*;
 
     fn event(size: usize) -> (Event, Bytes) {
         let kv = KeyValue { key: Bytes::from(vec![b'k'; size]), ..KeyValue::default() };

@@ -9,10 +9,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use engine::KeyRange;
-use net::front::loops::{LoopId, LoopInbox, PostQueue};
 use base::mutants::fault;
 use base::threads::lock;
+use engine::KeyRange;
+use net::front::loops::{LoopId, LoopInbox, PostQueue};
 
 use super::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 use super::events::EventBatch;

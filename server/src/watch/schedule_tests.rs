@@ -4,14 +4,14 @@
 #[allow(dead_code, clippy::duplicate_mod, reason = "the product's file, of which this test uses a part")]
 mod router;
 
-use harness::test_size;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base::mutants::WatchFault;
 use bytes::Bytes;
 use engine::{Change, ChangeKind, End, KeyRange, Revision};
+use harness::test_size;
 use net::front::loops::{LoopId, Loops};
-use base::mutants::WatchFault;
 use shuttle::sync::atomic;
 use shuttle::thread;
 

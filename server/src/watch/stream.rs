@@ -6,21 +6,20 @@ use std::sync::atomic::Ordering;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::KeyRange;
 use net::front::grpc::{Code, Status, StreamOut};
 use net::front::loops::LoopId;
-use base::mutants::fault;
 use net::spans::{Span, Value};
 
-use super::catch_up;
 use super::client::WatchClient;
 use super::delivery::deliver;
 use super::hub::{Hub, LoopState};
-use super::large_revision;
 use super::progress::Progress;
 use super::response::NO_WATCHER;
 use super::watcher::Watcher;
+use super::{catch_up, large_revision};
 use crate::limits::MAX_WATCHERS;
 
 /// The stream is closed if the client leaves more responses unread. Events do not count, because they wait in the

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::etcdserverpb::WatchResponse;
+use base::mutants::fault;
 use engine::ChangeKind;
 use net::front::grpc::{Claim, StreamOut, StreamWaker};
 use net::front::loops::LoopId;
-use base::mutants::fault;
 use state::watch_index::FoldedMultiply;
 
 use super::client::WatchClient;

@@ -1,5 +1,7 @@
 //! Tests of the exact responses that watchers receive.
 
+use std::time::Duration;
+
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -7,7 +9,6 @@ use api::etcdserverpb::{
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use net::front::loops::LoopId;
-use std::time::Duration;
 
 use super::test_harness::Harness;
 use crate::limits::MAX_WATCHERS;

@@ -2,8 +2,8 @@
 
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
-use engine::KeyRange;
 use base::mutants::fault;
+use engine::KeyRange;
 use net::spans::Span;
 use state::watch_index::Registration;
 

@@ -21,9 +21,9 @@ mod reaper;
 
 pub use client::{Client, Connection, Token};
 pub use cluster::Cluster;
+pub use harness::test_support::{eventually, within};
 pub use member::Member;
 pub use membership::Role;
 pub use network::{CLIENTS, Network, WITNESS};
 pub use plan::Plan;
 pub use reaper::Reaper;
-pub use harness::test_support::{eventually, within};

@@ -23,8 +23,8 @@ mod traffic;
 mod upgrade;
 mod witness;
 
-use harness::test_size;
 use clap::{Parser, Subcommand};
+use harness::test_size;
 use tests::SeededRng;
 
 /// Runs clusters of Graven, of etcd or of both on loopback, and checks what their clients see.

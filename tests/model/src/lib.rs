@@ -15,10 +15,8 @@ mod runs;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use stateright::{Checker, HasDiscoveries, Model};
-use harness::test_size::sized;
-
 use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
+use harness::test_size::sized;
 use instances::{
     bad_links, clones, commits, failover, forcing, lost_log, member_replacement, pair, pair_commits,
     pair_crashes, pair_elections, pair_reads, promotion, reads, resends, restored_disk, restored_record,
@@ -28,6 +26,7 @@ use replication::{
     TWO_COPIES,
 };
 use rules::Rule;
+use stateright::{Checker, HasDiscoveries, Model};
 
 const ALL_STEPS: usize = usize::MAX;
 

@@ -54,12 +54,9 @@ fn collect(path: &Path, names: &mut BTreeSet<String>) {
 fn the_code_and_the_models_name_the_same_rules() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut in_code = BTreeSet::new();
-    for dir in [
-        "replication/src",
-        "server/features/src/witness",
-        "server/peers/src",
-        "engine/state/src/maintenance",
-    ] {
+    for dir in
+        ["replication/src", "server/features/src/witness", "server/peers/src", "engine/state/src/maintenance"]
+    {
         collect(&root.join(dir), &mut in_code);
     }
     let in_models: BTreeSet<String> = RULES

@@ -97,7 +97,10 @@ fn unsafe_code_is_in_the_listed_modules() {
 fn faults_are_planted_only_by_the_macro() {
     let reads_switch = |line: &str| ["planted(", "planted_fault("].iter().any(|call| line.contains(call));
     let is_woven = |line: &str| reads_switch(line) || line.find("fault!(").is_some_and(|at| at > 0);
-    assert_eq!(files_with(&product(), is_woven), ["wal/base/src/mutants/mod.rs", "wal/base/src/mutants/registry.rs"]);
+    assert_eq!(
+        files_with(&product(), is_woven),
+        ["wal/base/src/mutants/mod.rs", "wal/base/src/mutants/registry.rs"]
+    );
 }
 
 #[test]

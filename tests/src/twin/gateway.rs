@@ -6,9 +6,9 @@ use anyhow::Context;
 use api::schema::{CALLS, Kind, Message};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use harness::test_support::http;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Value, json};
-use harness::test_support::http;
 
 use super::step::{Compared, Step, Summary};
 

@@ -11,8 +11,8 @@ use api::authpb::Permission;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::*;
 use bytes::Bytes;
-use prost::Message;
 use harness::test_support::TIMEOUT;
+use prost::Message;
 
 use super::endpoint::Target;
 use super::run::{Options, Report};

@@ -12,9 +12,9 @@ mod verify;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use harness::test_support::{MetricsPage, Server, Storage, TestCommand, binary, server_binary, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
-use harness::test_support::{MetricsPage, Server, Storage, TestCommand, binary, server_binary, wait_until};
 
 const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
 /// Flags for a member that starts quickly and uses little disk space.

@@ -1,6 +1,5 @@
 //! The state besides keys that a restore brings back; outages, retention and invalid input.
 
-use harness::test_support;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
@@ -10,7 +9,10 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use harness::test_support::{Process, Server, member_command, memory_dir, wait_until, with_memory_limit, wrapped};
+use harness::test_support;
+use harness::test_support::{
+    Process, Server, member_command, memory_dir, wait_until, with_memory_limit, wrapped,
+};
 use tests::{Clients, VisibleState, dir_contents, enable_auth, visible_state};
 
 use super::{BackupStore, KEY, metric, succeeds, wait_for_metric};

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use api::etcdserverpb::PutRequest;
-use serde_json::Value;
 use harness::test_support::{TestCommand, binary};
+use serde_json::Value;
 use tests::Clients;
 
 use super::{BackupStore, wait_for_metric};

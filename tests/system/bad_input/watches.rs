@@ -1,8 +1,8 @@
 //! Invalid requests on a watch stream. The stream survives all of them.
 
+use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-    watch_request::RequestUnion,
 };
 use harness::test_support::TIMEOUT;
 use tests::Clients;

@@ -14,8 +14,8 @@ use api::etcdserverpb::{
 };
 use bytes::Bytes;
 use cluster_tests::{Client, Member, Plan, Role, eventually};
-use prost::Message as _;
 use harness::test_support::{Proxy, Signal, server_binary, until};
+use prost::Message as _;
 use tests::{enable_auth, raw};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use cluster_tests::Plan;
-use serde_json::Value;
 use harness::test_support::{http, until};
+use serde_json::Value;
 
 #[tokio::test]
 async fn a_lagging_follower_logs_the_user_of_a_new_token() -> Result<()> {

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, eventually};
-use serde_json::Value;
 use harness::test_support::{TestCommand, binary};
+use serde_json::Value;
 
 use super::metrics::counter;
 

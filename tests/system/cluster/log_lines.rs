@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use serde_json::{Map, Value};
 use harness::test_support::{http, is_graven, server_binary, until};
+use serde_json::{Map, Value};
 
 const EXPECTED: &str = include_str!("log_lines.txt");
 

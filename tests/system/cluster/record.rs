@@ -8,9 +8,9 @@ use api::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest, RangeRequest,
 };
 use cluster_tests::{Member, Plan, eventually};
-use serde_json::{Value, json};
 use harness::test_support::{Port, http};
 use net::tls::testing::TestCa;
+use serde_json::{Value, json};
 
 fn call(member: &Member, token: &str, request: &Value) -> Result<http::Response> {
     let headers = if token.is_empty() { vec![] } else { vec![("Authorization", token)] };

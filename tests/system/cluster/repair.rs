@@ -103,8 +103,10 @@ async fn repair_each_corruption(mut cluster: Cluster, victim: usize) -> Result<(
     for (round, (what, corrupt, message)) in WHILE_DOWN.into_iter().chain(WHILE_UP).enumerate() {
         cluster.move_leader(0).await?;
         // Corruption can be distinguished from a torn write only if a later write follows it.
-        let later: String =
-            harness::test_support::incompressible(12_000).iter().map(|byte| char::from(byte & 0x7f)).collect();
+        let later: String = harness::test_support::incompressible(12_000)
+            .iter()
+            .map(|byte| char::from(byte & 0x7f))
+            .collect();
         for value in [&"recent value".repeat(2), &later, what] {
             cluster.put("round", value).await?;
             cluster.converged().await?;

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use anyhow::Result;
 use cluster_tests::{Member, Plan, eventually};
-use serde_json::{Value, json};
 use harness::test_support::{TestCommand, binary, http, poll};
+use serde_json::{Value, json};
 
 fn revision_times(member: &Member, request: &Value) -> Value {
     let response =

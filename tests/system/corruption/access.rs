@@ -1,12 +1,12 @@
 //! Files that cannot be read or written because of modes, owners or a read-only file system. As root, the binaries run
 //! under `setpriv` without the capabilities that bypass permissions.
 
-use harness::test_size;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use harness::test_size;
 use harness::test_support::TestCommand;
 
 use super::{Case, Expect, Origin};

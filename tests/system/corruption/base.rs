@@ -10,8 +10,8 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,
 };
-use tempfile::TempDir;
 use harness::test_support::{Process, member_command, memory_dir, with_memory_limit};
+use tempfile::TempDir;
 use tests::Clients;
 
 use super::Origin;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
-use serde_json::Value;
 use harness::test_support::{TestCommand, binary, memory_dir, with_memory_limit};
+use serde_json::Value;
 use tests::dir_contents;
 
 use super::base::{self, Base, Bases};

@@ -35,12 +35,11 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base::{Base, Bases};
 use harness::test_size::{sized, variable};
 use harness::test_support::{TestCommand, binary, memory_dir, with_memory_limit};
-use tests::{SeededRng, dir_contents};
-
-use base::{Base, Bases};
 use invariants::Checker;
+use tests::{SeededRng, dir_contents};
 
 /// One in this many bulk cases also runs the server.
 const SERVER_SAMPLE: usize = 60;

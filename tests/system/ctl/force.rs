@@ -8,9 +8,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use harness::test_support::{TestCommand, server_binary, until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
-use harness::test_support::{TestCommand, server_binary, until};
 
 use super::witness::{BILLION, ctl, expect_forced, expect_old_peer_to_stop, run};
 

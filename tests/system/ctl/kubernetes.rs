@@ -1,7 +1,7 @@
 //! `gravenctl get --decode` and `du` on the keys and values of Kubernetes.
 
-use serde_json::Value;
 use harness::test_support::{Server, binary};
+use serde_json::Value;
 
 const POD: &[u8] = include_bytes!("../../release/pages/pod.pb");
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
-use serde_json::json;
 use harness::test_support::{MetricsPage, Server, binary, http, wait_until};
+use serde_json::json;
 use tests::Clients;
 
 use super::usage::{ctl, report, run};

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
-use rustix::process::{Pid, Signal, kill_process};
 use harness::test_support::{Server, TIMEOUT, TestCommand, binary, memory_dir, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
 
 fn command(server: &Server, words: &[&str]) -> Command {
     let mut command = Command::for_test(binary("gravenctl"));

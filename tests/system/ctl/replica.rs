@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use serde_json::Value;
 use harness::test_support::{http, server_binary};
+use serde_json::Value;
 
 use super::witness::{ctl, run};
 use crate::docs::{families, replica_metrics};

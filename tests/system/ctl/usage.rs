@@ -11,11 +11,11 @@ use api::etcdserverpb::{
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use harness::test_support::{MetricsPage, Server, TestCommand, binary, http, poll, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 use serde_json::{Value, json};
-use harness::test_support::{MetricsPage, Server, TestCommand, binary, http, poll, wait_until};
 use tests::Clients;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use serde_json::Value;
 use harness::test_support::{TestCommand, binary, http, server_binary};
+use serde_json::Value;
 
 use super::TIMEOUTS;
 use crate::docs::{families, witness_metrics};

@@ -16,8 +16,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::RangeRequest;
 use cluster_tests::{Client, Cluster, eventually};
-use serde_json::Value;
 use harness::test_support::{TestCommand, binary};
+use serde_json::Value;
 
 #[derive(Debug)]
 struct Output {

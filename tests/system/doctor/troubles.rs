@@ -12,9 +12,9 @@ use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberUpdateRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use harness::test_support::{Port, Process, TestCommand, binary, server_binary};
 use net::tls::testing::TestCa;
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
 use super::{doctor, expect_first, expect_none, fill, hammer, repeat};

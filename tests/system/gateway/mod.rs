@@ -9,11 +9,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use cases::CASES;
 use harness::test_support::http::Response;
 use harness::test_support::{Server, http, wait_until};
-
-use cases::CASES;
+use serde_json::Value;
 
 /// Fields whose values depend on the member. Only their presence is compared.
 const MASKED_FIELDS: [&str; 15] = [

@@ -3,8 +3,8 @@
 use std::io::{self, BufRead, Read};
 use std::net::TcpStream;
 
-use serde_json::Value;
 use harness::test_support::{Server, http, is_graven};
+use serde_json::Value;
 
 use super::call;
 

@@ -17,13 +17,12 @@ use api::etcdserverpb::{
     WatchResponse, watch_request,
 };
 use api::mvccpb::Event;
+use check::{Round, State, modified};
 use harness::test_support::{Server, TIMEOUT, is_graven, server_binary, until};
 use tests::{Clients, FREQUENT_CHECKPOINTS, MaintenanceLoop, SeededRng};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-
-use check::{Round, State, modified};
 
 /// A round waits for a random number of acknowledged writes below this, so a slow machine does not weaken the test.
 const MAX_AWAITED_WRITES: u64 = 2500;

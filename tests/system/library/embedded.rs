@@ -1,6 +1,5 @@
 //! A member inside a program serves clients, and leaves the program's process alone.
 
-use harness::test_support;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -10,8 +9,9 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{HashKvRequest, RangeRequest, SnapshotRequest};
 use cluster_tests::Client;
 use graven::{Server, ServerError};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use harness::test_support;
 use harness::test_support::{Port, assert_process_unchanged, memory_dir};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tests::{dir_contents, enable_auth};
 
 use crate::process::loops::{connect_to_all_loops, loop_threads};

@@ -1,7 +1,7 @@
 //! The log names a watcher that is canceled for memory, because etcd's Go client drops the reason.
 
-use serde_json::Value;
 use harness::test_support::{Server, binary, poll};
+use serde_json::Value;
 
 use crate::ctl::run;
 

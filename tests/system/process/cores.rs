@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use serde_json::{Value, json};
 use harness::test_support::{Port, Process, TestCommand, http, member_command, memory_dir, server_binary};
+use serde_json::{Value, json};
 
 use super::loops::loop_threads;
 

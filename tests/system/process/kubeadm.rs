@@ -5,9 +5,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 
-use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
-use harness::test_support::{Process, Signal, TIMEOUT, TestCommand, address_in, http, memory_dir, server_binary};
+use harness::test_support::{
+    Process, Signal, TIMEOUT, TestCommand, address_in, http, memory_dir, server_binary,
+};
 use net::tls::testing::{Identity, TestCa, client_config};
+use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
 
 use super::listeners::status;
 

@@ -7,12 +7,13 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, WatchCreateRequest, WatchRequest,
 };
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use harness::test_support::{Process, TIMEOUT, http, member_command, memory_dir};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tests::Clients;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
-use tonic::codegen::tokio_stream::{self, wrappers::UnboundedReceiverStream};
+use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::codegen::tokio_stream::{self};
 
 /// Starts up to 16 event loops, which run while the result lives.
 pub(crate) fn connect_to_all_loops(address: SocketAddr) -> impl Sized {
@@ -71,7 +72,8 @@ async fn connections_that_move_all_the_time_lose_nothing() {
     command.arg("--cores=4").env("GRAVEN_TEST_MOVES", "2");
     let mut member = Process::start(command);
     let address = member.address();
-    let client = |key| write_and_watch(address.to_string(), key, |round| round > harness::test_size::sized(50, 1000));
+    let client =
+        |key| write_and_watch(address.to_string(), key, |round| round > harness::test_size::sized(50, 1000));
     JoinSet::from_iter(["a", "b", "c", "d"].map(client)).join_all().await;
 }
 

@@ -4,7 +4,7 @@ mod canceled_watcher;
 mod cores;
 mod data_dir;
 mod earlier_writes;
-mod harness;
+mod harness_scripts;
 mod kubeadm;
 mod listeners;
 pub(crate) mod loops;
@@ -23,8 +23,8 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use rustix::process::{Pid, kill_process};
 use harness::test_support::{Process, Signal, TIMEOUT, member_command, memory_dir, poll, wrapped};
+use rustix::process::{Pid, kill_process};
 
 const TERMINATED: i32 = 128 + 15;
 

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use serde_json::{Value, json};
 use harness::test_support::{Process, member_command, memory_dir};
+use serde_json::{Value, json};
 
 /// Runs a member until it serves or exits, and returns its log entries.
 fn entries(data: &Path, flags: &[&str]) -> Vec<Value> {

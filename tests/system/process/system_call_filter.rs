@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs, thread};
 
-use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 use harness::test_support::{
     Process, Signal, TestCommand, binary, child_argument, child_command, member_command, memory_dir,
     wait_until, wrapped,
 };
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 
 const SETPRIORITY: i64 = if cfg!(target_arch = "x86_64") { 141 } else { 140 };
 const MINCORE: i64 = if cfg!(target_arch = "x86_64") { 27 } else { 232 };

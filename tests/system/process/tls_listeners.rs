@@ -8,12 +8,13 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::{ClientConnection, StreamOwned};
 use harness::test_support::{Process, http, member_command, memory_dir};
+use rustls::{ClientConnection, StreamOwned};
 
 /// A client that does not verify the certificate, as is usual with `--auto-tls`.
 fn tls_stream(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
-    let mut config = net::tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap();
+    let mut config =
+        net::tls::Settings { skip_verify: true, ..net::tls::Settings::default() }.config().unwrap();
     config.alpn_protocols.clear();
     let name = "localhost".try_into().unwrap();
     StreamOwned::new(ClientConnection::new(Arc::new(config), name).unwrap(), socket)

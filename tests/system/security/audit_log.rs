@@ -7,17 +7,19 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::{fs, thread};
 
-use api::etcdserverpb::{request_op::Request as Op, watch_request::RequestUnion, *};
+use api::etcdserverpb::request_op::Request as Op;
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::*;
 use api::schema::{self, Kind};
 use bytes::Bytes;
-use prost::encoding::bytes::encode;
-use rustix::fs::{CWD, Mode, OFlags};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use serde_json::{Value, json};
 use harness::test_support::{
     MetricsPage, Process, Signal, address_in, http, member_command, memory_dir, wait_until, wrapped,
 };
 use net::tls::testing::{TestCa, client_config};
+use prost::encoding::bytes::encode;
+use rustix::fs::{CWD, Mode, OFlags};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use serde_json::{Value, json};
 
 use super::client::{Client, PUT, RANGE, framed, tls_connect};
 
@@ -588,7 +590,9 @@ mod long {
         let mut lines = Vec::new();
         let calls_in = |line: &Value| line["dropped"].as_u64().unwrap_or(u64::from(line["method"] == RANGE));
         while lines.iter().map(calls_in).sum::<u64>() < CALLS {
-            let line = received.recv_timeout(harness::test_support::TIMEOUT).expect("each call is in a line or a gap");
+            let line = received
+                .recv_timeout(harness::test_support::TIMEOUT)
+                .expect("each call is in a line or a gap");
             lines.extend(parse(&line));
         }
         let counted = dropped(address);

@@ -4,10 +4,10 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use rcgen::date_time_ymd;
-use rustls::DEFAULT_VERSIONS;
 use harness::test_support::{MetricsPage, Process, address_in, http, member_command, memory_dir};
 use net::tls::testing::{TestCa, client_config};
+use rcgen::date_time_ymd;
+use rustls::DEFAULT_VERSIONS;
 
 use super::client::https;
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 use harness::test_support::{Process, Signal, TestCommand, member_command, memory_dir, wrapped};
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 
 use super::client::{Client, RANGE};
 

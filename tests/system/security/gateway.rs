@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::etcdserverpb::AuthUserListRequest;
-use rustls::DEFAULT_VERSIONS;
 use harness::test_support::{Process, http, member_command, memory_dir};
 use net::tls::testing::{TestCa, client_config};
+use rustls::DEFAULT_VERSIONS;
 
 use super::client::{Client, framed, https, tls_connect};
 

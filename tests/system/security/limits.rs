@@ -9,9 +9,9 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
-use prost::Message;
 use harness::test_size::sized;
 use harness::test_support::{Process, TestCommand, http, member_command, memory_dir, wait_until, wrapped};
+use prost::Message;
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
 

@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 
-use rcgen::{SanType, date_time_ymd};
-use rustls::DEFAULT_VERSIONS;
 use harness::test_support::{Process, TIMEOUT, address_in, member_command, memory_dir};
 use net::tls::testing::{Identity, TestCa, client_config};
+use rcgen::{SanType, date_time_ymd};
+use rustls::DEFAULT_VERSIONS;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::client::{tls_connect, with_timeout};

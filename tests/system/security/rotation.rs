@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex};
 use api::etcdserverpb::{
     RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
+use harness::test_support::{Process, member_command, memory_dir};
+use net::tls::testing::{Identity, TestCa, client_config};
 use prost::Message;
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
-use harness::test_support::{Process, member_command, memory_dir};
-use net::tls::testing::{Identity, TestCa, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};
 

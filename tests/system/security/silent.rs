@@ -6,8 +6,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use harness::test_support::{
+    Process, TestCommand, address_in, http, member_command, memory_dir, until, wrapped,
+};
 use socket2::{Domain, Socket, Type};
-use harness::test_support::{Process, TestCommand, address_in, http, member_command, memory_dir, until, wrapped};
 
 use super::client::Client;
 

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::limit_bound::Measure;
-use server_base::admin_api::gravenpb::limit_target::Scope;
-use server_base::admin_api::gravenpb::limits_client::LimitsClient;
-use server_base::admin_api::gravenpb::{LimitBound, LimitTarget, ListLimitsRequest, SetLimitRequest};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
 use harness::test_support::eventually;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget, ListLimitsRequest, SetLimitRequest};
 use tests::twin::{Request, Response};
 
 use super::data::{self, LISTED, OBJECTS, TOUCHED};

@@ -24,18 +24,17 @@ mod requests;
 mod run;
 mod witness;
 
-use harness::test_size;
 use std::collections::BTreeSet;
 
-use server_base::admin_api::gravenpb::limits_client::LimitsClient;
-use server_base::admin_api::gravenpb::{ListLimitsRequest, RemoveLimitRequest};
 use anyhow::{Result, bail, ensure};
 use base::mutants::TransactionFault;
-use harness::test_size::variable;
-use tests::twin::PlantedFault;
-
 use features::{FEATURES, SEEDS_PER_GROUP, draw, named, seeds_with_every_feature};
+use harness::test_size;
+use harness::test_size::variable;
 use run::{Run, block_on};
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::admin_api::gravenpb::{ListLimitsRequest, RemoveLimitRequest};
+use tests::twin::PlantedFault;
 
 const ROUNDS: usize = 6;
 

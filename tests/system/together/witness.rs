@@ -1,10 +1,10 @@
 //! The step that gives the member a peer and a witness.
 
-use server_base::admin_api::gravenpb::witness_client::WitnessClient;
-use server_base::admin_api::gravenpb::{AddWitnessRequest, WitnessStatusRequest};
 use anyhow::{Result, ensure};
 use cluster_tests::{Plan, Role};
 use harness::test_support::{server_binary, until};
+use server_base::admin_api::gravenpb::witness_client::WitnessClient;
+use server_base::admin_api::gravenpb::{AddWitnessRequest, WitnessStatusRequest};
 
 use super::replica;
 use super::run::{Run, block_on};

@@ -17,8 +17,8 @@ use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde_json::Value;
 use harness::test_support::{Server, TestCommand, binary};
+use serde_json::Value;
 use tests::Clients;
 use tokio::runtime::Runtime;
 

@@ -25,8 +25,13 @@ async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<(
     let behind = cluster.follower().await?;
     let endpoint = cluster[behind].endpoint();
     let times = |request: String| {
-        let response =
-            harness::test_support::http::call(&endpoint, "POST", "/v3/graven/usage/revisiontimes", &[], request);
+        let response = harness::test_support::http::call(
+            &endpoint,
+            "POST",
+            "/v3/graven/usage/revisiontimes",
+            &[],
+            request,
+        );
         serde_json::from_str::<Value>(&response.unwrap().body).unwrap()
     };
     let wait_for_time = |revision: i64| {
@@ -88,7 +93,8 @@ mod long {
         let good = format!("--to-revision {} ", cluster.put("/a/limit", "good").await?);
         // A plan that changes nothing prints no command.
         let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| !plan.contains("--to-revision"));
-        let time = harness::test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
+        let time =
+            harness::test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
         let mistake = cluster.put("/a/limit", "mistake").await?;
         cluster.network().heal();
         cluster.converged().await?;
@@ -104,8 +110,10 @@ mod long {
     fn a_time_never_selects_a_later_revision() {
         let cluster = Fixture::start(&[]);
         // The member's record begins some time after its start.
-        harness::test_support::poll(|| (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(()))
-            .unwrap();
+        harness::test_support::poll(|| {
+            (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(())
+        })
+        .unwrap();
         let mut moments = Vec::new();
         for number in 0..8 {
             let before = now();

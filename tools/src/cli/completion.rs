@@ -1,12 +1,13 @@
 //! The `completion` command of both binaries.
 
+use base::text::quote;
+use clap_complete::Shell;
+
 use super::definition::definition;
 use super::exit::Exit;
 use super::output::write_out;
 use super::tree::{Action, Command, Group, Invocation};
 use super::usage_error;
-use clap_complete::Shell;
-use base::text::quote;
 
 pub(crate) const COMPLETION: Command = Command {
     usage: "completion [bash|zsh|fish|powershell]",

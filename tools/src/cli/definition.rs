@@ -1,10 +1,10 @@
 //! Converts a command tree to a clap definition for man pages and completions. [`super::flags`] does the parsing.
 
+use base::text::format_duration;
 use clap::{Arg, ArgAction};
 
 use super::flags::{Flag, Kind};
 use super::tree::Command;
-use base::text::format_duration;
 
 pub(crate) fn definition(name: &'static str, root: &Command) -> clap::Command {
     let texts = HelpTexts { program: name, corrections: root.corrections };

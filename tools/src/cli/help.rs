@@ -1,10 +1,11 @@
 //! Help and usage texts in cobra's layout.
 
+use std::fmt::Write;
+
 use super::exit::Exit;
 use super::flags::flag_table;
 use super::output::{write_err, write_out};
 use super::tree::{Action, Command, Group, Invocation, Mode, Path};
-use std::fmt::Write;
 
 pub(crate) const HELP: Command = Command {
     usage: "help [command]",

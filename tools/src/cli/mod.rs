@@ -12,15 +12,15 @@ pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tree;
 
-pub(crate) use server_base::pflag as flags;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::process::ExitCode;
 
 use base::text;
 use exit::{Code, Exit};
 use flags::FlagError;
 use output::{write_err, write_out};
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::process::ExitCode;
+pub(crate) use server_base::pflag as flags;
 use tree::{Action, Arguments, Command, Invocation, Mode, Path, Program};
 
 /// Runs one command line. The first of `args` is the name of the binary.

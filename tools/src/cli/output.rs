@@ -1,7 +1,8 @@
 //! Writes to stdout and stderr.
 
-use super::exit::Code;
 use std::io::Write;
+
+use super::exit::Code;
 
 /// Writes and flushes. Exits the process if stdout is closed.
 pub(crate) fn write_out(bytes: &[u8]) {

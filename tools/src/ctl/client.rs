@@ -4,6 +4,16 @@
 //! connection attempt on the next endpoint, but resends a request only if that is safe. So a command succeeds if one
 //! endpoint is up, and otherwise fails at its deadline, as in etcdctl. Each endpoint has its own backoff.
 
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use prost::Message;
+use server_base::admin_api::gravenpb;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
 use super::backoff::Backoff;
 use super::dial::{Connection, Dialer};
 use super::exit::{Code, Exit};
@@ -11,14 +21,6 @@ use super::log;
 use super::print::write_err;
 use super::renewal::Renewal;
 use super::settings::{Identity, Settings};
-use server_base::admin_api::gravenpb;
-use api::etcdserverpb as pb;
-use prost::Message;
-use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
-use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 /// A connection that has lasted this long resets the backoff of its endpoint.
 const STABLE_CONNECTION: Duration = Duration::from_secs(2);

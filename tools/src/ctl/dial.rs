@@ -4,23 +4,25 @@
 //! connection counts as established only when the server has sent its HTTP/2 preface ([`Connection::rejection`]). Until
 //! then the server has processed no request, and any request is safe to retry.
 
-use net::tls;
-use super::exit::Exit;
-use super::security::Security;
-use super::settings::Settings;
-use net::discovery::{Address, Stream, Target};
-use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use net::discovery::{Address, Stream, Target};
+use net::tls;
 use net::tls::io_error_text;
+use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
+
+use super::exit::Exit;
+use super::security::Security;
+use super::settings::Settings;
 
 /// grpc-go never pings more often, and servers disconnect clients that do.
 const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);

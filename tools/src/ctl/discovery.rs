@@ -3,10 +3,11 @@
 //! Like etcdctl, it queries `_etcd-client-ssl._tcp.DOMAIN` for TLS endpoints and `_etcd-client._tcp.DOMAIN` for
 //! plaintext ones. `--discovery-srv-name` appends `-NAME` to the service.
 
+use net::discovery::Resolver;
+
 use super::exit::Exit;
 use super::flags::Flags;
 use super::print::write_err;
-use net::discovery::Resolver;
 
 /// Empty if no domain is given, or if it has no usable endpoint.
 pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {

@@ -23,7 +23,6 @@ mod session;
 mod settings;
 mod words;
 
-use crate::cli::{exit, flags, help, tree};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -31,6 +30,8 @@ use std::process::ExitCode;
 pub(crate) use commands::ROOT;
 #[cfg(feature = "testing")]
 pub(crate) use commands::read_script;
+
+use crate::cli::{exit, flags, help, tree};
 
 /// Runs one command line. The first of `args` is the name of the binary.
 ///

@@ -1,14 +1,17 @@
 //! Reads passwords from the terminal or from stdin.
 
-use super::exit::{Code, Exit};
-use super::print::{write_err, write_out};
-use super::tree::Mode;
-use rustix::process::{Signal, kill_process_group};
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios};
-use rustix::termios::{tcgetattr, tcgetpgrp, tcsetattr};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
+
+use rustix::process::{Signal, kill_process_group};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcsetattr,
+};
+
+use super::exit::{Code, Exit};
+use super::print::{write_err, write_out};
+use super::tree::Mode;
 
 /// The bytes of Ctrl-C and Ctrl-\.
 const INTERRUPT: [u8; 2] = [0x03, 0x1c];

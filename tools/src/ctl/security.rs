@@ -1,12 +1,14 @@
 //! The TLS flags.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use net::tls;
+use rustls::ClientConfig;
+
 use super::exit::Exit;
 use super::flags::Flags;
 use super::tree::Mode;
-use rustls::ClientConfig;
-use std::path::PathBuf;
-use std::sync::Arc;
 
 /// The TLS settings, before any file is read.
 #[derive(Clone, Debug)]

@@ -1,17 +1,17 @@
 //! The client, runtime and output style of one command.
 
+use std::time::{Duration, Instant};
+
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
 use super::client::{CallError, Client, Deadline, Retry, Service};
-use super::discovery;
-use super::environment;
 use super::exit::Exit;
 use super::flags::{Flag, Flags};
-use super::password;
 use super::print::{Format, Output, Style, write_err};
 use super::settings::Settings;
 use super::tree::{Invocation, Mode};
-use std::time::{Duration, Instant};
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use super::{discovery, environment, password};
 
 /// A snapshot cannot be resumed. After a pause of a slow link, the response to a ping follows megabytes of it.
 const SAVE_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,11 +1,13 @@
 //! The global flags and the connection settings derived from them.
 
+use std::time::Duration;
+
+use net::discovery::Address;
+
 use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
 use super::security::Security;
 use super::tree::Mode;
-use net::discovery::Address;
-use std::time::Duration;
 
 /// Sorted by name, as `options` lists them.
 pub(crate) static GLOBAL: [Flag; 21] = [

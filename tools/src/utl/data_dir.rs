@@ -1,6 +1,5 @@
 //! Opens the data directory of a stopped member: checks the marker file, takes its lock and locates the files.
 
-use base::files;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
@@ -8,6 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use base::files;
 use base::files::{Contents, MarkerError, WAL_LOCK};
 use rustix::fs::FlockOperation;
 

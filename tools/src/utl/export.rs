@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use base::files::{Contents, OsDisk};
 use etcd_store::convert::{Directories, Export, Exported, Release};
 use etcd_store::etcd::Cluster;
-use base::files::{Contents, OsDisk};
 
 use super::data_dir::{DataDir, contents};
 use super::finding::Severity;

@@ -1,9 +1,10 @@
 //! Says what a file is that was given as a snapshot but is none: an archive, a part of a snapshot, or something else.
 
-use state::bolt;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+
+use state::bolt;
 
 /// The offset and bytes of a file type's magic number, the type, and what to do about it.
 const TYPES: &[(usize, &[u8], &str, &str)] = &[

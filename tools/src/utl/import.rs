@@ -3,9 +3,9 @@
 //! The keys come from etcd's database. The later entries of etcd's log are copied unchanged into the new log, and the
 //! member applies them at startup like any other request.
 
-use etcd_store::etcd;
 use std::path::PathBuf;
 
+use etcd_store::etcd;
 use etcd_store::etcd::{Cluster, Directory, State};
 
 use super::data_dir::reject_half_converted;
@@ -61,9 +61,13 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let requests: Vec<_> =
         requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(Exit::error)?;
     let later = requests.len();
-    let revision =
-        etcd_store::convert::import(&directory, State { member, requests }, &data_dir, path("wal-dir").as_deref())
-            .map_err(Exit::error)?;
+    let revision = etcd_store::convert::import(
+        &directory,
+        State { member, requests },
+        &data_dir,
+        path("wal-dir").as_deref(),
+    )
+    .map_err(Exit::error)?;
     write_err(&format!(
         "imported {} up to revision {revision} and {later} later requests of its log into {}\n",
         from.display(),

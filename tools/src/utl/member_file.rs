@@ -3,10 +3,10 @@
 //! A running member overwrites free pages and recycles segments, so its sound files would look corrupt to a reader. It
 //! locks its directories, and not these files.
 
-use base::files;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use base::files;
 use base::files::{MARKER, WAL_LOCK};
 
 use super::data_dir::{lock_markers, open_regular, path_error};

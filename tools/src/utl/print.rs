@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use base::text::byte_size;
 use serde::Serialize;
 
 use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report, SegmentState, Tree};
 use crate::cli::help::line;
 use crate::cli::table::draw;
-use base::text::byte_size;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {

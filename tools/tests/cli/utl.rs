@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use sha2::{Digest as _, Sha256};
 use harness::test_support::TestCommand;
+use sha2::{Digest as _, Sha256};
 
 /// Returns stdout, stderr and the exit code.
 fn run(args: &[&Path]) -> (String, String, i32) {

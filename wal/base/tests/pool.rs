@@ -4,10 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use base::threads::Kind;
 use shuttle::scheduler::RandomScheduler;
 use shuttle::sync::{Barrier, Mutex, mpsc};
 use shuttle::{Config, Runner, thread};
-use base::threads::Kind;
 
 #[path = "../src/threads/pool.rs"]
 #[allow(unreachable_pub, reason = "the crate exports these items")]

@@ -1,9 +1,8 @@
 //! Writes zeros into segment files.
 
-use std::io;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use base::mutants::fault;
 

@@ -2,11 +2,11 @@
 //!
 //! If there is no such thread, or no job for a file, recovery's own thread does the work when it needs the result.
 
-use base::threads;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::thread::Scope;
 
+use base::threads;
 use base::threads::Kind;
 
 use super::headers::Headers;

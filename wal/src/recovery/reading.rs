@@ -1,12 +1,12 @@
 //! Reads one file with several concurrent reads, while the caller scans the parts that have arrived.
 
-use base::threads;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, Scope};
 
 use base::mutants::fault;
+use base::threads;
 use base::threads::Kind;
 
 use super::Recovery;

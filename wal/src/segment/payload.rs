@@ -2,8 +2,8 @@
 //!
 //! In this file, a *block* is the output of the compressor for one frame.
 
-use bytes::{Bytes, BytesMut};
 use base::mutants::fault;
+use bytes::{Bytes, BytesMut};
 
 use super::fields::{HARD_STATE_BYTES, get_hard_state, get_u32, get_u64, put_hard_state, put_u32, put_u64};
 use super::frame::{self, FrameHeader};

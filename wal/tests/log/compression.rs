@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use harness::fake_disk::{Disk, Hooked, Operation, Outcome};
 use base::mutants::WalFault;
+use harness::fake_disk::{Disk, Hooked, Operation, Outcome};
 use wal::{Entry, Error, Fill, Options, Start, Wal};
 
 use crate::crash::must_find;

@@ -102,10 +102,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use harness::test_size::sized;
 use shuttle::rand::{Rng, thread_rng};
 use shuttle::scheduler::PctScheduler;
 use shuttle::{Config, Runner};
-use harness::test_size::sized;
 use under_test::{Handoff, Taken, Worker};
 
 /// Serializes these tests, because the flags in `sync` are global.

@@ -6,8 +6,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::fake_disk::{Disk, Fault, Op, SECTOR};
 use base::mutants::{DriverFault, WalFault};
+use harness::fake_disk::{Disk, Fault, Op, SECTOR};
 use harness::test_size::sized;
 use wal::{
     Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth,

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use harness::fake_disk::Disk;
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Start, Wal};
 
 use crate::support::{self, Model, compress, entry, metadata, similar_data};

@@ -1,12 +1,12 @@
 //! The log on a full disk: `headroom` is reliable, a rejected append changes nothing, failed preallocations are
 //! retried, and unneeded files are removed.
 
-use harness::test_size;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use harness::fake_disk::{Disk, Fault, Hooked, Operation, Outcome};
+use harness::test_size;
 use harness::test_size::sized;
 use wal::{
     Access, Batch, Entry, Error, Fill, Io, Maintenance, Method, NextSegment, Options, Scrub, Start, Wal,

@@ -18,12 +18,11 @@ mod write_slots;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
 use bench::measure::{
     DirOwner, Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration,
     units,
 };
-
+use clap::Args;
 use find_nodes::Finder;
 use turns::MIN_NODES;
 pub(crate) use turns::Plan;

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use crate::honesty::Durability;
 use bench::measure::disks::DeviceStack;
 use bench::measure::{BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
@@ -21,6 +20,7 @@ use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use super::write_slots::WriteSlots;
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
+use crate::honesty::Durability;
 use crate::member_calls;
 use crate::neighbors::Neighbors;
 use crate::phase::Cost;

@@ -6,16 +6,16 @@ mod round_trips;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use bench::measure::units::micros;
 use bench::measure::{Error, Result, Table, check_outputs_beside, print_line};
+use clap::Args;
+use latency::{Cluster, Member, Percentiles};
+use round_trips::{RoundTripArgument, RoundTrips};
 use serde::Serialize;
 
 use crate::document::{Document, FORMAT, Timeouts};
 use crate::outcome::Outcome;
 use crate::overtime::Finding;
-use latency::{Cluster, Member, Percentiles};
-use round_trips::{RoundTripArgument, RoundTrips};
 
 /// The cost of a request beyond its sync on an ordinary machine, for reports that did not measure it.
 const DEFAULT_REQUEST_US: f64 = 170.0;

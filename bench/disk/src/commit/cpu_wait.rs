@@ -1,7 +1,8 @@
 //! Measures how long a thread was runnable but had no CPU.
 
-use bench::measure;
 use std::time::Duration;
+
+use bench::measure;
 
 /// The run queue delay of the calling thread, from `schedstat`. Always zero if the kernel does not provide it.
 pub(super) struct CpuWait {

@@ -16,10 +16,9 @@ use std::time::Duration;
 
 use bench::measure::units::rounded;
 use bench::measure::{Latencies, Progress, Result};
-use serde::{Deserialize, Serialize};
-
 pub(crate) use knee::MIN_ACHIEVED;
 pub(crate) use load::{Load, LoadResult};
+use serde::{Deserialize, Serialize};
 pub(crate) use series::{Interference, Second, SlowWrite, Span};
 pub(crate) use show::{at_least, section, table};
 pub(crate) use test_log::{TestLog, load_cost, sync_file_system};

@@ -1,7 +1,9 @@
 //! Renders the results of the `log` phase as a table and as an HTML section.
 
 use bench::measure::Table;
-use bench::measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section};
+use bench::measure::report::{
+    Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section,
+};
 use bench::measure::units::{bytes, micros, number, rounded};
 
 use super::{Commit, Knee, Point};

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, BytesMut};
 use bench::measure::{Error, Result, ScratchDir, WalMethod};
+use bytes::{BufMut, BytesMut};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Entry, HardState, Metadata, Method, OsIo, Start, Wal};

@@ -1,11 +1,11 @@
 //! Reads the files to compare, and rejects those that are damaged or do not belong together.
 
-use bench::ssd;
 use std::path::{Path, PathBuf};
 
 use bench::measure::{Error, Result, printable, public_path, read_text};
-use serde::Deserialize;
+use bench::ssd;
 use bench::ssd::report::Report;
+use serde::Deserialize;
 
 use super::disks::Disk;
 use super::drives::Drive;

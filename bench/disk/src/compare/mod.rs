@@ -14,15 +14,15 @@ mod rows;
 use std::fs;
 use std::path::PathBuf;
 
-use clap::Args;
 use bench::measure::{Error, Result, Table, check_outputs_beside, print_line};
+use clap::Args;
+use disks::{Disk, warnings};
+use files::Reports;
+use ranking::Row;
 
 use super::outcome::Outcome;
 use super::overtime::Finding;
 use super::terminal::wrapped;
-use disks::{Disk, warnings};
-use files::Reports;
-use ranking::Row;
 
 /// Options of `graven-disk compare`.
 #[derive(Args, Clone, Debug)]

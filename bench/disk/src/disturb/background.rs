@@ -191,7 +191,9 @@ mod tests {
         let dir = harness::test_support::memory_dir();
         for mut load in BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap() {
             let first = |moved: &AtomicU64| {
-                harness::test_support::wait_until("the load makes progress", || moved.load(Ordering::Relaxed) > 0);
+                harness::test_support::wait_until("the load makes progress", || {
+                    moved.load(Ordering::Relaxed) > 0
+                });
             };
             let ((), moved) = load.beside(first).unwrap();
             assert!(moved > 0.0, "{:?}", load.kind());

@@ -12,14 +12,14 @@ mod show;
 
 use std::time::Duration;
 
+pub(crate) use background::CHECKPOINT_BYTES;
+use background::{BackgroundLoad, Kind};
 use bench::measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
+pub(crate) use show::{section, table};
 
 use crate::commit::{Knee, Load, TestLog, load_cost};
 use crate::phase::{Context, Cost, Settings};
-pub(crate) use background::CHECKPOINT_BYTES;
-use background::{BackgroundLoad, Kind};
-pub(crate) use show::{section, table};
 
 const SLICE: Duration = Duration::from_secs(2);
 const MIN_TIME: Duration = Duration::from_millis(300);

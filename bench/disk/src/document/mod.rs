@@ -9,11 +9,12 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bench::measure::report::Fact;
-use bench::measure::{Error, Format, Result, Setup, printable, public_command, public_path, read_text, run_facts};
-use serde::{Deserialize, Serialize};
-
+use bench::measure::{
+    Error, Format, Result, Setup, printable, public_command, public_path, read_text, run_facts,
+};
 pub(crate) use measurement::{Figures, LongestWaits, Measurement};
 pub(crate) use node_search::{Capacity, NodeSearch, Search, Step};
+use serde::{Deserialize, Serialize};
 pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 
 use super::commit::Commit;

@@ -7,10 +7,9 @@ mod show;
 mod years;
 
 use bench::measure::{Latencies, Summary};
-use serde::{Deserialize, Serialize};
-
 pub(crate) use level::{Level, MIN_SAMPLE_SHARE, Sample, cache_end, is_at_rate, last, rate};
 pub(crate) use page::sections;
+use serde::{Deserialize, Serialize};
 pub(crate) use show::lines;
 pub(crate) use years::{AMPLIFICATION_NOTE, years_text};
 

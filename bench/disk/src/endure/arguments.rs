@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use bench::measure::{BLOCK, Error, number_and_unit, parse_bytes, parse_duration};
+use clap::Args;
 
 use crate::endurance::Load;
 use crate::phase::Target;

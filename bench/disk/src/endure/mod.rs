@@ -12,9 +12,8 @@ mod recording;
 mod session;
 mod writers;
 
-use bench::measure::{Error, Result, Setup, check_outputs, guard};
-
 pub(crate) use arguments::Arguments;
+use bench::measure::{Error, Result, Setup, check_outputs, guard};
 use session::Session;
 
 use crate::document::{Document, Ending, Kind, Measurement, Program};

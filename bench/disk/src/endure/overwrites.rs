@@ -1,12 +1,13 @@
 //! The fill, the random overwrites of its files, and reads beside those overwrites.
 
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Instant;
+use std::{io, thread};
 
-use bench::measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage};
+use bench::measure::{
+    AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage,
+};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

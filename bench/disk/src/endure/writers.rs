@@ -3,14 +3,13 @@
 //! Each write in flight has a thread. The threads share only a counter, so that they do not wait for each other. The
 //! calling thread collects their latencies, and decides when the load ends.
 
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use bench::measure::{DeviceCounter, Error, Result};
 use rand::SeedableRng;

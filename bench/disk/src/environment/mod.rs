@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use bench::measure::{DirLocation, Result, Root, Storage, printable, virtualization};
 use serde::{Deserialize, Serialize};
-
 pub(crate) use show::{section, table};
 
 use super::phase::{Context, Cost, Settings};

@@ -10,10 +10,9 @@ mod cut;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args, Subcommand};
 use bench::measure::{Error, Format, Result, guard, parse_duration};
-
 pub use check::{Durability, examine};
+use clap::{ArgGroup, Args, Subcommand};
 use conclusion::{VerifyOptions, judge};
 use cut::reporter::fetch;
 use cut::{record, witness, write};

@@ -21,17 +21,16 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::micros;
 use bench::measure::{Result, note};
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::SeedableRng;
-use wal::OsIo;
-
 pub(crate) use files::scramble;
 pub(crate) use methods::{WriteMethod, check_full_write};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::SeedableRng;
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
+use rounds::Rounds;
 pub(crate) use show::{section, table};
+use wal::OsIo;
 
 use super::phase::{Context, Cost, Settings};
-use rounds::Rounds;
 
 pub(crate) const SIZES: [usize; 6] = [512, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
 

@@ -1,7 +1,9 @@
 //! Renders the results of the `time` phase as text and as an HTML section.
 
 use bench::measure::Tone;
-use bench::measure::report::{Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan};
+use bench::measure::report::{
+    Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan,
+};
 use bench::measure::units::{micros, percent, rounded};
 
 use super::OverTime;

@@ -22,18 +22,17 @@ mod sustained;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bench::{PutLoad, Stages};
 use bench::measure::{Latencies, Progress, Result, WalMethod};
+use bench::{PutLoad, Stages};
+use member::Member;
 use serde::{Deserialize, Serialize};
-
 pub(crate) use serve::{Arguments as ServeArguments, run as serve};
 pub(crate) use show::{section, table};
+use sustained::Level;
 
 use crate::commit::sync_file_system;
 use crate::overtime::OverTime;
 use crate::phase::{Context, Cost, Settings};
-use member::Member;
-use sustained::Level;
 
 pub(crate) const CLIENTS: [usize; 3] = [1, 64, 1_000];
 const TIME: Duration = Duration::from_secs(4);

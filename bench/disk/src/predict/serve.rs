@@ -5,9 +5,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use clap::Args;
 use bench::measure::{Error, Result, WalMethod, print_line};
-use server::{Flags, Config, Parsed, Server};
+use clap::Args;
+use server::{Config, Flags, Parsed, Server};
 
 use crate::outcome::Outcome;
 

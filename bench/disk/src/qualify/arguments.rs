@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use bench::measure::{WalMethod, parse_duration};
+use clap::Args;
 
 use super::phases::PHASES;
 use crate::phase::{Settings, Target};

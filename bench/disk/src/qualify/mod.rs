@@ -6,10 +6,11 @@ mod phases;
 use std::path::Path;
 use std::time::Duration;
 
-use bench::measure::units::bytes;
-use bench::measure::{DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path};
-
 pub(crate) use arguments::{QualifyArguments, phases_help};
+use bench::measure::units::bytes;
+use bench::measure::{
+    DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path,
+};
 use phases::{PHASES, Phase, Session};
 
 use crate::document::{Document, Ending};

@@ -1,13 +1,13 @@
 //! A hidden command that validates the recipes against fio. Both run the same job alternately, so that noise affects
 //! them equally. The result is the median ratio of their percentiles.
 
-use bench::measure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use bench::measure;
 use bench::measure::units::{micros, number};
 use bench::measure::{Align, DirOwner, Error, Result, Stop, Table, WorkDir, guard, note, print_line};
+use clap::Args;
 
 use super::RECIPES;
 use super::job::{Job, run_job};

@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use bench::measure::units::micros;
 use bench::measure::{Latencies, Result, note};
-use serde::{Deserialize, Serialize};
-
 pub(crate) use beside_fio::{Arguments as BesideFioArguments, run as run_beside_fio};
 use job::{Job, run_job};
+use serde::{Deserialize, Serialize};
 pub(crate) use show::{section, table};
 
 use super::phase::{Context, Cost, Settings};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bench::measure::units::micros;
 use base::text::Series;
+use bench::measure::units::micros;
 
 use super::histogram::{COMMIT_INTERVAL_US, Histogram};
 use super::results::{LeftOut, MAX_RESULTS, Results, Source, Syncs};

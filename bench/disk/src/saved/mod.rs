@@ -21,10 +21,10 @@ use std::path::Path;
 
 use bench::measure::units::number;
 use bench::measure::{Error, Result};
+use results::{MAX_RESULTS, Results, worst};
 
 use crate::document::{Program, Timeouts, Verdict};
 use crate::verdict::judgment_lines;
-use results::{MAX_RESULTS, Results, worst};
 
 const MAX_BYTES: u64 = 64 << 20;
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bench::measure::Latencies;
 use bench::measure::units::{micros, number, rounded};
-
 pub(crate) use nodes::{conclude_search, count_text};
 pub(crate) use rules::judge;
 use rules::{COMMIT_P99_US, MIN_SAMPLES, P99_US, STALL_US, SYNC_P99_US};
@@ -154,8 +153,9 @@ pub(crate) fn size(name: &str, demands: Vec<Requirement>) -> Size {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use Fitness::{CouldNotTell, Fit, Unfit};
+
+    use super::*;
 
     #[test]
     fn the_outcome_is_that_of_the_program_or_of_the_users_bounds() {

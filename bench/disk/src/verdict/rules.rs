@@ -180,9 +180,10 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
 
 #[cfg(test)]
 mod tests {
+    use Fitness::{CouldNotTell, Fit, Unfit};
+
     use super::*;
     use crate::document::Figures;
-    use Fitness::{CouldNotTell, Fit, Unfit};
 
     fn judged(change: fn(&mut Measurement)) -> [Judgment; 2] {
         let graven =

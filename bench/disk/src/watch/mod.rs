@@ -12,16 +12,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clap::{ArgGroup, Args};
 use bench::measure::units::micros;
 use bench::measure::{
     DirOwner, Error, Latencies, Result, Stop, WalMethod, WorkDir, guard, note, parse_duration, print_line,
 };
-
-use super::outcome::Outcome;
+use clap::{ArgGroup, Args};
 use metrics::Metrics;
 use probe::Probe;
 use textfile::TextFile;
+
+use super::outcome::Outcome;
 
 /// Options of `graven-disk watch`.
 #[derive(Args, Clone, Debug)]

@@ -4,9 +4,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::{io, thread};
 
+use bench::measure::{Error, Result};
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
-use bench::measure::{Error, Result};
 
 use super::metrics::Metrics;
 

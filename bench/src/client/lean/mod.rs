@@ -349,8 +349,7 @@ impl Link {
 
 /// Explains a TLS error and its remedy without rustls's type names.
 fn tls_error_text(error: &io::Error) -> String {
-    use rustls::AlertDescription as Alert;
-    use rustls::CertificateError as Certificate;
+    use rustls::{AlertDescription as Alert, CertificateError as Certificate};
     let trust = "give its CA with --cacert, or --insecure-skip-tls-verify to skip the check";
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidMessage(_)) => {
@@ -359,7 +358,9 @@ fn tls_error_text(error: &io::Error) -> String {
         Some(rustls::Error::InvalidCertificate(Certificate::UnknownIssuer)) => {
             format!("the server's certificate is not signed by a trusted CA; {trust}")
         }
-        Some(error @ rustls::Error::InvalidCertificate(_)) => format!("{}; {trust}", net::tls::error_text(error)),
+        Some(error @ rustls::Error::InvalidCertificate(_)) => {
+            format!("{}; {trust}", net::tls::error_text(error))
+        }
         Some(rustls::Error::AlertReceived(Alert::UnknownCA)) => {
             "the server does not trust the CA that signed --cert; give a certificate from a CA that it trusts"
                 .to_owned()

@@ -4,15 +4,14 @@ mod periodic;
 mod report;
 mod tasks;
 
-use crate::measure::Timeline;
-use serde::{Deserialize, Serialize};
-
 pub(super) use report::{section, table};
+use serde::{Deserialize, Serialize};
 pub(super) use tasks::{Task, compact, wait_until_idle};
 
 use self::tasks::Finished;
 use super::document::{KINDS, KindSample};
 use crate::load::{Results, Trace};
+use crate::measure::Timeline;
 
 /// The requests that were due during a task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

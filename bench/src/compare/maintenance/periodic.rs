@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::measure::Stop;
 use base::text::metric_value;
 
 use super::tasks::{Finished, POLL_INTERVAL};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 use crate::scrape::read_metrics;
 use crate::server::Server;
 

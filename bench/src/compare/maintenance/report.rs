@@ -1,10 +1,9 @@
 //! The table and the chart of the latency beside maintenance.
 
-use crate::measure::report::{Figure, Line, Lines, Scale, Section, Span};
-use crate::measure::{Table, median, units};
-
 use super::super::document::{Document, KINDS, KindSample, Server};
 use super::Beside;
+use crate::measure::report::{Figure, Line, Lines, Scale, Section, Span};
+use crate::measure::{Table, median, units};
 
 /// Fewer requests have no p99.
 const MIN_REQUESTS: u64 = 100;

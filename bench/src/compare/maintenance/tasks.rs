@@ -7,7 +7,6 @@ use api::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MemberAddRequest, MemberListRequest, MemberListResponse,
     MemberRemoveRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
-use crate::measure::{Progress, Stop, cpu};
 use prost::Message;
 
 use super::super::arguments::LIST_PAGE;
@@ -16,6 +15,7 @@ use super::periodic;
 use crate::client::{Client, Events, Method, Outcome, Target, Until};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Plan, SnapshotLoad};
+use crate::measure::{Progress, Stop, cpu};
 use crate::preset::slow_call;
 use crate::process::usage_of_all;
 use crate::server::Cluster;

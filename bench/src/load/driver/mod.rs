@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::measure::{Arrivals, Stop, cpu};
 use serde::{Deserialize, Serialize};
 
 use super::live::LiveLatencies;
@@ -17,6 +16,7 @@ use super::schedule::Clock;
 use super::stats::{EMPTY_READS, Stats};
 use crate::client::{Client, Event, Events, Until};
 use crate::error::{Error, Result};
+use crate::measure::{Arrivals, Stop, cpu};
 
 /// How often the loop checks for Ctrl-C, the end of the load and timeouts.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use crate::measure::units;
 
 use super::super::arguments::{LoadArguments, parse_duration};
 use super::super::plan::{Pace, Plan};
 use super::model;
 use crate::error::{Error, Result};
+use crate::measure::units;
 
 /// The simulated cluster.
 #[derive(Args, Clone, Debug, PartialEq)]

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use api::etcdserverpb::WatchCreateRequest;
-use crate::measure::Stop;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -27,6 +26,7 @@ use super::resource::{Resource, end_of};
 use super::{clean, kind, prepare, requests};
 use crate::client::{self, Client, Method, Outcome, Target};
 use crate::error::Result;
+use crate::measure::Stop;
 
 const CONFLICT: Violation = "wrong response: a transaction found an unexpected mod_revision of its object";
 const COUNT_HAS_KEYS: Violation = "wrong response: a count-only range returned keys";

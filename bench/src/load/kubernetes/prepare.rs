@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use crate::measure::Stop;
 
 use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::response;
@@ -13,6 +12,7 @@ use super::resource::{Resource, end_of};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Events, Method, Until, call_unary};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 
 /// The number of requests in flight.
 const CLIENTS: usize = 64;

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use crate::measure::{Stop, check_outputs_beside, units};
 
 use self::copies::Letters;
 use super::arguments::LoadArguments;
@@ -23,6 +22,7 @@ use super::workload::{MALFORMED, Violation, check_write, encode};
 use super::{other_keys, response};
 use crate::client::{Client, Event, Method, Outcome};
 use crate::error::{Error, Result};
+use crate::measure::{Stop, check_outputs_beside, units};
 use crate::recording::{Change, Recording};
 
 /// The names of the load's counters.

@@ -20,14 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use crate::measure::units;
-
-use super::plan::End;
-
 pub(crate) use arguments::SnapshotArguments;
 pub(super) use probe::probe;
 pub(super) use puts::BackgroundPuts;
 pub(super) use streams::Streams;
+
+use super::plan::End;
+use crate::measure::units;
 
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotLoad {

@@ -3,8 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::measure::{Stop, cpu};
-
 use super::super::driver::{Ending, ThreadResult, Transport};
 use super::super::live::LiveLatencies;
 use super::super::plan::End;
@@ -15,6 +13,7 @@ use super::check::Verifier;
 use super::{FIRST_BYTE, SNAPSHOT, SnapshotLoad};
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId};
 use crate::error::Result;
+use crate::measure::{Stop, cpu};
 
 /// How often the loop checks for Ctrl-C and the end of the load.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::measure::Stop;
-
 use super::super::plan::Plan;
 use super::super::stats::Stats;
 use super::super::workload::encode;
@@ -12,6 +10,7 @@ use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
 use crate::load::document::Verified;
+use crate::measure::Stop;
 
 /// The number of requests in flight.
 const CLIENTS: usize = 64;

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use crate::measure::Stop;
 use prost::Message;
 
 use super::super::response::Malformed;
@@ -14,6 +13,7 @@ use super::super::workload::{MALFORMED, Violation};
 use super::Response;
 use crate::client::{Client, Event, Events, Method, Outcome, StreamId, Until};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 
 /// How often the loop checks for Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -7,7 +7,6 @@ use std::time::Instant;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use bytes::Bytes;
-use crate::measure::Stop;
 use prost::Message;
 use rand_chacha::ChaCha8Rng;
 
@@ -23,6 +22,7 @@ use super::tracker::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
 use super::{Created, Event, Response, WatchMessage, WatchOptions, create, history, parse_event, run_number};
 use crate::client::{self, Client, Method, is_token_rejection};
 use crate::error::Result;
+use crate::measure::Stop;
 
 /// The prefix of the watched keys, which the reads never use.
 const PREFIX: &str = "watched";

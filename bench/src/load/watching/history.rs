@@ -1,7 +1,6 @@
 //! Writes the history that the watches catch up on.
 
 use bytes::Bytes;
-use crate::measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
 use super::super::response;
@@ -10,6 +9,7 @@ use super::super::workload::encode;
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 
 /// The number of requests in flight.
 const CLIENTS: usize = 256;

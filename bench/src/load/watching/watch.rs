@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
-use crate::measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
 use super::super::keys::Keys;
@@ -21,6 +20,7 @@ use super::tracker::{EventTracker, MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
 use super::{Created, Event, WatchMessage, WatchOptions, create, parse_event, run_number, stamp};
 use crate::client::{self, Client, Method, Outcome};
 use crate::error::Result;
+use crate::measure::Stop;
 
 const NO_PREV_KV: Violation = "wrong response: an event has no prev_kv";
 const WRONG_PREV_KV: Violation = "wrong response: an event has the wrong prev_kv";

@@ -2,10 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::draw;
 use super::figure::{Figure, Picture};
-use super::matrix;
-use super::{Block, Fact, Page, Section, Verdict};
+use super::{Block, Fact, Page, Section, Verdict, draw, matrix};
 use crate::measure::table::{Align, Table, Tone};
 
 const STYLE: &str = include_str!("page.css");

@@ -16,13 +16,14 @@ pub(crate) mod tests;
 
 use std::path::Path;
 
+use backing_file::Backing;
+use drive_cache::DriveCache;
+
 use crate::measure::disks::{DeviceStack, Disk};
 use crate::measure::journal::Journal;
 use crate::measure::mount::Mount;
 use crate::measure::overlay::upper_file_system;
 use crate::measure::root::DirLocation;
-use backing_file::Backing;
-use drive_cache::DriveCache;
 
 /// Bounds the descent, in case a path leads back to a higher layer.
 const MAX_DEPTH: usize = 16;

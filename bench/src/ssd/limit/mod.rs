@@ -5,7 +5,6 @@
 
 use crate::measure::units::{bytes, number, rounded};
 use crate::measure::{BLOCK, IoResource};
-
 use crate::ssd::callers::{Calls, ratio};
 use crate::ssd::report::{Ceiling, DeviceLoad, Limit, Load, Row};
 use crate::ssd::usage::Usage;

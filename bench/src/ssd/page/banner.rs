@@ -1,11 +1,10 @@
 //! The top of the page: what the store gets, the ceiling, the share and the limit.
 
+use super::charts::write_ceiling;
+use super::{UNKNOWN, byte_rate, share_text, warnings};
 use crate::measure::report::{Fact, Verdict};
 use crate::measure::units::{bytes, rounded};
 use crate::measure::{Tone, printable};
-
-use super::charts::write_ceiling;
-use super::{UNKNOWN, byte_rate, share_text, warnings};
 use crate::ssd::report::{Ending, Load, Report, Row};
 
 pub(super) fn banner(report: &Report) -> Verdict {

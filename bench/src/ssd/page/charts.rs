@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use super::{MIB, byte_rate, callers_text};
 use crate::measure::report::{Bar, Bars, Block, Figure, Line, Lines, Section, Threshold};
 use crate::measure::units::bytes;
 use crate::measure::{BLOCK, Tone};
-
-use super::{MIB, byte_rate, callers_text};
 use crate::ssd::report::{Ceiling, DeviceLoad, Load, Report, Row};
 
 /// The most bytes a second that the device has written durably without the store.

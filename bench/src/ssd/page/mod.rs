@@ -8,7 +8,6 @@ mod tests;
 use crate::measure::report::{Fact, Page, Section};
 use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
 use crate::measure::{Cell, Latencies, Table, Tone, printable};
-
 use crate::ssd::report::{Report, Row};
 
 const MIB: f64 = (1 << 20) as f64;

@@ -1,8 +1,7 @@
 //! What the page says first.
 
-use crate::measure::Tone;
-
 use super::page;
+use crate::measure::Tone;
 use crate::ssd::report::{Ceiling, Ending, Limit, Load, Report, Row, Traffic};
 
 fn report() -> Report {

@@ -7,12 +7,12 @@ use state::local::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;
+use crate::measure::machine::own_written_bytes;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, Progress, drive, flush};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use crate::measure::machine::own_written_bytes;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "bytes",

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use super::{RowKind, Space};
-use crate::measure::Latencies;
-
 use crate::error::Result;
+use crate::measure::Latencies;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts};

@@ -4,12 +4,12 @@ use state::local::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;
+use crate::measure::machine::status_bytes;
 use crate::storage::Bench;
 use crate::storage::drive::{LoadResult, Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use crate::measure::machine::status_bytes;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "large",

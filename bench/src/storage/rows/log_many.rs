@@ -8,12 +8,12 @@ use wal::Entry;
 use super::log_one::{RECORD, create_log};
 use super::{RowKind, Space};
 use crate::error::Result;
+use crate::measure::ScratchDir;
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::writers::{Written, inline, with_handoff};
-use crate::measure::ScratchDir;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-64",

@@ -6,19 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crate::measure::Latencies;
 use wal::{Entry, Metadata, OsIo, Start, Wal};
 
 use super::{RowKind, Space};
 use crate::error::Result;
+use crate::measure::{Latencies, Probe, ScratchDir, fio};
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::writers::inline;
-use crate::measure::Probe;
-use crate::measure::ScratchDir;
-use crate::measure::fio;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-1",

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use super::{RowKind, Space};
 use crate::client::Target;
 use crate::error::{Error, Result};
+use crate::measure::{Progress, ScratchDir, Stop};
 use crate::process::usage_of_all;
 use crate::server::{Cluster, MemberAddresses, Reaper, Server};
 use crate::storage::Bench;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder, skipped};
 use crate::{load, put_load};
-use crate::measure::{Progress, ScratchDir, Stop};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "memory",

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::{RowKind, Space};
 use crate::error::Result;
+use crate::measure::machine::own_major_faults;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use crate::measure::machine::own_major_faults;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "put",

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use engine::ChangeKind;
 use state::local::DeletionPolicy;
-use base::threads::lock;
 
 use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
 use crate::Revision;

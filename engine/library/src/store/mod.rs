@@ -11,15 +11,20 @@ pub(crate) mod table;
 mod temporary;
 mod transaction;
 
-use base::files;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb::DeleteRangeResponse;
+use base::files;
+pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
+pub use loader::Loader;
 use prost::Message as _;
+pub use sharing::ReaderProcess;
 use state::data_dir::Ownership;
 use state::local::{self, LocalMember, OpenMode, Response};
+use transaction::{Phase, Sequencer};
+pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 use crate::file_modes::FileModes;
 use crate::operation::Operation;
@@ -32,11 +37,6 @@ use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
     directories, reserved,
 };
-pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
-pub use loader::Loader;
-pub use sharing::ReaderProcess;
-use transaction::{Phase, Sequencer};
-pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 /// An open store. Clones share it, and any thread may use it.
 ///

@@ -1,12 +1,12 @@
 //! Creates a store from a snapshot file.
 
-use state::snapshot;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
 use state::data_dir::Ownership;
 use state::local::{check_platform, on_own_stack, restore_deadlines};
+use state::snapshot;
 
 use super::Store;
 use crate::file_modes::FileModes;

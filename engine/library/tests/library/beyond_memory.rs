@@ -1,14 +1,14 @@
 //! A store that grows beyond the memory, and shrinks again.
 
-use harness::test_size;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use harness::fake_disk::{DATABASE, Disk, Fault, Image, Note, Op, Sampling, crash_points};
 use graven::{Batch, Error, Options, Retention, Store};
+use harness::fake_disk::{DATABASE, Disk, Fault, Image, Note, Op, Sampling, crash_points};
+use harness::test_size;
+use harness::test_support::{memory_dir, wait_until};
 use rand::{Rng as _, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_support::{memory_dir, wait_until};
 
 use crate::setup::{in_memory_of, new_store};
 use crate::workload;

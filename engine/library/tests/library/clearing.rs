@@ -1,15 +1,15 @@
 //! Deletions and batches of more keys than fit into the memory limit.
 
-use harness::test_support;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use harness::fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Retention, Store, Transaction, Watcher};
-use tempfile::TempDir;
+use harness::fake_disk::{Disk, Image};
+use harness::test_support;
 use harness::test_support::wait_until;
+use tempfile::TempDir;
 
 use crate::held_log::Log;
 use crate::setup::{new_store, small};

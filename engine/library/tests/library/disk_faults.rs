@@ -1,18 +1,18 @@
 //! A disk that fails poisons the store, and a full one rejects writes. Neither loses an acknowledged write.
 
-use harness::test_size;
 use std::cell::RefCell;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use harness::fake_disk::{DATABASE, Disk, Fault, Image, Op};
-use graven::{Error, Store};
 use base::mutants::CommitFault;
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
+use graven::{Error, Store};
+use harness::fake_disk::{DATABASE, Disk, Fault, Image, Op};
+use harness::test_size;
 use harness::test_size::sized;
 use harness::test_support::{TIMEOUT, memory_dir, poll};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 
 use crate::workload::{self, Record};
 

@@ -1,15 +1,15 @@
 //! A second open, closing, poisoning, and errors that name the file and the cause.
 
-use harness::test_support;
-use base::files;
 use std::fs;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use harness::fake_disk::{Hooked, Operation};
+use base::files;
 use graven::{Batch, Error, LeaseId, Store};
+use harness::fake_disk::{Hooked, Operation};
+use harness::test_support;
 
 use crate::setup::{new_store, small};
 

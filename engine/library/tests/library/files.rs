@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use harness::fake_disk::{Disk, Image, Op, Sampling, crash_points};
 use graven::{Batch, Error, KeyRange, Revision, Store};
+use harness::fake_disk::{Disk, Image, Op, Sampling, crash_points};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

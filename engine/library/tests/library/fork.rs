@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use graven::{Error, Store, View, Watcher};
-use rustix::process::{Pid, WaitOptions, waitpid};
 use harness::test_support::{Process, child_argument, child_command, memory_dir};
+use rustix::process::{Pid, WaitOptions, waitpid};
 
 use crate::setup::small;
 use crate::transactions::ascending::Load;

@@ -4,10 +4,10 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use harness::fake_disk::{Hooked, Operation};
 use graven::Store;
-use tempfile::TempDir;
+use harness::fake_disk::{Hooked, Operation};
 use harness::test_support::wait_until;
+use tempfile::TempDir;
 
 use crate::setup::{new_store, small};
 
@@ -29,7 +29,11 @@ impl Log {
             if operation == Operation::WriteDurable {
                 let mut state = hooked.state.lock().unwrap();
                 state.1 += 1;
-                drop(hooked.released.wait_timeout_while(state, harness::test_support::TIMEOUT, |state| state.0));
+                drop(
+                    hooked
+                        .released
+                        .wait_timeout_while(state, harness::test_support::TIMEOUT, |state| state.0),
+                );
             }
             Ok(())
         });

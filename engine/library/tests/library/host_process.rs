@@ -17,8 +17,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use graven::Error;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use harness::test_support::{Process, assert_process_unchanged, child_argument, child_command, memory_dir};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::disk_faults::assert_poisoned;
 use crate::workload;

@@ -2,9 +2,9 @@
 
 use std::io::Write as _;
 
+use harness::test_support::{Process, child_argument, child_command, wait_until};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_support::{Process, child_argument, child_command, wait_until};
 
 use crate::workload::{self, Record};
 

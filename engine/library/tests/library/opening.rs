@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use harness::fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Error, Options, Store};
+use harness::fake_disk::{Disk, Image};
 use harness::test_support::{assert_process_unchanged, memory_dir};
 
 use crate::workload;

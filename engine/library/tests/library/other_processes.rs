@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Instant;
 
-use graven::{Batch, Error, Options, Retention, Store, Transaction, View};
 use base::mutants::SharingFault;
+use graven::{Batch, Error, Options, Retention, Store, Transaction, View};
+use harness::test_support::{Process, TIMEOUT, child_argument, child_command, memory_dir, wait_until};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
-use harness::test_support::{Process, TIMEOUT, child_argument, child_command, memory_dir, wait_until};
 
 use crate::setup::{contents, small};
 

@@ -1,15 +1,15 @@
 //! A power cut at any moment loses nothing that was acknowledged, and leaves no part of a batch.
 
-use base::mutants;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use harness::fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
-use graven::{Error, Options};
+use base::mutants;
 use base::mutants::{CommitFault, ReplayFault, plant_fault};
+use graven::{Error, Options};
+use harness::fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use crate::workload::{self, Record};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use harness::fake_disk::FailingFile;
 use graven::{Batch, Error, LeaseId, Options, Store};
-use tempfile::TempDir;
+use harness::fake_disk::FailingFile;
 use harness::test_support::{incompressible, memory_dir, wait_until};
+use tempfile::TempDir;
 
 use crate::setup::{Clock, stored_keys};
 

@@ -1,11 +1,11 @@
 //! Stores for tests, and a clock that they can advance.
 
-use harness::test_support;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use graven::{Options, Store};
+use harness::test_support;
 use tempfile::TempDir;
 
 /// Options with small log segments, and the cores of the tests. They compress as a large store does.

@@ -1,15 +1,14 @@
 //! Processes that open a store for a moment, and wait for each other.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier, Once};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use harness::fake_disk::{Disk, Hooked, Image, Operation};
 use graven::{Batch, Error, Options, Store};
+use harness::fake_disk::{Disk, Hooked, Image, Operation};
 use harness::test_support::{
     Process, TIMEOUT, assert_process_unchanged, child_argument, child_command, incompressible, memory_dir,
     wait_until,

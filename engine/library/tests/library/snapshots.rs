@@ -1,17 +1,16 @@
 //! The snapshot file, and what a failed snapshot leaves behind.
 
-use harness::fake_disk;
-use harness::test_support;
-use state::snapshot;
-use base::files;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::files;
 use graven::Error;
+use harness::{fake_disk, test_support};
 use sha2::{Digest as _, Sha256};
+use state::snapshot;
 
 use crate::setup::{contents, new_store, small};
 

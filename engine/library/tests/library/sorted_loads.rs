@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use harness::fake_disk::{Disk, Fault, Image, Op};
 use graven::{Error, Loader, Options, Store};
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
+use harness::fake_disk::{Disk, Fault, Image, Op};
 use harness::test_size::sized;
 use harness::test_support::{memory_dir, poll};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 
 use crate::setup::{new_store, small};
 use crate::workload;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use harness::fake_disk::{Disk, Hooked, Image, Note, Operation, Sampling, crash_points};
 use graven::{Batch, Condition, Error, Options, Store};
+use harness::fake_disk::{Disk, Hooked, Image, Note, Operation, Sampling, crash_points};
+use harness::test_support::{memory_dir, wait_until};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use harness::test_support::{memory_dir, wait_until};
 
 use crate::setup::{new_store, small};
 use crate::workload;

@@ -1,11 +1,11 @@
 //! Several threads on one store.
 
-use harness::test_support;
 use std::thread;
 
 use graven::{
     Batch, Condition, Entry, Error, Event, Iter, KeyRange, Options, Retention, Store, View, Watcher,
 };
+use harness::test_support;
 
 use crate::held_log::Log;
 use crate::setup::{contents, new_store, small};

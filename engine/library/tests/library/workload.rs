@@ -3,14 +3,14 @@
 //! Each writer takes numbered steps. A step is one batch, and the writer's keys follow from the number of its last step.
 //! So the check finds a lost step, a partial batch, and a step that nobody took.
 
-use base::mutants;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use harness::fake_disk::Disk;
+use base::mutants;
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, Transaction, View};
+use harness::fake_disk::Disk;
 use harness::test_size::variable;
 
 const WRITERS: u64 = 4;

@@ -5,14 +5,13 @@
 //! pass it. A page that changes in the meantime is copied to the arena, so slices find it in memory too. Unneeded
 //! read-ahead is harmless.
 
+use crate::btree::page::{FileRun, Page};
+use crate::btree::search::read::{BucketView, ReadTxn};
+use crate::btree::walk::WalkPosition;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageRange;
 use crate::schema::Bucket;
-
-use crate::btree::page::{FileRun, Page};
-use crate::btree::search::read::{BucketView, ReadTxn};
-use crate::btree::walk::WalkPosition;
 
 /// How far the pages of one walk of a defragmentation were read ahead.
 #[derive(Debug)]

@@ -20,17 +20,16 @@ use std::sync::Arc;
 
 use base::mutants::fault;
 
-use crate::error::Error;
-use crate::limits::PAGE_BYTES;
-use crate::mmap::{ArenaSlot, PageRange};
-use crate::schema::Bucket;
-
 use super::page_writer::{PaceFn, Placement, WriteContext};
 use crate::btree::Tree;
 use crate::btree::page::{ArenaRun, FileRun, RunRef, edit};
 use crate::btree::pager::Pager;
 use crate::btree::space::disk_state::NeededPages;
 use crate::btree::space::freelist::Freelist;
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::{ArenaSlot, PageRange};
+use crate::schema::Bucket;
 
 /// Free pages for the next checkpoint, on top of the current dirty pages, because more will be dirty when it
 /// starts: 24 MiB, or a quarter of the file if that is less.

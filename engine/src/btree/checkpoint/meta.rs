@@ -23,17 +23,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::mutants::fault;
 
-use crate::error::Error;
-use crate::file::File;
-use crate::limits::{MAX_LEVEL, PAGE_BYTES, USER_META_BYTES};
-use crate::mmap::{FilePage, Map, PageBytes, PageNumber};
-use crate::schema::BUCKETS;
-
 use crate::btree::UserMeta;
 use crate::btree::page::bytes::{put_u32, put_u64, u32_at, u64_at};
 use crate::btree::page::{Checksum, PageRef, Root, Roots};
 use crate::btree::pager::new_buffer;
 use crate::btree::space::free_map::FreeMapRef;
+use crate::error::Error;
+use crate::file::File;
+use crate::limits::{MAX_LEVEL, PAGE_BYTES, USER_META_BYTES};
+use crate::mmap::{FilePage, Map, PageBytes, PageNumber};
+use crate::schema::BUCKETS;
 
 pub(crate) const META_PAGES: [FilePage; 2] = [FilePage(0), FilePage(1)];
 pub(crate) const META_PAGE_COUNT: u64 = META_PAGES.len() as u64;

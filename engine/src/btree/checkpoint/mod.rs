@@ -61,9 +61,6 @@ use std::sync::Arc;
 
 use base::mutants::fault;
 
-use crate::error::Error;
-use crate::mmap::{FilePage, PageRange};
-
 use self::meta::Meta;
 use self::page_writer::{PaceFn, PageWriter, WriteContext, WrittenPages};
 use self::swap::FileCopies;
@@ -71,6 +68,8 @@ use super::page::Roots;
 use super::search::read::ReadTxn;
 use super::space::free_map::{self, FreeMapRef};
 use super::space::freelist::Freelist;
+use crate::error::Error;
+use crate::mmap::{FilePage, PageRange};
 
 /// A published state to be written to disk. Call `run` on a background thread. The checkpoint has no effect if it is
 /// dropped before `run`, or if the disk is full.

@@ -21,15 +21,14 @@ use std::sync::Arc;
 
 use base::mutants::fault;
 
-use crate::error::Error;
-use crate::mmap::{ArenaSlot, FilePage, PageNumber};
-use crate::schema::{BUCKETS, Bucket};
-
 use super::CheckpointDone;
 use super::page_writer::Placement;
 use crate::btree::Tree;
 use crate::btree::page::{Checksum, FileRun, PageRef, RunRef, edit};
 use crate::btree::search::read::ReadTxn;
+use crate::error::Error;
+use crate::mmap::{ArenaSlot, FilePage, PageNumber};
+use crate::schema::{BUCKETS, Bucket};
 
 /// A slice retires this many placements for each page that it may visit, because that is cheaper.
 const RETIRED_PER_VISIT: usize = 8;

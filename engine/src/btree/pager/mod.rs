@@ -20,11 +20,6 @@ use std::sync::{Arc, OnceLock};
 
 use base::mutants::fault;
 
-use crate::error::Error;
-use crate::file::File;
-use crate::limits::{MAX_PAGES, PAGE_BYTES};
-use crate::mmap::{Arena, FilePage, Map, PageBuffer, PageRange};
-
 use super::cache::cold_file::ColdFile;
 use super::cache::page_cache::DeviceReads;
 use super::cache::read_mode::{Misses, ReadContext, ReadMode};
@@ -32,6 +27,10 @@ use super::cache::scan_pages::ScanPages;
 use super::checkpoint::meta::{FIRST_DATA_PAGE, MetaGenerations};
 use super::space::disk_state::Growth;
 use super::verified::Verified;
+use crate::error::Error;
+use crate::file::File;
+use crate::limits::{MAX_PAGES, PAGE_BYTES};
+use crate::mmap::{Arena, FilePage, Map, PageBuffer, PageRange};
 
 /// Access to the pages of one tree, for any thread.
 #[derive(Debug)]

@@ -3,10 +3,6 @@
 //! It copies each page and run out of the file and verifies the copy. So its results are correct however long the
 //! caller takes between two steps, and whatever happens to the file meanwhile.
 
-use crate::error::Error;
-use crate::limits::PAGE_BYTES;
-use crate::mmap::PageBytes;
-
 use super::cursor::Direction;
 use super::read::BucketView;
 use crate::btree::Weight;
@@ -14,6 +10,9 @@ use crate::btree::cache::direct_reads::DirectReader;
 use crate::btree::cache::page_cache::ScanReadAhead;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
 use crate::btree::page::{ExpectedPage, Page, RunRef, Value};
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::PageBytes;
 
 /// A cursor that has copied this much counts as a long scan. A compression job copies less.
 const LONG_SCAN_BYTES: u64 = 8 << 20;

@@ -18,6 +18,7 @@
 
 use base::mutants::fault;
 
+use super::freelist::Freelist;
 use crate::btree::Tree;
 use crate::btree::balance::Place;
 use crate::btree::page::build::{Entry, build, common_prefix_len};
@@ -26,8 +27,6 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBytes, PageRange};
 use crate::schema::{self, Bucket};
-
-use super::freelist::Freelist;
 
 /// The pages that one background write overwrites: 16 MiB.
 const MAX_ZEROED_PAGES: u32 = 4096;

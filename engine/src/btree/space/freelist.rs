@@ -412,8 +412,9 @@ impl<N: PageNumber> Freelist<N> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rand::{RngExt, SeedableRng};
+
+    use super::*;
 
     fn range(first: u32, pages: u32) -> PageRange {
         PageRange::new(FilePage(first), pages)

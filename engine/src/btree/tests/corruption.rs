@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rand::RngExt;
 use harness::test_size::variable;
+use rand::RngExt;
 
 use super::{Model, change, checkpoint, dump, memory_file, open, random, user_meta};
 use crate::btree::checkpoint::meta;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use base::mutants::EngineFault;
+use harness::test_size::sized;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, file_with, memory_file, open, plant, random, user_meta,

@@ -1,12 +1,12 @@
 //! The first disk failure stops all writing, and the disk holds a complete checkpoint.
 
-use harness::test_size;
 use std::sync::Arc;
 
-use harness::fake_disk::{Disk, Fault, Op};
 use base::mutants::EngineFault;
-use rand_chacha::ChaCha8Rng;
+use harness::fake_disk::{Disk, Fault, Op};
+use harness::test_size;
 use harness::test_size::sized;
+use rand_chacha::ChaCha8Rng;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, file_with, open, plant, random, small_options, user_meta,

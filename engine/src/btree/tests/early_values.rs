@@ -1,12 +1,12 @@
 //! Early writes do not change the contents, whatever happens to the values during the write.
 
-use harness::test_size;
 use std::sync::Arc;
 
 use harness::fake_disk::Disk;
+use harness::test_size;
+use harness::test_size::sized;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, random, small_options, user_meta,

@@ -3,9 +3,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use harness::test_size::{sized, variable};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::{sized, variable};
 
 use super::{Model, change, checkpoint, dump, file_with, memory_file, open, random, user_meta};
 use crate::btree::Weight;

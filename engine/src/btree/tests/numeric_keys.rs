@@ -1,8 +1,8 @@
 //! Searches for numeric keys match a linear scan, for any distribution.
 
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use crate::btree::page::build::{Entry, build};
 use crate::btree::page::{Page, Shape};

@@ -1,11 +1,11 @@
 //! Power cuts of the tree: any subset of the unsynced sectors survives, and further cuts follow during recovery.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use harness::fake_disk::{Disk, Image, Note, Sampling};
 use base::mutants::EngineFault;
+use harness::fake_disk::{Disk, Image, Note, Sampling};
+use harness::test_size;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 

@@ -5,8 +5,8 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
 use base::mutants::{EngineFault, ShortcutFault};
-use rand::RngExt;
 use harness::test_size::{sized, variable};
+use rand::RngExt;
 
 use super::{Model, assert_intact, change, dump, memory_file, open, plant, random, user_meta};
 use crate::btree::{ReadTxn, Tree, TreeOptions, Weight};

@@ -1,10 +1,10 @@
 //! The swap is interrupted after every slice by changes, publishes and views.
 
-use harness::test_size;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use base::mutants::EngineFault;
+use harness::test_size;
 use rand::RngExt;
 
 use super::{

@@ -4,10 +4,11 @@
 //! whether the main revision differs. If so, the other bits are that difference, and the sub revision follows. If not,
 //! they are the difference of the sub revisions.
 
-use base::threads;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+
+use base::threads;
 
 use crate::mvcc::Revision;
 use crate::mvcc::layout::varint;

@@ -3,9 +3,10 @@
 //! A large batch of new history is split among several threads. Only the first part adds samples to the dictionary. The
 //! others use it as it was at the start of the job.
 
-use base::threads;
 use std::ops::Range;
 use std::thread;
+
+use base::threads;
 
 use super::Compression;
 use super::encoder::Encoder;

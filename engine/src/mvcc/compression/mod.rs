@@ -33,7 +33,6 @@ mod value;
 use std::sync::Arc;
 
 use base::mutants::fault;
-
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use dictionary_cache::LastDictionary;
 pub(crate) use job::{Job, JobDone};

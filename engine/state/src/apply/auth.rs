@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::*;
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Contents, Store};
 use grpc::Status;
-use base::mutants::fault;
 
 use super::Host;
 use super::auth_log::AuthLog;

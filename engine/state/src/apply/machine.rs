@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use api::etcdserverpb::{CompactionResponse, PutRequest, ResponseHeader};
+use base::mutants::fault;
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, DeferredChanges, Store, View, WriteHints};
 use entries::{Leadership, Maintenance, MembershipChange, Position};
 use grpc::{Code, Status, framing};
-use base::mutants::fault;
 
 use super::alarm::AlarmApplier;
 use super::auth::AuthApplier;

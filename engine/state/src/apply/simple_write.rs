@@ -4,8 +4,8 @@
 //!
 //! Without this path, puts take 8 % more CPU time, and their apply 25 %.
 
-use engine::{Error, FoundKey, Reader, Store, Write, WriteHints};
 use base::mutants::fault;
+use engine::{Error, FoundKey, Reader, Store, Write, WriteHints};
 
 use super::Host;
 use super::put::lease_exists;

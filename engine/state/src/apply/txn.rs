@@ -1,10 +1,10 @@
 //! Applies transactions that write.
 
 use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, ResponseHeader};
+use base::mutants::fault;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange, Write};
 use grpc::{Code, Status};
-use base::mutants::fault;
 
 use super::response_writer::{ApplyResult, ResponseWriter};
 use super::spills::Spiller;

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use grpc::{Code, Status};
 use prost::Message;
-use crate::snapshot::name_key;
 
 use super::policy::{AuthPolicy, ENABLED, REVISION, ROOT, User};
 use crate::kv::{Failure, go_sort};
+use crate::snapshot::name_key;
 
 /// The error for logging in as a user without a password, and for setting a hash that is not base64.
 pub const NO_PASSWORD_USER: Status =

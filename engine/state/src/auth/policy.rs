@@ -9,10 +9,10 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 
 use api::authpb::{self, permission};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Contents, KeyRange, SystemBucket};
 use grpc::Status;
-use base::mutants::fault;
 use prost::Message;
 
 use super::access::Access;

@@ -9,11 +9,11 @@ use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::{OsFile, Store};
 use grpc::{AUTH_OLD_REVISION, PERMISSION_DENIED, Status, USER_EMPTY};
+use harness::test_size::sized;
 use prost::Message;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::access::Access;
 use super::policy::{AuthPolicy, Principal, User};

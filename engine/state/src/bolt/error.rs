@@ -1,7 +1,6 @@
 //! Errors of reading and writing.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 /// A file that can't be read, or records that can't be written.
 #[derive(Debug)]

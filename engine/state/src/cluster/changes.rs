@@ -2,14 +2,14 @@
 //! in etcd's order.
 
 use api::graven::MemberRecord;
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use entries::{MembershipChange, MembershipKind};
 use grpc::Status;
-use base::mutants::fault;
-use crate::snapshot::decode_member;
 
 use super::members::{Membership, store_member};
+use crate::snapshot::decode_member;
 
 /// The result of a valid membership change.
 #[derive(Debug, PartialEq)]
@@ -108,7 +108,10 @@ mod tests {
     use super::*;
 
     fn at(url: &str) -> Bytes {
-        crate::snapshot::encode_member(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
+        crate::snapshot::encode_member(&MemberRecord {
+            peer_urls: vec![url.into()],
+            ..MemberRecord::default()
+        })
     }
 
     fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {

@@ -10,9 +10,9 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use engine::{Contents, Store, SystemBucket};
 use entries::witness::is_witness;
 use prost::Message;
-use crate::snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
 use super::{ClusterOptions, EtcdRelease, Witness, json};
+use crate::snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
 /// The members and the version of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -16,13 +16,13 @@ pub use changes::{Effect, promotion_context, store_change, validate};
 pub use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
 pub use etcd_release::{EtcdRelease, GRAVEN_HEADER};
 pub use learner_limits::{LearnerLimits, learner_context};
-pub use members::{Members, Membership};
 pub use members::{
-    conf_state, listed, members_from_json, members_to_json, store_attributes, store_conf_state,
-    store_downgrade, store_version,
+    Members, Membership, conf_state, listed, members_from_json, members_to_json, store_attributes,
+    store_conf_state, store_downgrade, store_version,
 };
 pub use options::{ClusterOptions, ETCD_VERSION};
-pub use crate::snapshot::{cluster_id, encode_member, member_id};
 pub use strict_reconfig::{Connections, is_caught_up};
 pub use versions::Version;
 pub use witness::{Witness, check_room, validate_with_witness};
+
+pub use crate::snapshot::{cluster_id, encode_member, member_id};

@@ -11,10 +11,10 @@ use entries::witness::{is_witness, witness_id};
 use entries::{MembershipChange, MembershipKind};
 use grpc::{Code, Status};
 use prost::Message as _;
-use crate::snapshot::{decode_member, encode_member};
 
 use super::changes::{Effect, is_promotion, validate};
 use super::members::Membership;
+use crate::snapshot::{decode_member, encode_member};
 
 const PLACEHOLDER_URL: &str = "unix://graven-witness:0";
 

@@ -18,9 +18,8 @@ mod revision;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use grpc::Status;
 use base::text::format_duration;
-
+use grpc::Status;
 use periodic::Periodic;
 use revision::ByRevision;
 

@@ -1,10 +1,10 @@
 //! Reads and changes the format number in the markers. `mod.rs` lists the formats.
 
-use base::files;
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
+use base::files;
 use base::files::{COMPRESSED_FORMAT, FORMAT, MarkerError, raise_marker};
 use tracing::{info, warn};
 use wal::EarlierWriters;

@@ -52,7 +52,6 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
-use base::files;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -61,15 +60,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use base::files;
 use base::files::{Contents, Disk, MARKER, OsDisk};
-use tracing::warn;
-use wal::{Directory, Unavailable};
-
 pub use error::DataDirError;
 use error::{failed, not_locked};
 use format::{check_format, earlier_writers};
 pub use owner::{ID_FILE, Ownership};
 pub(crate) use read_only::Writers;
+use tracing::warn;
+use wal::{Directory, Unavailable};
 
 /// A wait for the writes of an earlier process is reported after a second, and then at this interval.
 const WAIT_WARNING_SECONDS: u64 = 10;

@@ -7,13 +7,13 @@
 //! owner is changed through the descriptor that was examined. Errors are ignored: where root cannot give a file away, as
 //! on a file system without owners, the store still works.
 
-use base::files;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use base::files;
 use rustix::fs::{Mode, OFlags};
 
 use super::log_path;

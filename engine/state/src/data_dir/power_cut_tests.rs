@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use harness::fake_disk::directory;
 use base::files::{Disk, FORMAT};
+use harness::fake_disk::directory;
 
 use super::DataDir;
 

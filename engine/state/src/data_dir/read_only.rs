@@ -1,12 +1,12 @@
 //! Opens a data directory without changing it. Its locks are shared, so they keep out only processes that write.
 
-use base::files;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use base::files;
 use base::files::OsDisk;
 use wal::Directory;
 

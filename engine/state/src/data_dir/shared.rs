@@ -10,12 +10,12 @@
 //! So the markers keep out all writers that would ignore the readers, and `member/` keeps out a second sharing writer,
 //! and the read-only members that expect files that do not change.
 
-use base::files;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::files;
 use base::files::Disk;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;

@@ -1,8 +1,8 @@
 //! Opening, locking, rejecting and migrating data directories.
 
-use base::files;
 use std::os::unix::fs::PermissionsExt;
 
+use base::files;
 use base::files::{FORMAT, LockError};
 
 use super::*;

@@ -56,7 +56,8 @@ pub fn member_removed(member: &MemberRecord) {
 }
 
 fn peer_urls(member: &MemberRecord) -> Box<[u8]> {
-    let redacted: Vec<String> = member.peer_urls.iter().map(|url| base::text::redact_passwords(url)).collect();
+    let redacted: Vec<String> =
+        member.peer_urls.iter().map(|url| base::text::redact_passwords(url)).collect();
     list(&redacted)
 }
 

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use entries::Position;
 use base::text::{ProgressReport, byte_size};
+use entries::Position;
 use tracing::{info, warn};
 
 use super::{hex, local_member_id};

@@ -3,9 +3,9 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use base::text::{LogRateLimiter, byte_size};
 use engine::{DefragmentFinished, DefragmentStarted, HashKv};
 use grpc::Status;
-use base::text::{LogRateLimiter, byte_size};
 use tracing::{info, warn};
 
 use super::{database_path, hex, local_member_id};

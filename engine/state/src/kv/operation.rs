@@ -1,7 +1,7 @@
 //! The kinds of requests that a log entry can have, with their field numbers in etcd's `InternalRaftRequest`.
 
-use entries::SpaceEffect;
 use base::mutants::fault;
+use entries::SpaceEffect;
 
 use crate::metrics::Request;
 

@@ -3,8 +3,8 @@
 //! In the default order nothing is decoded: each record is copied once, from its page into the response. For another
 //! order the keys are collected first (`sorted.rs`).
 
-use base::threads;
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use base::threads;
 use bytes::BytesMut;
 use engine::{Contents, Head};
 use grpc::Status;

@@ -4,11 +4,11 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
+use harness::test_size::{sized, variable};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::{sized, variable};
 
 use super::flat_txn::{Op, Txn};
 use super::validate::{check_delete, check_put, check_range, check_range_stream, check_txn};

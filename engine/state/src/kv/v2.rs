@@ -39,7 +39,8 @@ impl V2Request {
             ("QGET" | "SYNC", _) => (Operation::Range, Vec::new()),
             ("PUT", Some(id)) => {
                 let member_id = u64::from_str_radix(id, 16).map_err(|_| ProposalDecodeError::Malformed)?;
-                let reported = crate::snapshot::decode_member(&self.value).ok_or(ProposalDecodeError::Malformed)?;
+                let reported =
+                    crate::snapshot::decode_member(&self.value).ok_or(ProposalDecodeError::Malformed)?;
                 let member_attributes =
                     Some(Attributes { name: reported.name, client_urls: reported.client_urls });
                 let request = ClusterMemberAttrSetRequest { member_id, member_attributes };

@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
+use expired::Expired;
+pub(crate) use library::ExactCheckpoint;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
 use super::map::LeaseMap;
 use super::schedule::CheckpointSchedule;
-use expired::Expired;
-pub(crate) use library::ExactCheckpoint;
 
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
-use grpc::Status;
 use base::mutants::fault;
+use grpc::Status;
+use library::FirstDeadline;
 
 use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};
 use crate::events;
-use library::FirstDeadline;
 
 /// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;

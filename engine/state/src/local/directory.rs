@@ -1,9 +1,9 @@
 //! Locks the data directory, and rejects those that only the server can use.
 
-use base::files;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::files;
 use entries::MarkerFile;
 
 use super::failures::{Paths, io_error};

@@ -1,9 +1,10 @@
 //! Sorts the errors of the log and the database into the variants of [`Error`], with the file that they concern.
 
-use base::files;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use base::files;
 
 use super::{Cause, Error, directory};
 use crate::maintenance;

@@ -16,8 +16,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseRevokeRequest;
+pub(super) use checkpoints::encode_checkpoints;
+pub(super) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
 use entries::SpaceEffect;
+pub use expired::Expired;
+pub(super) use ids::LeaseIds;
 use prost::Message;
+pub use snapshots::restore_deadlines;
+use stored_deadlines::StoredClock;
 
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
@@ -26,12 +32,6 @@ use crate::apply::Caller;
 use crate::kv::Operation;
 use crate::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
 use crate::status;
-pub(super) use checkpoints::encode_checkpoints;
-pub(super) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
-pub use expired::Expired;
-pub(super) use ids::LeaseIds;
-pub use snapshots::restore_deadlines;
-use stored_deadlines::StoredClock;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 pub(super) const MAX_CHECKPOINTS: usize = 1000;

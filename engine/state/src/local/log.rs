@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base::mutants::fault;
 use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
-use base::mutants::fault;
 
 use super::Error;
 use super::failures::{io_error, unavailable};

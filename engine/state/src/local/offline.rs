@@ -119,7 +119,8 @@ fn reject_foreign_log(paths: &Paths, of_log: Identity) -> Result<(), Error> {
 
 /// The length of the log's segments, so that the member finds its next one preallocated. A single one may be longer.
 fn segment_bytes(log: &Path) -> u64 {
-    let lengths = base::files::log_files(log).into_iter().filter_map(|file| Some(file.metadata().ok()?.len()));
+    let lengths =
+        base::files::log_files(log).into_iter().filter_map(|file| Some(file.metadata().ok()?.len()));
     let valid =
         lengths.filter(|bytes| *bytes >= wal::SMALL_SEGMENT_BYTES && bytes.is_multiple_of(BLOCK_BYTES));
     valid.min().unwrap_or(wal::SMALL_SEGMENT_BYTES)

@@ -1,16 +1,16 @@
 //! Opens or creates a member, and applies the log's entries that the last checkpoint lacks. No checkpoint is written
 //! before the whole log is verified and the member is known to have no peers.
 
-use base::threads;
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
-use engine::{ForkDetector, OsFile, ReaderLocks, Store};
-use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
 use base::files::OptionalCall;
 use base::text::since_epoch;
+use base::threads;
+use engine::{ForkDetector, OsFile, ReaderLocks, Store};
+use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
 
 use super::commit::{Committer, KeyLeases};
 use super::failures::{Paths, io_error};

@@ -1,12 +1,12 @@
 //! The settings of a [`LocalMember`](super::LocalMember).
 
-use base::files;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::{CheckpointPolicy, TimedSlice};
+use base::files;
 use base::threads::CoreCount;
+use engine::{CheckpointPolicy, TimedSlice};
 
 use super::Error;
 use crate::compaction::AutoCompaction;

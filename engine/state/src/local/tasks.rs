@@ -1,11 +1,11 @@
 //! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller, lease
 //! expiry, lease checkpoints, auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
 
-use base::threads;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
+use base::threads;
 use entries::SpaceEffect;
 use prost::Message;
 

@@ -6,7 +6,6 @@
 //! On busy cores a low priority may not keep up with the writes, and a thread cannot raise its priority again. So a
 //! second thread, with the process's priority, takes the jobs that requests wait for. Both are required.
 
-use base::threads;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
@@ -14,9 +13,10 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use base::threads;
+use base::threads::Kind;
 use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
 use rustix::time::{ClockId, clock_gettime};
-use base::threads::Kind;
 
 use super::priority;
 use super::scrub::{Corruption, Scrubber};

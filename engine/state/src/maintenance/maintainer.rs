@@ -13,6 +13,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use checkpoints::HeldCheckpoint;
 use engine::{AutoDefragment, BackgroundWriter, CheckpointPolicy, DefragmentFinished, Reader, Store};
 
 use super::background::{Background, Worker};
@@ -28,7 +29,6 @@ use crate::kv::CompactionHashes;
 use crate::lease::Clock;
 use crate::memory::MemoryFollower;
 use crate::space::DatabaseSpace;
-use checkpoints::HeldCheckpoint;
 
 /// What a [`Maintainer`] does, and when.
 pub struct Options {

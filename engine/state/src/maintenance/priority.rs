@@ -15,5 +15,6 @@ pub(crate) fn may_lower() -> bool {
         return false;
     }
     // Other systems would lower the whole process.
-    cfg!(all(target_os = "linux", not(feature = "portable"))) && base::files::OptionalCall::SetPriority.is_safe()
+    cfg!(all(target_os = "linux", not(feature = "portable")))
+        && base::files::OptionalCall::SetPriority.is_safe()
 }

@@ -7,9 +7,9 @@
 //! Servers and earlier releases ignore them. But etcd copies them to its own snapshots, whose leases may have been
 //! renewed since. The index and the term show that.
 
-use crate::bolt::{Reader, Source};
 use engine::Applied;
 
+use crate::bolt::{Reader, Source};
 use crate::snapshot::Error;
 use crate::snapshot::restore::each_record;
 

@@ -1,7 +1,8 @@
 //! Errors of saving and restoring.
 
-use crate::bolt;
 use std::fmt;
+
+use crate::bolt;
 
 /// A snapshot can't be saved or restored.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::graven::MemberRecord;
-use crate::bolt::{Reader, Source};
 use engine::{Store, SystemBucket};
 use prost::Message as _;
 
+use crate::bolt::{Reader, Source};
 use crate::snapshot::restore::{each_record, invalid_record};
 use crate::snapshot::{DOWNGRADE_KEY, Error, VERSION_KEY, decode_member};
 

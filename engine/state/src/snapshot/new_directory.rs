@@ -1,10 +1,10 @@
 //! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
 
-use base::files;
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use base::files;
 use base::files::{Contents, RESTORED, UNFINISHED, WAL_LOCK};
 
 use crate::snapshot::Error;

@@ -2,10 +2,10 @@
 
 use api::etcdserverpb::AlarmMember;
 use api::{authpb, leasepb};
-use crate::bolt::{Entry, Reader, Source};
 use engine::{EtcdRecord, Revision, Store, SystemBucket};
 use prost::Message as _;
 
+use crate::bolt::{Entry, Reader, Source};
 use crate::snapshot::restore_writer::{RestoreWriter, checkpoint_if_needed};
 use crate::snapshot::{Error, name_key};
 

@@ -1,16 +1,16 @@
 //! Writes a view as a snapshot file.
 
-use crate::bolt;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 
 use api::authpb;
-use crate::bolt::{Layout, Sizes, Writer};
 use engine::{Applied, Revision, Steps, SystemBucket, View};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use crate::bolt;
+use crate::bolt::{Layout, Sizes, Writer};
 use crate::snapshot::compacted::{Obsolete, is_obsolete};
 use crate::snapshot::deadlines::deadlines_key;
 use crate::snapshot::leases::{LeaseTimes, renewed};

@@ -1,12 +1,11 @@
 //! Finds the records and the pages that hold secrets, so that they are not compressed together with other data.
 
-use crate::bolt;
 use std::io::{self, Write};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::bolt;
 use crate::bolt::{Layout, Writer};
-
 use crate::snapshot::Error;
 use crate::snapshot::save::{HISTORY, Pass, SnapshotWriter, emit_buckets};
 

@@ -1,6 +1,5 @@
 //! Restores a snapshot file as the only member of a new cluster, with the defaults of the server's flags.
 
-use crate::bolt;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -10,8 +9,11 @@ use engine::Store;
 use entries::{Identity, InitialMember};
 use sha2::{Digest as _, Sha256};
 
+use crate::bolt;
 use crate::snapshot::deadlines::saved_deadlines;
-use crate::snapshot::{Compacted, Error, InitialLog, NewMember, cluster_id, encode_member, member_id, restore};
+use crate::snapshot::{
+    Compacted, Error, InitialLog, NewMember, cluster_id, encode_member, member_id, restore,
+};
 
 const NAME: &str = "default";
 const PEER_URL: &str = "http://localhost:2380";

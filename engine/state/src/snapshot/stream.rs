@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 
-use crate::bolt::{BucketStream, Reader};
 use engine::Store;
 
+use crate::bolt::{BucketStream, Reader};
 use crate::snapshot::restore::{check_meta, restore_history, restore_rest};
 use crate::snapshot::{Compacted, Error, Membership, restore};
 

@@ -12,7 +12,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
-
 pub use hasher::FoldedMultiply;
 use interval_tree::{Interval, IntervalTree, Limit};
 
@@ -167,9 +166,10 @@ impl<T> Group<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
+
+    use super::*;
 
     fn random_key(rng: &mut ChaCha8Rng) -> Bytes {
         let length = rng.random_range(1..4);

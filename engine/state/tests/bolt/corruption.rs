@@ -1,17 +1,18 @@
 //! The reader rejects corrupt files with the page and the reason, and never panics or loops.
 
-use harness::test_size;
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::path::Path;
 use std::{fs, io};
 
-use crate::support::listing::listing;
-use crate::support::{Buckets, random_buckets, write_file};
-use state::bolt::{Error, Reader, Source};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
+use state::bolt::{Error, Reader, Source};
+
+use crate::support::listing::listing;
+use crate::support::{Buckets, random_buckets, write_file};
 
 const PAGE: usize = 4096;
 

@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use crate::support::listing::listing;
-use crate::support::{Buckets, random_buckets, write_file};
-use state::bolt::{Contents, Entry, Error, Reader, Sizes, Source, Writer};
+use harness::test_size::sized;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
+use state::bolt::{Contents, Entry, Error, Reader, Sizes, Source, Writer};
+
+use crate::support::listing::listing;
+use crate::support::{Buckets, random_buckets, write_file};
 
 fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
     let mut buckets = Buckets::new();

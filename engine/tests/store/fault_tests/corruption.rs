@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
+use base::mutants::EngineFault;
 use engine::{Error, File, Store};
 use harness::fake_disk::Disk;
-use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

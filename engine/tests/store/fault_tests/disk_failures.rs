@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::mutants::EngineFault;
 use engine::Error;
 use harness::fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
-use base::mutants::EngineFault;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use base::mutants::ErasureFault;
 use engine::{KeyRange, Store, SystemBucket};
 use harness::fake_disk::{Disk, Image, Sampling, crash_points};
-use base::mutants::ErasureFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

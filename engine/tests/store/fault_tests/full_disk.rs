@@ -8,7 +8,6 @@ use engine::{
     BackgroundWriteOutcome, CheckpointPolicy, Compression, Error, ExpiryCause, Maintainer, MaintenanceInput,
     Options, READ_AHEAD_BYTES, Store,
 };
-
 use harness::fake_disk::FailingFile;
 use rand::{Rng, SeedableRng};
 

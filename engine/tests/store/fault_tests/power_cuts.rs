@@ -1,14 +1,14 @@
 //! Power cuts of a store. Whichever unsynced sectors survive, the store opens to exactly the last completed checkpoint
 //! or the one in progress.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use base::mutants::EngineFault;
 use engine::{Error, File, Store};
 use harness::fake_disk::{Disk, Image, Note, Sampling};
-use base::mutants::EngineFault;
+use harness::test_size;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

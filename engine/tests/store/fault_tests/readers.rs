@@ -2,16 +2,16 @@
 //! defragments and swaps, and a fourth thread writes checkpoints. With debug assertions, freed pages are overwritten
 //! with a pattern. The seed determines what each thread does, and the OS determines the interleaving.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 
-use engine::{BackgroundWrite, Defragment, Error, File, KeyRange, Options, Store, View};
 use base::mutants::{EngineFault, plant_fault, planted_fault};
+use engine::{BackgroundWrite, Defragment, Error, File, KeyRange, Options, Store, View};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use crate::campaign::{memory_file, plant, scaled};
 

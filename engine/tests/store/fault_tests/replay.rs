@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use engine::{Applied, Error, KeyRange, Options, Store};
 use harness::fake_disk::{Disk, Fault};
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 enum Entry {
     Put(Vec<u8>, Vec<u8>, i64),

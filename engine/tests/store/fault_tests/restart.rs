@@ -2,12 +2,12 @@
 //! what the page cache holds and continues. Then the power fails. The second process releases its WAL based on the
 //! state that it opened, so no older state may come back.
 
-use harness::test_size;
 use std::sync::Arc;
 
+use base::mutants::EngineFault;
 use engine::{Error, Store};
 use harness::fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
-use base::mutants::EngineFault;
+use harness::test_size;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -42,7 +42,8 @@ const KNOWN_SEEDS: [(EngineFault, u64); 4] = [
 
 /// The known seed of the fault that is planted in this thread, and then a search.
 fn seeds() -> impl Iterator<Item = u64> {
-    let known = KNOWN_SEEDS.into_iter().find(|(fault, _)| base::mutants::planted_fault() == Some((*fault).into()));
+    let known =
+        KNOWN_SEEDS.into_iter().find(|(fault, _)| base::mutants::planted_fault() == Some((*fault).into()));
     known.map(|(_, seed)| seed).into_iter().chain(1..40)
 }
 

@@ -8,8 +8,9 @@ mod naive;
 mod run;
 
 use harness::test_size;
-use crate::campaign::{by_size, on_all_cores, scaled};
 use run::{Run, Shape};
+
+use crate::campaign::{by_size, on_all_cores, scaled};
 
 const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;

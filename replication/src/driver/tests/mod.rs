@@ -20,19 +20,19 @@ pub(crate) mod scheduler;
 mod thread_pool;
 mod workers;
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::mutants::{DriverFault, Fault, Mutant, plant_fault};
+use base::threads::Kind;
+use harness::test_size;
 use harness::test_size::sized;
 
-use base::threads::Kind;
-use self::scheduler as sync;
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};
+use self::scheduler as sync;
 use crate::WritePolicy;
 use crate::simulation::check;
 

@@ -3,13 +3,13 @@
 //! The clock is virtual. A short timeout, such as the deadline of a batch, ends by itself. The wait for the next tick
 //! ends only when a test calls [`tick`], so a tick cannot hide a lost wake-up.
 
-use base::threads;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use base::threads;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

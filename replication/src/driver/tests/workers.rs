@@ -1,6 +1,7 @@
 //! The number of workers, and members that can start no thread.
 
 use harness::test_size;
+
 use super::*;
 
 /// The timer and the required workers.

@@ -2,8 +2,8 @@
 //!
 //! While the disks are intact, W would vote for one of the members, and every later leader has the entry at the mark.
 
-use entries::Position;
 use base::mutants::fault;
+use entries::Position;
 
 use crate::node::Node;
 use crate::transport::{Message, MessageKind};

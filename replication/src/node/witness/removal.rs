@@ -1,7 +1,7 @@
 //! A leader's own removal. If the record named a leader that has left, W would never vote for the remaining member.
 
-use entries::{EntryKind, MembershipChange, MembershipKind};
 use base::mutants::fault;
+use entries::{EntryKind, MembershipChange, MembershipKind};
 
 use super::Mode;
 use crate::node::Node;

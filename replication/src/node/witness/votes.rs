@@ -1,7 +1,7 @@
 //! A candidate's requests for the witness's vote and pre-vote, and the wait for a store that is slower than raft's timer.
 
-use entries::Position;
 use base::mutants::fault;
+use entries::Position;
 
 use crate::extension::Extension;
 use crate::node::Node;

@@ -3,10 +3,9 @@
 use serde_json::Value;
 
 use crate::kubernetes::budget::Budget;
-use crate::kubernetes::cbor;
 use crate::kubernetes::error::DecodeError;
-use crate::kubernetes::protobuf;
 use crate::kubernetes::yaml::{self, ManagedFields};
+use crate::kubernetes::{cbor, protobuf};
 
 pub(crate) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// The provider's name and a colon follow.

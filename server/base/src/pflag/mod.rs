@@ -3,10 +3,10 @@
 
 mod help;
 
-pub use help::flag_table;
-
 use std::collections::BTreeMap;
+
 use base::text::{format_duration, parse_bool, parse_duration, parse_int, parse_uint, quote};
+pub use help::flag_table;
 
 /// The type of a flag and its default.
 #[derive(Clone, Copy, Debug)]

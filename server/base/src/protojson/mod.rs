@@ -21,7 +21,6 @@ mod tokens;
 mod write;
 
 use bytes::{Buf, Bytes, BytesMut};
-
 pub use pieces::PieceWriter;
 pub use read::read;
 pub use write::{append_text, escape_for_html, write};

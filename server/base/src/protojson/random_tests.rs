@@ -2,9 +2,9 @@
 
 use api::schema::{CALLS, Enum, Field, Kind, Message};
 use bytes::BytesMut;
+use harness::test_size::sized;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use crate::protojson::{Values, append_text, read, write};
 

@@ -183,9 +183,10 @@ impl<'v> Tokens<'v> {
     fn unpaired_surrogate<T>(&self, rest: &str) -> Result<T, JsonError> {
         let position = rest.as_ptr().addr() - self.value.as_ptr().addr();
         match self.value.get(position..position + 6) {
-            Some(shown) => {
-                JsonError::syntax(self.at, format!("invalid escape code {} in string", base::text::quote(shown)))
-            }
+            Some(shown) => JsonError::syntax(
+                self.at,
+                format!("invalid escape code {} in string", base::text::quote(shown)),
+            ),
             None => Err(JsonError { at: self.at, what: ErrorKind::UnexpectedEof }),
         }
     }

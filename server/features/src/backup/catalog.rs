@@ -4,10 +4,9 @@ use chrono::NaiveDateTime;
 
 use crate::backup::error::Result;
 use crate::backup::head::{self, Head};
-use crate::backup::object;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::{Remote, StoredObject};
-use crate::backup::store_clock;
+use crate::backup::{object, store_clock};
 
 const HISTORY_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// Limits on the objects fetched concurrently. A single object may exceed the byte limit.

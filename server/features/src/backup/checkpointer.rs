@@ -11,13 +11,12 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use crate::backup::catalog::{Catalog, Listed};
-use crate::backup::checkpoint;
 use crate::backup::clock::micros;
 use crate::backup::error::{Error, Result};
 use crate::backup::point::Time;
 use crate::backup::remote::Remote;
-use crate::backup::retention;
 use crate::backup::shared::{BackupState, Task, WriterSession};
+use crate::backup::{checkpoint, retention};
 
 /// Maximum time between two rounds.
 const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(15 * 60);

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::threads::lock;
 use futures_util::future::{BoxFuture, Either, select};
 use object_store::client::HttpConnector;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
-use base::threads::lock;
 
 use crate::backup::backoff::{RetryPolicy, Transient, causes};
 use crate::backup::clock::Clock;

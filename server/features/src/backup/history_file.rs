@@ -2,9 +2,9 @@
 //!
 //! The first line is the history's name. The second is the anchor in JSON; release cc8e807 wrote none.
 
-use base::files;
 use std::path::{Path, PathBuf};
 
+use base::files;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::catalog::is_history;

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use base::text::Encoding;
 use ring::aead::{AES_256_GCM, LessSafeKey};
 use ring::{hkdf, hmac};
-use base::text::Encoding;
 
 use crate::backup::error::Error;
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use base::threads::lock;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use object_store::client::HttpConnector;
@@ -14,7 +15,6 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
-use base::threads::lock;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::backup::backoff::{RetryPolicy, Transient, causes};

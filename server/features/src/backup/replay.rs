@@ -1,11 +1,11 @@
 //! Applies objects to a store, up to a target.
 
-use state::snapshot;
 use std::collections::BTreeSet;
 
 use api::{leasepb, mvccpb};
 use engine::{Revision, Store, SystemBucket};
 use prost::Message as _;
+use state::snapshot;
 use state::snapshot::{Compacted, RestoreWriter};
 
 use crate::backup::catalog::Name;

@@ -1,9 +1,8 @@
 //! Detects a backup directory that would be lost together with the member, as when its volume is not mounted.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::{fs, io};
 
 // From linux/magic.h.
 const TMPFS_MAGIC: u32 = 0x0102_1994;

@@ -1,12 +1,12 @@
 //! Starts and stops the two backup threads. A running member never waits for them.
 
-use base::threads;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use base::threads;
 use base::threads::Kind;
 use tracing::{info, warn};
 

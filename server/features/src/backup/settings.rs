@@ -9,10 +9,9 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use reqwest::Url;
 
-use crate::backup::aws_profile;
 use crate::backup::error::Error;
 use crate::backup::location::{Cloud, is_host_label};
-use crate::backup::pod_identity;
+use crate::backup::{aws_profile, pod_identity};
 
 /// Error messages from a store are truncated to this length.
 const MAX_ERROR_CHARS: usize = 600;

@@ -1,10 +1,10 @@
 //! The HTTP client for object stores, and the CAs that it trusts. Certificates are verified as on all other ports.
 
-use net::tls;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use net::tls;
 use object_store::client::{
     DnsFuture, DnsResolver, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService, ReqwestConnector,
@@ -44,7 +44,9 @@ impl Resolve for Resolver {
 impl DnsResolver for Resolver {
     fn resolve(&self, host: &str) -> DnsFuture {
         let authority = format!("{host}:0");
-        Box::pin(async move { Ok(net::dial::lookup_host(&authority).await?.iter().map(SocketAddr::ip).collect()) })
+        Box::pin(
+            async move { Ok(net::dial::lookup_host(&authority).await?.iter().map(SocketAddr::ip).collect()) },
+        )
     }
 }
 

@@ -1,10 +1,10 @@
 //! The revisions that changed keys below a prefix, newest first.
 
-use server_base::admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 use bytes::Bytes;
 use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
 use net::front::Pacer;
 use net::front::grpc::Status;
+use server_base::admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 
 use crate::console::budget::Budget;
 use crate::console::limits::{self, MAX_CHANGE_PREFIX_BYTES};

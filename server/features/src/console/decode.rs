@@ -1,7 +1,7 @@
 //! A stored object of Kubernetes as YAML.
 
-use server_base::admin_api::gravenpb::{DecodeRequest, DecodeResponse};
 use net::front::Pacer;
+use server_base::admin_api::gravenpb::{DecodeRequest, DecodeResponse};
 use server_base::kubernetes::{DecodeError, ManagedFields};
 
 use crate::console::budget::Budget;

@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
-use server_base::admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
 use engine::{ChangeKind, ChangeRef, Contents, Error, Head, KeyRange};
 use net::front::Pacer;
 use net::front::grpc::Status;
+use server_base::admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
 use server_base::kubernetes::{Change, DEFAULT_ROOT, Deletion, Detail, Finder, Previous};
 
 use crate::console::budget::Budget;

@@ -1,9 +1,9 @@
 //! The versions and deletions of one key.
 
-use server_base::admin_api::gravenpb::{HistoryRequest, HistoryResponse, KeyVersion};
 use engine::{Contents, Error};
 use net::front::Pacer;
 use net::front::grpc::{self, Status};
+use server_base::admin_api::gravenpb::{HistoryRequest, HistoryResponse, KeyVersion};
 
 use crate::console::budget::Budget;
 use crate::console::{is_secret, limits};

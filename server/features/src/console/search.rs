@@ -1,12 +1,12 @@
 //! The search for a text in keys and values.
 
-use server_base::admin_api::gravenpb::search_request::Scope;
-use server_base::admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 use bytes::Bytes;
 use engine::{Contents, Error, KeyRange};
+use memchr::memmem::Finder;
 use net::front::Pacer;
 use net::front::grpc::Status;
-use memchr::memmem::Finder;
+use server_base::admin_api::gravenpb::search_request::Scope;
+use server_base::admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 
 use crate::console::budget::Budget;
 use crate::console::is_secret;

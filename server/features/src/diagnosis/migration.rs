@@ -1,9 +1,9 @@
 //! What stands in the way of replacing etcd members by Graven. A critical finding stops the migration, a warning needs
 //! a change or a decision, and a note is a setting for the new members.
 
+pub use api::FIRST_MATCHING_ETCD;
 use server_base::admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
 use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
-pub use api::FIRST_MATCHING_ETCD;
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::replica::may_be_replica;

@@ -1,8 +1,10 @@
 //! Facts from metrics in Prometheus' text format, under etcd's names and Graven's.
 
-use server_base::admin_api::gravenpb::witness_view::Problem;
-use server_base::admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
 use base::text::Series;
+use server_base::admin_api::gravenpb::witness_view::Problem;
+use server_base::admin_api::gravenpb::{
+    AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView,
+};
 
 use crate::diagnosis::{BackupRisk, Counters, FailureCounts, Overload, ReplicaState, WitnessState};
 

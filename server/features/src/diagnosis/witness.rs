@@ -3,9 +3,9 @@
 //! Released messages can get no field, so [`MemberFacts`] has these states in its list of alarms. They reject no
 //! request.
 
+use chrono::DateTime;
 use server_base::admin_api::gravenpb::witness_view::Problem;
 use server_base::admin_api::gravenpb::{AlarmFacts, MemberFacts, WitnessView};
-use chrono::DateTime;
 
 use crate::diagnosis::words::sentence;
 

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use server_base::admin_api::gravenpb::limit_bound::Measure;
 use engine::{Reader, View};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::kubernetes::deletion_timestamp;
 use state::kv::Failure;
 

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::limit_bound::Measure;
-use server_base::admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
 use bytes::Bytes;
 use engine::{Error, View};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
 
 use crate::limiter::limit::Limit;
 use crate::limiter::measure::scan;

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 use arc_swap::ArcSwap;
 use engine::Revision;
+use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
 use crate::limiter::lists::Lists;
 use crate::limiter::lock::lock;

@@ -31,17 +31,15 @@ mod space;
 mod table;
 mod target;
 
-pub use {
-    admit::{Put, Write},
-    dry_run::{Affected, dry_run, largest_sizes},
-    limit::{Limit, measure_name},
-    limiter::{ClientLimit, Limiter},
-    read::{LimitedRead, Read, Turn, max_small_read_bytes},
-    role::{StoredLimit, limit_roles},
-    rule::is_rate_rejection,
-    space::RESERVATION_TIME,
-    target::Target,
-};
+pub use admit::{Put, Write};
+pub use dry_run::{Affected, dry_run, largest_sizes};
+pub use limit::{Limit, measure_name};
+pub use limiter::{ClientLimit, Limiter};
+pub use read::{LimitedRead, Read, Turn, max_small_read_bytes};
+pub use role::{StoredLimit, limit_roles};
+pub use rule::is_rate_rejection;
+pub use space::RESERVATION_TIME;
+pub use target::Target;
 
 #[cfg(test)]
 mod tests;

@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::limit_bound::Measure;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{Error, Reader};
 use grpc::Status;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
 
 use crate::limiter::limiter::{ClientLimit, Limiter};
 use crate::limiter::lists::{NextPage, Origin, Page};

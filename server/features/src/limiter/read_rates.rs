@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::limit_bound::Measure::ReadBytes;
-use server_base::admin_api::gravenpb::limit_target::Scope;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
+use server_base::admin_api::gravenpb::limit_bound::Measure::ReadBytes;
+use server_base::admin_api::gravenpb::limit_target::Scope;
 
 use crate::limiter::queue::{Queue, Waiter};
 use crate::limiter::rate::Bucket;

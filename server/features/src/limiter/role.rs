@@ -19,9 +19,9 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use server_base::admin_api::gravenpb::limit_target::Scope;
 use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
-use bytes::Bytes;
 use state::auth::AuthPolicy;
 
 use crate::limiter::limit::{Limit, MEASURES, measure_name};

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::limit_bound::Measure;
-use server_base::admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
+use base::text::{byte_size, quote};
 use bytes::Bytes;
 use engine::Revision;
 use grpc::{Code, Status};
-use base::text::{byte_size, quote};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
 
 use crate::limiter::credits::Credits;
 use crate::limiter::limit::{Limit, MEASURES, RATES};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limit_target::Scope;
-use bytes::Bytes;
 
 use crate::limiter::limit::Limit;
 use crate::limiter::prefix_index::PrefixIndex;

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use server_base::admin_api::gravenpb::LimitTarget;
-use server_base::admin_api::gravenpb::limit_target::Scope;
+use base::text::quote;
 use bytes::Bytes;
 use engine::KeyRange;
 use grpc::{Code, Status};
-use base::text::quote;
+use server_base::admin_api::gravenpb::LimitTarget;
+use server_base::admin_api::gravenpb::limit_target::Scope;
 
 const MAX_NAME_BYTES: usize = 512;
 const MAX_DEPTH: u32 = 16;

@@ -1,9 +1,9 @@
 //! The command line: picks a proxy, starts it and stops it.
 
-use base::text;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
+use base::text;
 use server_base::pflag::{FlagError, Flags};
 
 use crate::proxy::config::{DEFINITIONS, Definition, GATEWAY};

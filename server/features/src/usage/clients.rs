@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use server_base::admin_api::gravenpb::{self as pb, clients_request::Order};
-use net::front::grpc::CallId;
 use base::threads::lock;
+use net::front::grpc::CallId;
+use server_base::admin_api::gravenpb::clients_request::Order;
+use server_base::admin_api::gravenpb::{self as pb};
 
 use crate::usage::limits::{MAX_DISCONNECTED_CLIENTS, or_default};
 

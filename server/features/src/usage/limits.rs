@@ -1,7 +1,7 @@
 //! The bounds of the statistics' memory, and of requests for them.
 
-use server_base::admin_api::gravenpb::{self as pb, clients_request, space_request};
 use net::front::grpc::{Code, Status};
+use server_base::admin_api::gravenpb::{self as pb, clients_request, space_request};
 
 /// Traffic and slow requests keep this much of a key.
 pub const MAX_SAMPLED_KEY_BYTES: usize = 128;

@@ -29,8 +29,9 @@ pub use clients::{ConnectionId, Watchers};
 pub use diagnostic_record::{
     DiagnosticRecord, Figure, Figures, fuzz_record, record_examples, restrict_record,
 };
-pub use limits::MAX_SAMPLED_KEY_BYTES;
-pub use limits::{check_clients, check_record, check_space, check_times, check_traffic};
+pub use limits::{
+    MAX_SAMPLED_KEY_BYTES, check_clients, check_record, check_space, check_times, check_traffic,
+};
 pub use observer::note_user;
 pub use request_key::RequestKey;
 pub use scope::Scope;

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
-use server_base::admin_api::gravenpb as pb;
+use base::threads::lock;
 use bytes::Bytes;
 use engine::Reader;
 use net::front::grpc::CallId;
-use base::threads::lock;
+use server_base::admin_api::gravenpb as pb;
 
 use crate::usage::clients::{Clients, ConnectionId, Watchers};
 use crate::usage::limits::{MAX_SLOW_REQUESTS, or_default};

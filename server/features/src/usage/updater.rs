@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::Reader;
 use base::threads::lock;
+use engine::Reader;
 
 use crate::usage::statistics::{LastIdle, Statistics};
 use crate::usage::times::{ReadIndex, RevisionTimes, Sampler, TimesFile};

@@ -1,9 +1,10 @@
 //! A member's own credentials for the witness's store. They never leave the member, except to that store.
 
-use net::discovery;
 use std::fmt;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+
+use net::discovery;
 
 use crate::witness::problem::Problem;
 

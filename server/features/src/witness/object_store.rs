@@ -1,7 +1,6 @@
 //! The record as an object in a bucket.
 
 use crate::backup::{ConditionalObject, ObjectError};
-
 use crate::witness::credentials::Credentials;
 use crate::witness::document::MAX_BYTES;
 use crate::witness::problem::{Problem, printable};

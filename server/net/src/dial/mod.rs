@@ -13,12 +13,11 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-
 pub use http_get::http_get;
 pub use lookup::{is_unknown_host, lookup_host, lookups, resolve};
 pub use resolv_conf::ResolvConf;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// The same as in Go's dialer.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);

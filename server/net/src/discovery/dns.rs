@@ -1,11 +1,13 @@
 //! Queries the system's name servers for SRV records, which `getaddrinfo` does not return.
 
-use crate::dial::ResolvConf;
-use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
+
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
+
+use crate::dial::ResolvConf;
 
 const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
 pub(crate) const INVALID_TARGETS: &str = "DNS response contained records which contain invalid names";

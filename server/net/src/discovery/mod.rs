@@ -15,13 +15,12 @@ pub mod testing;
 mod url;
 
 pub use address::{Address, Stream, Target};
+pub use base::text::redact_passwords;
 pub use dns::Resolver;
 pub use error::Error;
 pub use hosts::{check_advertised, compare_urls};
 pub use registry::{register, register_while};
 pub use reverse::reverse_lookup;
-pub use service::Session;
-pub use service::{Credentials, Service};
+pub use service::{Credentials, Service, Session};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};
-pub use base::text::redact_passwords;
 pub use url::{Location, Url};

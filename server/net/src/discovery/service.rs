@@ -99,9 +99,9 @@ impl Service {
         let config = crate::tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false }
             .config()
             .map_err(|error| {
-                let flag = error.flag.trim_start_matches('-');
-                Error::Unusable(format!("--{prefix}-{flag} {}: {error}", error.path.display()))
-            })?;
+            let flag = error.flag.trim_start_matches('-');
+            Error::Unusable(format!("--{prefix}-{flag} {}: {error}", error.path.display()))
+        })?;
         Ok(Some(Arc::new(config).into()))
     }
 }

@@ -3,10 +3,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
-use simple_dns::rdata::{PTR, RData, SRV};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+
+use simple_dns::rdata::{PTR, RData, SRV};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 
 /// Builds the response from records of (owner, priority, port, target).
 fn response(request: &[u8], records: &[(String, u16, u16, String)], over_tcp: bool) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+
 use base::text::redact_passwords;
 
 /// A URL that a member listens on or advertises.

@@ -22,25 +22,25 @@ pub mod parsers;
 pub mod testing;
 pub mod tls;
 
+pub use base::text::LogRateLimiter;
 pub use call::{Counters, Pacer};
 pub use listener::IncomingConnection;
 pub use net::NetStream;
-pub use base::text::LogRateLimiter;
 
 /// The interface between gRPC connections and the [`Services`](grpc::Services) behind them, and etcd's error statuses.
 pub mod grpc {
     pub use crate::front::call::errors::*;
     pub use crate::front::call::{
-        Call, CallId, CallTimer, Claim, Code, ConnectionObserver, Frame, FrameBuilder, Kind,
-        LARGE_RESPONSE_BYTES, MemoryBudget, Metadata, Method, NestedStream, NewConnection, OVERDRAFT_FACTOR,
-        OnResponse, Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker,
-        Timeout,
+        Call, CallId, CallLog, CallRecord, CallTimer, Cancellation, Cancellations, Claim, Code,
+        ConnectionObserver, Frame, FrameBuilder, Kind, LARGE_RESPONSE_BYTES, MemoryBudget, Metadata, Method,
+        MovedObserver, MovedStream, NestedStream, NewCall, NewConnection, OVERDRAFT_FACTOR, OnResponse,
+        Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker, Timeout,
     };
-    pub use crate::front::call::{CallLog, CallRecord, MovedObserver, MovedStream, NewCall};
-    pub use crate::front::call::{Cancellation, Cancellations};
 }
 
 /// The interface for plain HTTP on the client port: `/health`, `/version`, `/metrics` and the JSON gateway.
 pub mod http {
-    pub use crate::front::call::{GatewayCodec, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
+    pub use crate::front::call::{
+        GatewayCodec, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse, ResponseFn,
+    };
 }

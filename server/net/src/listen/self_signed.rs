@@ -1,6 +1,5 @@
 //! Self-signed certificates for `--auto-tls`: traffic is encrypted, but not authenticated.
 
-use crate::tls;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -12,6 +11,8 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use tracing::{info, warn};
+
+use crate::tls;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates cannot express a five-digit year.

@@ -1,11 +1,11 @@
 //! The thread that exports spans to the collector.
 
-use base::threads;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use base::threads;
 use tokio::time::{sleep, timeout};
 
 use crate::spans::collector::{Collector, ExportError};

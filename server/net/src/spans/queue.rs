@@ -90,9 +90,10 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderMap;
     use std::sync::Arc;
     use std::time::Instant;
+
+    use http::HeaderMap;
 
     use super::*;
     use crate::spans::context::Sampler;

@@ -79,8 +79,9 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rcgen::{KeyPair, PKCS_ED25519};
+
+    use super::*;
 
     #[test]
     fn rejects_invalid_files_with_go_error_texts() {

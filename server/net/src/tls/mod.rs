@@ -32,12 +32,6 @@ mod x509;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
-use rustls::sign::SingleCertAndKey;
-
-pub use crate::impl_signature_verification;
 pub use bundle::{Bundle, certificates};
 pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
@@ -48,9 +42,15 @@ pub use key_pair::{KeyPairError, parse_key_pair};
 pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
 pub use pem::read;
 pub use rejection::Rejection;
+use rustls::ClientConfig;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::sign::SingleCertAndKey;
 pub use server_name::server_name;
 pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
+
+pub use crate::impl_signature_verification;
 
 /// The TLS settings of a client, named like etcdctl's flags.
 #[derive(Clone, Debug, Default)]

@@ -127,8 +127,10 @@ mod tests {
                     .unwrap(),
             )
         };
-        let keys =
-            [key(include_bytes!("../../tests/keys/auto.key")), key(include_bytes!("../../tests/keys/signed.key"))];
+        let keys = [
+            key(include_bytes!("../../tests/keys/auto.key")),
+            key(include_bytes!("../../tests/keys/signed.key")),
+        ];
         let signature = keys[0].choose_scheme(&[SCHEME]).unwrap().sign(b"message").unwrap();
         // The curve point is at the end of the encoded key.
         let publics = keys.each_ref().map(|key| key.public_key().unwrap().as_ref().to_vec());

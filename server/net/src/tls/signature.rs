@@ -161,8 +161,10 @@ impl<'a> PublicKey<'a> {
                     Algorithm::Ecdsa(_) | Algorithm::Ed25519 => return false,
                 };
                 let exponent = exponent.to_be_bytes();
-                let key =
-                    RsaPublicKeyComponents { n: modulus, e: crate::tls::der::without_leading_zeros(&exponent) };
+                let key = RsaPublicKeyComponents {
+                    n: modulus,
+                    e: crate::tls::der::without_leading_zeros(&exponent),
+                };
                 key.verify(parameters, message, signature).is_ok()
             }
             (&PublicKey::Ecdsa { curve, point }, Algorithm::Ecdsa(digest)) => {

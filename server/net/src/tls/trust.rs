@@ -52,9 +52,10 @@ impl ServerCertVerifier for Verifier {
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SanType, date_time_ymd};
+
     use super::*;
     use crate::tls::testing::TestCa;
-    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SanType, date_time_ymd};
 
     /// The result of verifying `presented` with `ca` as the only CA.
     fn verdict(ca: &CertificateDer<'static>, presented: &CertificateDer<'_>, host: &str) -> String {

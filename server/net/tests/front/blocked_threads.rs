@@ -3,10 +3,10 @@
 use std::sync::mpsc::{Sender, channel};
 
 use bytes::BytesMut;
-use net::front::grpc::{CallId, Code};
-use net::front::loops::{LoopId, Loops, PreparedLoops, Protocols, Security};
 use h2::client::ResponseFuture;
 use harness::test_support::until;
+use net::front::grpc::{CallId, Code};
+use net::front::loops::{LoopId, Loops, PreparedLoops, Protocols, Security};
 
 use crate::client::{Client, reply};
 use crate::echo::{Event, Server, raw};

@@ -3,8 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use net::front::grpc::CallId;
-use net::front::loops::LoopId;
-use net::front::loops::Protocols;
+use net::front::loops::{LoopId, Protocols};
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
 use crate::echo::{Event, MOVE_LEADER, Server, raw};

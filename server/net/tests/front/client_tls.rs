@@ -1,23 +1,23 @@
 //! TLS: client authentication, protocol negotiation, and reloading of changed files.
 
-use harness::test_support;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use harness::test_support;
+use harness::test_support::http::Connection;
+use harness::test_support::memory_dir;
 use net::front::loops::{Protocols, Security};
 use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls, Version};
+use net::tls::testing::{Identity, TestCa, client_config};
 use rcgen::{ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use harness::test_support::http::Connection;
-use harness::test_support::memory_dir;
-use net::tls::testing::{Identity, TestCa, client_config};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use harness::test_support::{MetricsPage, Port, until};
 use net::front::Counters;
 use net::front::grpc::{
     Call, CallId, Code, Frame, Metadata, Method, MovedStream, Outcome, PERMISSION_DENIED, Services, Status,
@@ -19,7 +20,6 @@ use net::front::loops::{
     Security,
 };
 use prost::Message;
-use harness::test_support::{MetricsPage, Port, until};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::client::within;

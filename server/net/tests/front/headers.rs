@@ -1,8 +1,8 @@
 //! Request headers at the level of HPACK.
 
-use net::front;
 use std::io::{BufReader, Write};
 
+use net::front;
 use net::http2::frame::{self, code, flag, kind};
 use net::http2::hpack::Encoder;
 

@@ -1,9 +1,9 @@
 //! HTTP/1.1 on the client port.
 
 use bytes::BytesMut;
+use harness::test_support::http::{self, Connection};
 use net::front::grpc::TIMEOUT;
 use net::front::loops::Protocols;
-use harness::test_support::http::{self, Connection};
 
 use crate::echo::{Server, raw};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::front::loops::{Options, Protocols};
 use harness::test_support::until;
+use net::front::loops::{Options, Protocols};
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
 use crate::echo::{Event, FLOOD_MESSAGE, Server};

@@ -7,9 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use net::front::grpc::Frame;
 use net::http2::frame::{self, DEFAULT_FRAME_BYTES, flag, kind, setting};
 
-use crate::client;
 use crate::echo::Server;
-use crate::raw;
+use crate::{client, raw};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const LARGE_WINDOW: u32 = 1 << 30;

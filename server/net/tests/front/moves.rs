@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use harness::test_support::{memory_dir, until};
 use net::front::grpc::CallId;
 use net::front::loops::{LoopId, Loops, PreparedLoops, Protocols, Security};
 use net::front::tls::Tls;
-use harness::test_support::{memory_dir, until};
 use net::tls::testing::TestCa;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

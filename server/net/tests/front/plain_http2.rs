@@ -1,8 +1,8 @@
 //! Plain HTTP endpoints over HTTP/2.
 
 use bytes::BytesMut;
-use net::front::loops::Protocols;
 use http::{Method, Request};
+use net::front::loops::Protocols;
 
 use crate::client::{Client, within};
 use crate::echo::{Server, raw};

@@ -13,13 +13,13 @@ use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use net::front::loops::LoopId;
-use futures_util::FutureExt as _;
 use base::mutants::{DriverFault, LoopFault, plant_fault};
+use base::threads::WakeRelay;
+use futures_util::FutureExt as _;
+use harness::test_size::sized;
+use net::front::loops::LoopId;
 use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use shuttle::sync::{Mutex, MutexGuard, mpsc};
-use harness::test_size::sized;
-use base::threads::WakeRelay;
 
 use self::directory::Directory;
 use self::parking::Parking;

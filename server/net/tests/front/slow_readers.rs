@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use harness::test_support::http::Connection;
+use http::Request;
 use net::front::grpc::{Frame, Status};
 use net::front::http::{GatewayCodec, HttpResponse};
 use net::front::loops::{Options, Protocols};
-use http::Request;
-use harness::test_support::http::Connection;
 
 use crate::client::Client;
 use crate::echo::{Event, Server};

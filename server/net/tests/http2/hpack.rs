@@ -1,9 +1,9 @@
 //! The examples of RFC 7541, Appendix C, invalid blocks, and generated blocks against a model of the table.
 
+use harness::test_size::sized;
 use net::http2::hpack::{DecodeError, Decoded, Decoder, Encoder, write_literal};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use crate::random_encoder::{RandomEncoder, huffman};
 use crate::wire::{Field, fields, hex};

@@ -48,7 +48,9 @@ pub(crate) fn integer(value: usize, bits: u8, first: u8, out: &mut Vec<u8>) {
 /// A header block that does not use the dynamic table.
 pub(crate) fn block(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
-    fields(text).iter().for_each(|field| net::http2::hpack::write_literal(&field.name, &field.value, &mut out));
+    fields(text)
+        .iter()
+        .for_each(|field| net::http2::hpack::write_literal(&field.name, &field.value, &mut out));
     out
 }
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use net::tls::testing::TestCa;
+use net::tls::{ParsedCertificate, PresentedChain, Side, TrustAnchors};
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, CustomExtension, DnType,
     ExtendedKeyUsagePurpose as Usage, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints,
     PublicKeyData, SanType, SignatureAlgorithm, date_time_ymd,
 };
 use rustls::pki_types::{CertificateDer, UnixTime};
-use net::tls::testing::TestCa;
-use net::tls::{ParsedCertificate, PresentedChain, Side, TrustAnchors};
 
 use crate::x509::{element, sequence};
 

@@ -3,9 +3,9 @@
 //! Each `keys/NAME.pem` was written by OpenSSL 3, and has a self-signed certificate and its key.
 
 use net::tls;
+use net::tls::{Bundle, Certificate, KeyPairError, parse_key_pair};
 use rustls::SignatureScheme;
 use rustls::sign::CertifiedKey;
-use net::tls::{Bundle, Certificate, KeyPairError, parse_key_pair};
 use x509_cert::der::Decode as _;
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 

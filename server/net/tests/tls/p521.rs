@@ -2,10 +2,10 @@
 //!
 //! `keys/auto` is a self-signed CA. It has signed `keys/signed` with SHA-256.
 
-use net::tls;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use net::tls;
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;

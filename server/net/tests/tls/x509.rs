@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 use net::tls::{Certificate, revoked_serials};
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 
 const SEQUENCE: u8 = 0x30;
 const UTC_TIME: u8 = 0x17;

@@ -10,10 +10,9 @@ pub(crate) mod message;
 mod snapshot_header;
 mod stream;
 
-use bytes::{Bytes, BytesMut};
-
 pub(crate) use blocks::{BlockDecoder, BlockEncoder};
 pub(crate) use body::BodyDecoder;
+use bytes::{Bytes, BytesMut};
 pub use snapshot_header::SnapshotHeader;
 pub use stream::{Decoder, Encoder, StreamKind};
 

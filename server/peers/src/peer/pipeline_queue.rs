@@ -188,10 +188,10 @@ fn changes_membership(proposal: &Message) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use MessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, ReadRequest, Vote};
     use replication::Entry;
 
     use super::*;
-    use MessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, ReadRequest, Vote};
 
     fn at(kind: MessageKind, index: u64) -> Message {
         Message { from: 1, to: 2, term: 5, index, ..Message::empty(kind) }

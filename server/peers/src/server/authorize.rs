@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use net::front::tls::PeerCertificate;
 use http::HeaderMap;
+use net::front::tls::PeerCertificate;
 
 use crate::admission::{check_cluster, check_witness};
 use crate::peer::{Peer, PeerKind};

@@ -9,16 +9,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::front::http::HttpResponse;
-use net::front::loops::{Acceptor, Listener};
-use net::front::tls::PeerCertificate;
-use net::front::{IncomingConnection, NetStream};
 use http::Response;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use net::front::http::HttpResponse;
+use net::front::loops::{Acceptor, Listener};
+use net::front::tls::PeerCertificate;
+use net::front::{IncomingConnection, NetStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use net::front::IncomingConnection;
-use net::front::http::HttpResponse;
-use net::front::loops::{Acceptor, Listener};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use net::front::IncomingConnection;
+use net::front::http::HttpResponse;
+use net::front::loops::{Acceptor, Listener};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::{HEADER_TIMEOUT, http1, to_http};

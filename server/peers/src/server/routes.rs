@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use net::front::http::{HttpRequest, HttpResponse};
-use net::front::tls::PeerCertificate;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};
+use net::front::http::{HttpRequest, HttpResponse};
+use net::front::tls::PeerCertificate;
 
 use super::authorize::{Access, check_caller};
 use super::{HEADER_TIMEOUT, Server};

@@ -1,9 +1,9 @@
 //! Writes a snapshot on the shared threads for long jobs, and holds none of them while the connection is full.
 
-use base::threads;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use base::threads;
 use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;

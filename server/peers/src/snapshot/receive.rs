@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::threads::{Kind, Pool};
 use bytes::{Buf, Bytes};
 use hyper::body::Incoming;
-use base::threads::{Kind, Pool};
 use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;
@@ -100,7 +100,8 @@ impl Destination {
                     "cannot start a thread for a database snapshot; receiving it into a file first"
                 );
                 let file = spool(Arc::clone(&self.raft), chunks).await?;
-                base::threads::jobs().call(move || self.store(BufReader::with_capacity(SPOOL_READ_BYTES, file)))
+                base::threads::jobs()
+                    .call(move || self.store(BufReader::with_capacity(SPOOL_READ_BYTES, file)))
             }
         };
         // The thread now ends with its job.

@@ -1,10 +1,10 @@
 //! Collects the body of a snapshot in a file, for a member that cannot start a thread to wait for the sender.
 
-use base::threads;
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
 use std::sync::Arc;
 
+use base::threads;
 use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;

@@ -20,10 +20,10 @@ use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use base::threads::{Kind, Pool};
 use net::front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
-use base::threads::{Kind, Pool};
 use tokio::time;
 
 use self::chunks::ChunkEncoder;

@@ -17,11 +17,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use harness::test_support::{TIMEOUT, http, wait_until};
 use net::front::http::{HttpRequest, HttpResponse};
 use net::front::loops::{BoundSocket, Listener, Protocols, Security};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
-use harness::test_support::{TIMEOUT, http, wait_until};
 
 use crate::*;
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
 use harness::test_support::memory_dir;
+use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
 use net::tls::testing::TestCa;
 
 use super::*;

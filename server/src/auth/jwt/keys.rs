@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use net::tls::{PrivateKey, PublicKey, RsaScheme};
 use p256::ecdsa::signature::{Signer as _, Verifier as _};
 use ring::hmac;
 use ring::signature::{ED25519, Ed25519KeyPair, UnparsedPublicKey};
-use net::tls::{PrivateKey, PublicKey, RsaScheme};
 
 use crate::config::JwtOptions;
 

@@ -9,16 +9,16 @@ mod tests;
 
 use std::time::Duration;
 
+use base::text::since_epoch;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keys::Key;
+pub use keys::KeyError;
 use net::front::grpc::{Code, Status};
 use serde::{Deserialize, Serialize};
-use base::text::since_epoch;
 
 use super::tokens::Token;
 use crate::config::JwtOptions;
-use keys::Key;
-pub use keys::KeyError;
 
 const VERIFY_ONLY: Status =
     Status::fixed(Code::Unknown, "auth: token signing attempted with verify-only key");

@@ -17,14 +17,13 @@ use std::io::Read;
 use std::path::Path;
 
 use base::text::Encoding;
+pub(super) use keys::{flag_of_flat_key, key_of};
 
 use self::keys::Key;
 use self::yaml::{Entry, Value};
 use super::command_line::{FlagError, Flags, Source, checked};
 use super::notes::ConfigNote;
 use crate::os_error::reason;
-
-pub(super) use keys::{flag_of_flat_key, key_of};
 
 /// Real files are a few kilobytes.
 const MAX_BYTES: u64 = 1 << 20;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::WitnessView;
 use features::diagnosis::WitnessState;
+use server_base::admin_api::gravenpb::WitnessView;
 use tracing::{error, info, warn};
 
 /// A member that refuses may serve no client, so the end of its log must have the reason.

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use net::front::grpc::{self, Code, Status};
 use base::threads::lock;
+use net::front::grpc::{self, Code, Status};
 use tokio::time::{sleep, timeout};
 
 use crate::Member;

@@ -3,9 +3,9 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
-use server_base::admin_api::gravenpb::LearnerLag;
-use replication::Status;
 use base::threads::lock;
+use replication::Status;
+use server_base::admin_api::gravenpb::LearnerLag;
 
 use crate::Member;
 

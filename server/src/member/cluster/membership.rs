@@ -15,11 +15,10 @@ use state::cluster::{
     promotion_context, validate,
 };
 
-use crate::Member;
 use crate::apply::Waiter;
 use crate::logging::events;
 use crate::member::NOT_PROPOSED;
-use crate::metrics;
+use crate::{Member, metrics};
 
 /// The HTTP status and text of each promotion error between peers. etcd recognizes the first three by status and text.
 pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [

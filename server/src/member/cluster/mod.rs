@@ -18,8 +18,6 @@ mod witness_status;
 use std::sync::OnceLock;
 
 use features::backup::Uploader;
-
-use crate::descriptors;
 use leadership::StallTransfers;
 use learner_lag::CommitTimes;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
@@ -30,6 +28,8 @@ pub(crate) use replica::REPLICA_STATUS_PATH;
 use replica::Replica;
 pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
 pub(crate) use witness_status::{WITNESS_FAILOVER_PATH, WITNESS_VIEW_PATH};
+
+use crate::descriptors;
 
 /// What a member keeps for each of its roles.
 pub(super) struct ClusterState {

@@ -10,8 +10,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use net::front::grpc::{self, Status};
 use base::mutants::fault;
+use net::front::grpc::{self, Status};
 use peers::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};

@@ -14,10 +14,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::ReplicaStatusResponse;
 use base::mutants::fault;
 use peers::Request;
 use prost::Message as _;
+use server_base::admin_api::gravenpb::ReplicaStatusResponse;
 
 use super::renewal_batches::RenewalQueue;
 use crate::Member;

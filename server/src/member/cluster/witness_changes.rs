@@ -1,18 +1,18 @@
 //! Adds and removes the witness, and checks that a member can carry on with it. These checks need the network, so they
 //! precede the proposal. `state::cluster` repeats those of the membership when the entry is applied.
 
-use features::witness;
 use std::sync::Arc;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
+use features::witness;
+use features::witness::{Identity, Location, Problem, Store};
 use net::front::grpc::{CANCELED, Cancellation, Code, NO_LEADER, Status};
 use peers::Request;
 use replication::Position;
 use replication::witness::WitnessRecord;
+use server_base::admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use state::cluster::{GRAVEN_HEADER, Witness, validate_with_witness};
-use features::witness::{Identity, Location, Problem, Store};
 
 use super::witness_status::WITNESS_VIEW_PATH;
 use crate::Member;

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::witness_view::Problem as ProblemKind;
-use server_base::admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
 use base::mutants::fault;
+use features::witness::{Document, Problem};
 use peers::Request;
 use prost::Message as _;
-use features::witness::{Document, Problem};
+use server_base::admin_api::gravenpb::witness_view::Problem as ProblemKind;
+use server_base::admin_api::gravenpb::{
+    RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView,
+};
 
 use crate::Member;
 use crate::witness_handle::WitnessReport;

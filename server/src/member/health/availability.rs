@@ -8,10 +8,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::threads::lock;
 use net::front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use state::cluster::Membership;
-use base::threads::lock;
 
 use super::LogDisk;
 use super::start_phase::{AtomicStartPhase, StartPhase};

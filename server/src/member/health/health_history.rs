@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::{MemberDetails, RecentFacts};
-use features::diagnosis::{Counters, FailureCounts};
 use base::threads::lock;
+use features::diagnosis::{Counters, FailureCounts};
+use server_base::admin_api::gravenpb::{MemberDetails, RecentFacts};
 use tokio::sync::Semaphore;
 
 use super::health_settings::fixed_details;

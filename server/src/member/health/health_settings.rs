@@ -1,7 +1,7 @@
 //! The settings that a member reports to `gravenctl doctor`. Any user may read them, so none contains a secret or a path.
 
-use server_base::admin_api::gravenpb::{MemberDetails, Setting};
 use features::backup::Risk;
+use server_base::admin_api::gravenpb::{MemberDetails, Setting};
 
 use crate::config::{AuthTokens, AutoCompaction, Config};
 

@@ -15,17 +15,17 @@ mod write_stalls;
 
 use std::sync::{Arc, OnceLock};
 
-use net::front::tls::{Endpoint, Tls};
-
-use crate::fetch::CachedRead;
 use availability::Availability;
 pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 use health_history::{HealthHistory, HealthSettings};
 pub use log_disk::LogDisk;
 pub(crate) use metrics_scrape::advance_counter;
+use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
 pub(crate) use start_phase::StartPhase;
 use write_stalls::WriteStalls;
+
+use crate::fetch::CachedRead;
 
 /// Whether the member can serve, and what it has observed about itself.
 pub(crate) struct HealthState {

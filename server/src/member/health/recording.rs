@@ -1,18 +1,18 @@
 //! Feeds the member's diagnostic record (`usage::DiagnosticRecord`) from the counters that exist anyway.
 
-use features::limiter;
-use base::threads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads;
+use base::threads::lock;
+use features::limiter;
+use features::usage::{DiagnosticRecord, Figure, Figures};
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};
 use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
-use base::threads::lock;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
-use features::usage::{DiagnosticRecord, Figure, Figures};
 
 use crate::Member;
 

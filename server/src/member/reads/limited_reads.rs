@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
-use net::front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
-use features::limiter::{LimitedRead, Turn};
 use base::threads::lock;
+use features::limiter::{LimitedRead, Turn};
+use net::front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
 
 use crate::Member;
 

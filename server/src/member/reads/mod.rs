@@ -12,19 +12,19 @@ mod snapshot_slots;
 
 use std::io;
 
-use net::front::grpc::CallId;
-use replication::{ReadGate, Reads};
 use features::usage::SpaceWorker;
-
-use crate::call_queue::CallQueue;
-use crate::limits::MAX_HASHES;
 pub(crate) use key_reads::{AdmittedRead, Consistency};
 use limited_reads::WaitingCalls;
 pub(crate) use limited_reads::{LimitedCall, ReadLimits};
+use net::front::grpc::CallId;
 pub(crate) use read_index::{ReadCaller, read_rejection};
 use read_threads::ReadThreads;
 pub(crate) use read_threads::Start;
+use replication::{ReadGate, Reads};
 pub use snapshot_slots::SnapshotSlots;
+
+use crate::call_queue::CallQueue;
+use crate::limits::MAX_HASHES;
 
 /// The reads that wait, and those that run outside of the event loops.
 pub(crate) struct ReadState {

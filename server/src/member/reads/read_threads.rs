@@ -13,10 +13,10 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
+use base::threads::{Kind, Pool, lock};
 use bytes::BytesMut;
 use net::front::grpc::{CallId, Cancellation, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
-use base::threads::{Kind, Pool, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 

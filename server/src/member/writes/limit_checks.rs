@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 
 use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
-use net::front::grpc::{Call, Status};
 use features::limiter::{ClientLimit, Put, Write, limit_roles};
+use net::front::grpc::{Call, Status};
 use state::kv::{Op, QuotaCost, Txn};
 
 use crate::Member;

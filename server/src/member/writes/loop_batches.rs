@@ -8,15 +8,15 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
+use base::mutants::fault;
+use base::threads::lock;
 use bytes::Buf;
 use features::diagnosis::Overload;
 use net::front::grpc::CallId;
 use net::front::loops::LoopId;
-use base::mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
 use state::apply::rejection;
 use state::kv::RequestIds;
-use base::threads::lock;
 
 use super::write_bounds::Class;
 use crate::Member;

@@ -17,17 +17,17 @@ mod write_bounds;
 
 use std::time::Instant;
 
-use net::front::loops::LoopId;
-use replication::Proposer;
-use state::kv::RequestIds;
-
-use crate::apply::Waiter;
 pub(crate) use limit_checks::Puts;
 use loop_batches::LoopBatches;
+use net::front::loops::LoopId;
 use quota_compaction::QuotaCompaction;
+use replication::Proposer;
+use state::kv::RequestIds;
 use waiting_writes::WaitingWrites;
 use write_bounds::WriteBounds;
 pub(super) use write_bounds::memory_overload;
+
+use crate::apply::Waiter;
 
 /// The writes that are on their way to raft's queue.
 pub(crate) struct WriteState {

@@ -13,22 +13,21 @@
 
 use std::time::Duration;
 
+use base::mutants::fault;
 use bytes::{Buf, BufMut};
 use features::diagnosis::Overload;
 use net::front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
-use base::mutants::fault;
+use net::spans::Span;
 use prost::Message;
 use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
-use net::spans::Span;
 use state::apply::rejection;
 use state::kv::{Operation, Proposal};
 
 use super::write_bounds::Class;
-use crate::Member;
 use crate::apply::{InternalProposal, Ticket, Waiter};
 use crate::auth::Caller;
 use crate::member::NOT_PROPOSED;
-use crate::metrics;
+use crate::{Member, metrics};
 
 impl Member {
     pub(crate) fn propose(

@@ -3,8 +3,8 @@
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use net::front::grpc::{self, CallId, Outcome, Timeout};
 use base::mutants::fault;
+use net::front::grpc::{self, CallId, Outcome, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Operation, Proposal};

@@ -8,11 +8,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use features::diagnosis::Overload;
 use net::front::grpc::{self, CallId, Status};
 use replication::RejectReason;
 use state::apply::rejection;
-use base::threads::lock;
 use tokio::sync::Notify;
 
 use super::write_bounds::{CALL_BYTES, Class, max_wait, memory_overload};

@@ -6,13 +6,13 @@
 //!   set-aside/N/member/   the former `member/`, which only an operator deletes
 //! ```
 
-use base::files;
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use base::files;
 use base::mutants::fault;
 use state::data_dir::DataDir;
 use tracing::warn;

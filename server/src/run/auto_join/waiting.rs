@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use base::threads::lock;
 use net::front::http::HttpResponse;
 use net::front::loops::Listener;
 use peers::{Client, PageServer, Request};
@@ -11,7 +12,6 @@ use replication::Identity;
 use ring::rand::{self, SystemRandom};
 use serde::{Deserialize, Serialize};
 use state::data_dir::{DataDir, DataDirError, has_wal};
-use base::threads::lock;
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
 

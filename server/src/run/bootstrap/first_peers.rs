@@ -4,12 +4,12 @@
 //! So a member that stops in between restarts with the same identity, regardless of its flags, and never as a new
 //! cluster. A single-member cluster has no such file.
 
-use base::files;
 use std::path::Path;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use api::graven::MemberRecord;
+use base::files;
 use replication::{Bootstrap, Identity, InitialMember};
 use serde::{Deserialize, Serialize};
 use state::cluster::encode_member;

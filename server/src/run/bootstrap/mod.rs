@@ -22,11 +22,10 @@ pub(super) mod peer_queries;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use net::discovery::Resolver;
-
 pub(super) use etcd_peers::reject_outdated;
 pub(super) use first_peers::{InitialPeers, Origin};
 pub(super) use join::check_versions;
+use net::discovery::Resolver;
 pub(super) use new_cluster::{confirm, single_member};
 
 use super::hosting::Hosting;

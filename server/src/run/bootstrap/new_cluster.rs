@@ -1,10 +1,10 @@
 //! `--initial-cluster-state new`: every member computes the same ids from the same list.
 
-use net::discovery;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use api::graven::MemberRecord;
+use net::discovery;
 use replication::Identity;
 use state::cluster::{cluster_id, member_id};
 use tracing::warn;

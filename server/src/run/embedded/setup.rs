@@ -1,10 +1,10 @@
 //! Turns flags into a configuration with bound sockets and a data directory.
 
-use base::files;
 use std::ffi::OsStr;
 use std::path::Path;
 
 use anyhow::Context as _;
+use base::files;
 use base::files::TemporaryDir;
 
 use super::EmbeddedError;

@@ -2,12 +2,12 @@
 //!
 //! Runtimes are created and dropped only there, so the program may call from inside a runtime of its own.
 
-use base::threads;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use base::threads;
 use base::threads::lock;
 
 use super::EmbeddedError;

@@ -12,8 +12,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use features::diagnosis::PeerProbe;
 use base::mutants::fault;
+use features::diagnosis::PeerProbe;
 use peers::Client;
 use replication::witness::is_witness;
 use replication::{Identity, LoggedChange, MembershipKind};

@@ -6,21 +6,21 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb::MemberFacts;
 use anyhow::ensure;
 use api::graven::MemberRecord;
+use base::mutants::{OperatorFault, ProbeFault};
 use features::diagnosis::{PeerState, ReplicaState};
+use harness::test_support::Port;
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
 use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls, Version};
-use base::mutants::{OperatorFault, ProbeFault};
+use net::tls::testing::TestCa;
 use peers::{DialOptions, PageServer};
 use prost::Message as _;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use harness::test_support::Port;
-use net::tls::testing::TestCa;
+use server_base::admin_api::gravenpb::MemberFacts;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinHandle;
 

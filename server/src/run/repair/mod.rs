@@ -27,18 +27,24 @@ mod reclaim;
 mod reserve;
 mod restart;
 
-use base::files;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{env, fs, io};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use base::files;
 use base::files::{Disk, OsDisk};
-use state::data_dir::{DataDir, has_wal};
 use base::text::since_epoch;
+use history::History;
+use quarantine::Quarantine;
+use reclaim::Reclaimer;
+pub(super) use reclaim::size_of_files;
+pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
+use state::data_dir::{DataDir, has_wal};
 use tracing::{error, warn};
 
+pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remove_peers_file};
 use super::bootstrap::{InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::replica_file;
@@ -46,13 +52,6 @@ use crate::config::Config;
 use crate::logging;
 use crate::metrics::Metrics;
 use crate::systemd::{ServiceManager, WatchdogPings};
-
-pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remove_peers_file};
-use history::History;
-use quarantine::Quarantine;
-use reclaim::Reclaimer;
-pub(super) use reclaim::size_of_files;
-pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
 
 const REPAIR_MARKER: &str = "repair";
 const TWO_COPIES_MARKER: &str = "two-copies";

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use base::threads::JobQueue;
 use replication::Identity;
 use state::cluster::Members;
 use state::data_dir::DataDir;
-use base::threads::JobQueue;
 
 use crate::run::bootstrap::{InitialPeers, Origin};
 

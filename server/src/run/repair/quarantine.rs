@@ -1,10 +1,10 @@
 //! Quarantines corrupt files. They are renamed, so each stays on its device.
 
-use base::files;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use base::files;
 use base::files::Disk;
 use state::data_dir::DataDir;
 

@@ -3,12 +3,12 @@
 //! The files may hold the last copy of the data if the peers are corrupt too. So they are deleted only after a peer has
 //! completed a linearizable read, which proves that a leader with all acknowledged writes exists.
 
-use base::threads;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use ::peers::{Client, Request};
+use base::threads;
 use state::cluster::members_from_json;
 use tracing::warn;
 
@@ -178,9 +178,9 @@ mod tests {
     use std::net::TcpListener;
 
     use api::graven::MemberRecord;
+    use harness::test_support::wait_until;
     use replication::Identity;
     use state::cluster::encode_member;
-    use harness::test_support::wait_until;
 
     use super::*;
     use crate::run::bootstrap::Origin;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api::authpb::{Permission, permission};
-use serde::Deserialize;
 use base::text::Encoding;
+use serde::Deserialize;
 
 use super::ROOT;
 use crate::auth::check_password;

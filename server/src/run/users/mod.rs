@@ -16,6 +16,7 @@ use api::authpb::UserAddOptions;
 use api::etcdserverpb::*;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use file::DeclaredUser;
 use net::front::grpc::{self, Status};
 use prost::Message;
 use state::auth::AuthPolicy;
@@ -25,7 +26,6 @@ use tracing::{error, warn};
 use super::hosting::Hosting;
 use crate::Member;
 use crate::config::Config;
-use file::DeclaredUser;
 
 const ROOT: &str = "root";
 const USERS_FILE: &str = "--users-file";

@@ -26,21 +26,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use base::mutants::fault;
 use bytes::{Bytes, BytesMut};
+pub(super) use election::{campaign, leader, observe, proclaim, resign};
+use local_client::{Action, LocalClient};
+pub(super) use lock::{lock, unlock};
 use net::front::grpc::{
     Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
     StreamOut, StreamWaker,
 };
-use base::mutants::fault;
 
 use super::admission::Handler;
 use super::router::Router;
 use crate::Member;
 use crate::member::NOT_PROPOSED;
-use local_client::{Action, LocalClient};
-
-pub(super) use election::{campaign, leader, observe, proclaim, resign};
-pub(super) use lock::{lock, unlock};
 
 type Steps = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
 

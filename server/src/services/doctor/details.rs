@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{MemberDetails, RejectedConnections};
 use net::front::tls::Endpoint;
+use server_base::admin_api::gravenpb::{MemberDetails, RejectedConnections};
 
 use crate::Member;
 

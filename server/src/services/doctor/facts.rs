@@ -4,18 +4,18 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use features::backup::{Health, Risk};
+use features::diagnosis::{BackupRisk, ReplicaState, WitnessState, summarize_loads};
+use features::usage::Scope;
+use prometheus::IntGauge;
+use replication::Lag;
+use rustix::io::Errno;
 use server_base::admin_api::gravenpb::clients_request::Order;
 use server_base::admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, PeerFacts,
     TrafficRequest, WatcherFacts,
 };
-use features::backup::{Health, Risk};
-use features::diagnosis::{BackupRisk, ReplicaState, WitnessState, summarize_loads};
-use prometheus::IntGauge;
-use replication::Lag;
-use rustix::io::Errno;
 use state::alarm::AlarmName;
-use features::usage::Scope;
 use wal::NextSegment;
 
 use super::field_manager::with_field_manager;

@@ -1,7 +1,7 @@
 //! Names the program behind a load of writes under Kubernetes, where the client is always the API server.
 
-use server_base::admin_api::gravenpb::LoadFacts;
 use engine::{ChangeKind, View};
+use server_base::admin_api::gravenpb::LoadFacts;
 
 /// Only recent changes are read, which are in memory.
 const RECENT_CHANGES: usize = 200;
@@ -28,5 +28,8 @@ fn last_manager(view: &View, prefix: &[u8]) -> Option<String> {
     let largest =
         puts.filter_map(|put| view.get(put.key, 0).ok()?).max_by_key(|item| item.value_len().ok())?;
     let object = server_base::kubernetes::decode(largest.value().ok()?).ok()?;
-    object.last_manager().filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| base::text::quote(name.as_bytes()))
+    object
+        .last_manager()
+        .filter(|name| name.len() <= MAX_NAME_BYTES)
+        .map(|name| base::text::quote(name.as_bytes()))
 }

@@ -10,31 +10,31 @@ mod peer_facts;
 mod repeated_reads;
 mod transfers;
 
-use features::diagnosis;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api::graven::MemberRecord;
+use details::{hide_rejected_clients, own_details};
+use facts::own_facts;
+use features::diagnosis;
+use features::diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
+use features::usage::Scope;
+use net::front::grpc::{Call, Outcome};
+use net::front::http::HttpRequest;
+use peer_facts::{Failure, facts_of};
+use peers::Request;
+use prost::Message;
 use server_base::admin_api::gravenpb::{
     DiagnoseRequest, DiagnoseResponse, ExamineResponse, ExplainResponse, Finding, MemberDetails, MemberFacts,
     MemberReport,
 };
-use api::graven::MemberRecord;
-use features::diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
-use net::front::grpc::{Call, Outcome};
-use net::front::http::HttpRequest;
-use peers::Request;
-use prost::Message;
 use state::auth::Access;
 use tokio::task::JoinSet;
-use features::usage::Scope;
+use transfers::{own_transfers, transfer_notes};
 
 use super::admission::Admitted;
 use crate::Member;
 pub(super) use crate::peer_probe::FACTS_PATH;
-use details::{hide_rejected_clients, own_details};
-use facts::own_facts;
-use peer_facts::{Failure, facts_of};
-use transfers::{own_transfers, transfer_notes};
 
 pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
     let token = token_of(&call);

@@ -3,11 +3,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts};
 use api::graven::MemberRecord;
 use features::diagnosis::PeerProbe;
 use peers::Request;
 use prost::Message as _;
+use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts};
 
 use super::transfers::TransferFindings;
 use crate::Member;

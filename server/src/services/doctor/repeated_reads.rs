@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{LoadFacts, TrafficRequest, TrafficResponse};
 use engine::{KeyRange, View};
 use features::usage::Scope;
+use server_base::admin_api::gravenpb::{LoadFacts, TrafficRequest, TrafficResponse};
 
 use crate::Member;
 

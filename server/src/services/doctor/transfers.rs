@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
+use features::diagnosis::{SNAPSHOT_TRANSFER, display_name};
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{Finding, MemberReport};
-use features::diagnosis::{SNAPSHOT_TRANSFER, display_name};
 
 use crate::metrics::Transfers;
 

@@ -1,10 +1,10 @@
 //! Clients that put a new key with each write, and read all keys.
 
-use net::front;
 use std::sync::Arc;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use bytes::BytesMut;
+use net::front;
 use net::front::grpc::{Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services as _, Status};
 use net::front::loops::LoopId;
 use prost::Message;

@@ -1,11 +1,11 @@
 //! Data directories. They are real, so that production code marks, moves and deletes them. But their `db` holds only the
 //! number of a [`Volume`], a fake disk with the database and the log.
 
-use base::files;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::graven::MemberRecord;
+use base::files;
 use replication::Bootstrap;
 use state::data_dir::DataDir;
 

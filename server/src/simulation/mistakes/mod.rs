@@ -28,9 +28,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use base::mutants::OperatorFault;
 use harness::test_size::sized;
+use machines::Site;
 
 use super::world::Counts;
-use machines::Site;
 
 const SEEDS: u64 = 8;
 /// Each planted fault must be found within this many seeds.

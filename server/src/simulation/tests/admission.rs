@@ -3,12 +3,12 @@
 //! Each case changes the permissions, brings a member into a state, and makes every call at that member and at the
 //! leader. The exceptions below are those of SECURITY.md; nothing here reads the rows of `services/access_table.rs`.
 
-use harness::test_size;
 use std::sync::Arc;
 
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse};
 use base::mutants::AdmissionFault;
+use harness::test_size;
 
 use super::Result;
 use crate::Member;

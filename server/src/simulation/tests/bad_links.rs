@@ -1,7 +1,7 @@
 //! A member behind a link that is slow, bursty, or silent for a while catches up, and gets little twice.
 
-use rand::RngExt as _;
 use harness::test_size::sized;
+use rand::RngExt as _;
 
 use super::Result;
 use crate::simulation::plan::ELECTION;

@@ -6,26 +6,26 @@
 //!
 //! The default size runs a sample for each place, and the full size runs all cases.
 
-use net::front;
 use std::sync::{Arc, RwLock, mpsc};
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::AddWitnessRequest;
 use api::authpb::UserAddOptions;
 use api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::v3electionpb::{CampaignRequest, LeaderKey, ProclaimRequest, ResignRequest};
 use api::v3lockpb::{LockRequest, UnlockRequest};
+use base::mutants::CancellationFault;
 use bytes::{Bytes, BytesMut};
 use engine::MemoryPressure::{Normal, Overfull};
+use harness::test_support::wait_until;
+use net::front;
 use net::front::grpc::{self, CallId, Metadata, Method, Reservation};
-use base::mutants::CancellationFault;
 use prost::Message;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
+use server_base::admin_api::gravenpb::AddWitnessRequest;
 use state::kv::Operation;
-use harness::test_support::wait_until;
 
 use super::Result;
 use crate::Member;

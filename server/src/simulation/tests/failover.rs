@@ -2,8 +2,8 @@
 
 use std::panic::catch_unwind;
 
-use net::front::grpc;
 use base::mutants::{FailoverFault, plant_fault};
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::plan::{ELECTION, TICK};

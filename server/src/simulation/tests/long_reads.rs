@@ -1,6 +1,5 @@
 //! Which passes a member makes over a range that is too large for its event loop.
 
-use net::front;
 use std::convert::identity;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
+use net::front;
 use net::front::grpc::{Call, CallTimer, Metadata, Method, Outcome};
 use state::kv::{Allowance, Describe, Failure};
 

@@ -2,8 +2,8 @@
 
 use api::etcdserverpb::request_op::Request::RequestPut;
 use api::etcdserverpb::*;
-use net::front::grpc;
 use base::mutants::BatchFault;
+use net::front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster};

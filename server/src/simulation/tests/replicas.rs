@@ -4,8 +4,8 @@ use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use api::etcdserverpb::*;
-use net::front::grpc::{self, Code};
 use base::mutants::ReplicaFault;
+use net::front::grpc::{self, Code};
 use peers::Request;
 
 use super::Result;

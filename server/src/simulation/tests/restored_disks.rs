@@ -5,10 +5,10 @@
 
 use std::sync::mpsc::channel;
 
+use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replication::ReadGate;
-use harness::test_size::sized;
 
 use super::Result;
 use crate::simulation::plan::ELECTION;

@@ -1,8 +1,8 @@
 //! Routine changes of two members with a witness, and a record that somebody else has changed.
 
-use server_base::admin_api::gravenpb::witness_view::Problem;
 use api::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use features::witness::{Document, Identity};
+use server_base::admin_api::gravenpb::witness_view::Problem;
 
 use super::Result;
 use super::snapshots::fill;

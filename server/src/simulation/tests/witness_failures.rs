@@ -1,9 +1,9 @@
 //! Two members and a witness carry on without either member, and without the witness.
 
-use bytes::Bytes;
 use base::mutants::AdmissionFault;
-use rand::RngExt as _;
+use bytes::Bytes;
 use harness::test_size::sized;
+use rand::RngExt as _;
 
 use super::Result;
 use crate::simulation::disk_faults::Disk;

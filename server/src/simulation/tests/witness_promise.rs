@@ -7,13 +7,13 @@
 //! GRAVEN_SEEDS=200 cargo test -p graven-server --lib witness_promise::the_loss -- --nocapture
 //! ```
 
-use features::diagnosis;
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering;
 
 use base::mutants::TakeoverFault;
-use rand::RngExt as _;
+use features::diagnosis;
 use harness::test_size::sized;
+use rand::RngExt as _;
 
 use crate::simulation::plan::{ELECTION, Millis, TICK};
 use crate::simulation::scenario::Scenario;

@@ -4,9 +4,9 @@
 use std::panic::catch_unwind;
 
 use base::mutants::WitnessFault;
+use features::witness::{Document, Problem};
 use replication::witness::{Outcome, Response, WitnessRecord};
 use replication::{Message, MessageKind, Position};
-use features::witness::{Document, Problem};
 
 use super::Result;
 use crate::simulation::disk_faults::Disk;

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use crate::etcd::{Directory, State};
 use replication::{Identity, InitialMember};
 use state::snapshot::{InitialLog, NewMember};
 
 use crate::convert::Error;
 use crate::convert::members::record_of;
 use crate::convert::source::Database;
+use crate::etcd::{Directory, State};
 
 /// Converts the database of `from`, and writes a log with the requests of `state`, which the member applies at its
 /// first start. Returns the revision of the database.

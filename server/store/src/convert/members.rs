@@ -1,6 +1,7 @@
 //! Converts between etcd's and Graven's record of a member.
 
 use api::graven::MemberRecord;
+
 use crate::etcd::Member;
 
 pub(crate) fn member_of(record: &MemberRecord) -> Member {

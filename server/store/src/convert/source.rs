@@ -6,9 +6,9 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use state::bolt::{Entry, Reader, Source};
 use engine::Store;
 use rustix::buffer::spare_capacity;
+use state::bolt::{Entry, Reader, Source};
 use state::snapshot::{Compacted, Membership};
 
 use crate::convert::Error;

@@ -1,8 +1,5 @@
 //! Converts etcd's directory in place, into that of the same member.
 
-use crate::etcd;
-use base::files;
-use base::threads;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,9 +7,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use engine::{Applied, OsFile, Store, SystemBucket};
-use crate::etcd::{Directory, HardState, RaftState, TornTail};
 use base::files::OsDisk;
+use base::{files, threads};
+use engine::{Applied, OsFile, Store, SystemBucket};
 use replication::{EntryKind, Identity};
 use state::snapshot::{CONF_STATE_KEY, Membership};
 
@@ -20,6 +17,8 @@ use crate::convert::members::record_of;
 use crate::convert::source::Database;
 use crate::convert::space::RequiredSpace;
 use crate::convert::{Directories, Error, Release, Swap};
+use crate::etcd;
+use crate::etcd::{Directory, HardState, RaftState, TornTail};
 
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BATCH_BYTES: usize = 1 << 20;

@@ -8,10 +8,10 @@ use std::fs::{self, File};
 
 use bytes::Bytes;
 use etcd_store::etcd::{Cluster, Directory, Error, Member};
+use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use support::{APPLIED, IDENTITY, TestDir, database, make, member, put, records, varint};
-use harness::test_size::sized;
 
 /// Some are longer than a sector, and some shorter.
 fn entries() -> Vec<Bytes> {

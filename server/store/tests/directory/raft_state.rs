@@ -3,7 +3,9 @@
 use std::fs;
 
 use bytes::Bytes;
-use etcd_store::etcd::{Directory, Error, HardState, LogEntry, LogStart, LogWriter, Member, Position, RaftState};
+use etcd_store::etcd::{
+    Directory, Error, HardState, LogEntry, LogStart, LogWriter, Member, Position, RaftState,
+};
 
 use crate::support::{APPLIED, IDENTITY, database, member, put};
 

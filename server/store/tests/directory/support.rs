@@ -1,11 +1,11 @@
 //! Builds an etcd data directory that is small enough for exhaustive corruption.
 
-use state::bolt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use etcd_store::etcd::{Identity, LogStart, LogWriter, Member, Position};
+use state::bolt;
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xcdf8, member_id: 0x8e9e };
 /// The last entry applied to the database.

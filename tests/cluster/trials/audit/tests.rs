@@ -1,8 +1,8 @@
 //! The trial in a short form, and the planted faults that it must find.
 
-use harness::test_size;
 use ::tests::SeededRng;
 use clap::Parser;
+use harness::test_size;
 
 use super::Options;
 

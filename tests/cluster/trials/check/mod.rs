@@ -16,8 +16,9 @@ mod store;
 mod tests;
 mod watches;
 
-use crate::history::History;
 use store::Store;
+
+use crate::history::History;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {

@@ -17,14 +17,14 @@ use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{CompactionRequest, HashKvRequest, RangeRequest, SnapshotRequest};
 use cluster_tests::{Cluster, Member, Role, eventually, within};
 use futures_util::future::try_join_all;
+use observers::{Probes, Watcher};
 use tests::SeededRng;
 use tokio::task::spawn_local;
 use tonic::transport::{Channel, Endpoint};
+use write::{LargeWrite, Shape};
 
 use crate::limits::memory::{Cgroup, Peak, program_with_shown_limit};
 use crate::program::{Members, close_checked};
-use observers::{Probes, Watcher};
-use write::{LargeWrite, Shape};
 
 /// The limit for each step that takes time in proportion to the keys.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1800);

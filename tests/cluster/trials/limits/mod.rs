@@ -19,15 +19,15 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use cluster_tests::{Client, Cluster, Plan, eventually};
 use futures_util::future::join_all;
-use prost::Message;
 use harness::test_support::{MetricsPage, Proxy, half_compressible, http, incompressible};
+use memory::{Cgroup, Peak};
+use prost::Message;
 use tests::SeededRng;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use crate::disks::Disks;
 use crate::program::Program;
-use memory::{Cgroup, Peak};
 
 const DISK_BYTES: u64 = 640 << 20;
 const VALUE_BYTES: usize = 1_000_000;

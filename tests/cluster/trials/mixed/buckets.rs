@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use api::etcdserverpb::SnapshotRequest;
-use state::bolt::{Entry, Reader};
 use cluster_tests::{Client, eventually};
 use futures_util::future::try_join_all;
+use state::bolt::{Entry, Reader};
 
 /// A snapshot ends with its SHA-256.
 const CHECKSUM_BYTES: usize = 32;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use cluster_tests::{Cluster, Member, Plan, Role};
-use serde_json::Value;
 use harness::test_support::TestCommand;
+use serde_json::Value;
 
 use crate::program::close_checked;
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, Member, eventually};
 use harness::test_support::MetricsPage;
+use heap::Allocator;
 use tests::SeededRng;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::memory::{Cgroup, anonymous_bytes};
 use crate::program::{Members, close_checked};
-use heap::Allocator;
 
 /// Members are sampled after each round.
 const ROUND: Duration = Duration::from_secs(10);

@@ -15,6 +15,10 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, ensure};
 use api::etcdserverpb::LeaseLeasesRequest;
 use cluster_tests::{Client, Cluster, eventually};
+pub(crate) use errors::is_outage;
+use harness::test_support::TIMEOUT;
+pub(crate) use leases::TTL;
+use session::Session;
 use tests::SeededRng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -23,11 +27,6 @@ use tonic::Status;
 use crate::check;
 use crate::history::{Call, History, KeyRange, Notification, Op, Outcome, Request, Response, Timestamp};
 use crate::program::Program;
-
-pub(crate) use errors::is_outage;
-pub(crate) use leases::TTL;
-use session::Session;
-use harness::test_support::TIMEOUT;
 
 /// The maximum calls per second of one client.
 const CLIENT_RATE: u32 = 50;

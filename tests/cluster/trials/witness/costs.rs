@@ -10,9 +10,9 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{CompactionRequest, Compare, PutRequest, RequestOp, TxnRequest};
 use cluster_tests::Client;
 use futures_util::future::try_join_all;
+use harness::test_support::{MetricsPage, TestCommand};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-use harness::test_support::{MetricsPage, TestCommand};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

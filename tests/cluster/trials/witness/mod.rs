@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use clap::ValueEnum;
 use cluster_tests::{Cluster, Member, Plan};
+use failures::Failure;
 use tests::SeededRng;
 
 use crate::hub::Hub;
 use crate::layers::Layers;
 use crate::program::check_exits;
-use failures::Failure;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

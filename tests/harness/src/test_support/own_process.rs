@@ -1,13 +1,12 @@
 //! Runs a part of a test in a process of its own: to kill it, or to see what it does to its process.
 
-use std::env;
 use std::ffi::OsStr;
-use std::fs;
 use std::io::{self, Write as _};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
+use std::{env, fs};
 
 use signal_hook::consts::{SIGBUS, SIGXFSZ};
 

@@ -15,8 +15,8 @@ mod writers;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Member, eventually};
 use base::mutants::FreezeFault;
+use cluster_tests::{Member, eventually};
 use harness::test_support::Signal;
 use tokio::time::timeout;
 

@@ -1,6 +1,5 @@
 //! What a member uses outside of its process, and how a test freezes each.
 
-use harness::test_size;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -11,9 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use cluster_tests::{Cluster, Member, Plan, WITNESS};
+use harness::test_size;
+use harness::test_support::{Port, Process, TestCommand, binary, memory_dir, server_binary, until};
 use rustix::fs::{CWD, Mode, OFlags};
 use tempfile::TempDir;
-use harness::test_support::{Port, Process, TestCommand, binary, memory_dir, server_binary, until};
 
 use super::Case;
 use crate::cluster::witness::bucket::{self, Bucket, Conditions};

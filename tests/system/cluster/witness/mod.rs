@@ -15,13 +15,13 @@ use api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 };
+use bucket::{Bucket, Conditions};
 use cluster_tests::{Cluster, Member, Plan, eventually};
-use serde_json::Value;
 use harness::test_support::server_binary;
+use serde_json::Value;
 use tests::dir_contents;
 
 use super::snapshots::etcd;
-use bucket::{Bucket, Conditions};
 
 const KEY: &str = "/sites/shop-17";
 const PASSWORD: &str = "password of the shop";

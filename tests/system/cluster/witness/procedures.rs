@@ -4,8 +4,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use serde_json::Value;
 use harness::test_support::{TestCommand, binary, memory_dir, server_binary};
+use serde_json::Value;
 use tests::dir_contents;
 
 use super::super::snapshots::etcd;

@@ -3,12 +3,12 @@
 //!
 //! The format is documented in `engine/src/btree/mod.rs`. This file parses it independently.
 
-use harness::test_support;
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, LazyLock};
 
 use engine::{Options, OsFile, Store};
+use harness::test_support;
 
 const PAGE: usize = 4096;
 const LEAF: u8 = 1;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use features::diagnosis::{Cluster, Observations, Scrape};
 use server_base::admin_api::gravenpb::{
     MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember, RecordedSeries, TrafficSums,
 };
-use features::diagnosis::{Cluster, Observations, Scrape};
 
 pub(super) fn pages() -> Vec<Vec<u8>> {
     let page = r#"etcd_server_id{server_id="a"} 1

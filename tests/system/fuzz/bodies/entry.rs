@@ -1,6 +1,6 @@
 //! The proposals that a peer forwards.
 
-use server::kv::Proposal;
+use state::kv::Proposal;
 
 /// Every proposal that is admitted to the log must decode, or it would stop all members.
 pub(super) fn request(bytes: &[u8]) {

@@ -2,12 +2,12 @@
 //!
 //! The formats are documented in `server/store/src/etcd`. This file encodes them independently.
 
-use state::bolt;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
 use etcd_store::etcd::{Cluster, Directory, Identity, LogStart, LogWriter, Member, Position};
+use state::bolt;
 
 const ENTRY: u8 = 2;
 const CHECKSUM: u8 = 4;

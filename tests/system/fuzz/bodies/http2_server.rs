@@ -6,10 +6,12 @@ use std::io::IoSlice;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use net::http2::frame::{self, DEFAULT_FRAME_BYTES, DEFAULT_WINDOW, Frame, PREFACE, code, flag, kind, setting};
+use bytes::Bytes;
+use net::http2::frame::{
+    self, DEFAULT_FRAME_BYTES, DEFAULT_WINDOW, Frame, PREFACE, code, flag, kind, setting,
+};
 use net::http2::hpack::Decoder;
 use net::http2::server::{Config, Connection, Event, Fields, Headers, StreamKey};
-use bytes::Bytes;
 
 const MAX_STREAMS: usize = 4;
 

@@ -70,7 +70,12 @@ pub const ALL: &[Target] = &[
         rounds: 30_000,
     },
     Target { name: "limits", feed: limits::read, examples: limits::examples, rounds: 10_000 },
-    Target { name: "record", feed: features::usage::fuzz_record, examples: features::usage::record_examples, rounds: 5_000 },
+    Target {
+        name: "record",
+        feed: features::usage::fuzz_record,
+        examples: features::usage::record_examples,
+        rounds: 5_000,
+    },
     Target { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
     Target { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
     Target { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },

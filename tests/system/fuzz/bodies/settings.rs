@@ -4,14 +4,14 @@ use std::fs;
 use std::sync::LazyLock;
 
 use server::flag_table::FLAGS;
-use server::{FlagError, Flags, Logging, MemberConfig, Parsed};
+use server::{Config, FlagError, Flags, Logging, Parsed};
 
 /// All that the server does with its settings before it starts.
 fn validate(parsed: Result<Parsed, FlagError>) {
     match parsed {
         Ok(Parsed::Run(flags)) => {
             let _ = Logging::from_flags(&flags).map_err(|error| error.to_string());
-            let _ = MemberConfig::from_flags(&flags).map_err(|error| error.to_string());
+            let _ = Config::from_flags(&flags).map_err(|error| error.to_string());
         }
         Ok(Parsed::Help) => {}
         Err(error) => drop(error.to_string()),

@@ -15,18 +15,18 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use api::etcdserverpb::*;
+use charges::Charges;
 use engine::{PageCounts, count_pages};
 use features::limiter::Limiter;
 use harness::test_size::sized;
+use machine::Machine;
+use table::{PAGE_BYTES, Pages, Table};
 use tests::twin::Request;
 
 use super::data::{self, OBJECT_BYTES, OBJECT_COUNT, OBJECTS};
 use super::features::{Feature, SEEDS_PER_GROUP, draw, named};
 use super::requests::{prefix, put};
 use super::run::Run;
-use charges::Charges;
-use machine::Machine;
-use table::{PAGE_BYTES, Pages, Table};
 
 const RANDOM_REQUESTS: usize = 150;
 /// The largest dictionary.

@@ -165,7 +165,8 @@ fn a_plan_reads_the_history_once() {
     cluster.remove(SET);
     let undo = cluster.undo_of("statefulsets/db");
     let series = ["grpc_server_started_total", "grpc_method=\"Watch\""];
-    let watches = || harness::test_support::MetricsPage::get(cluster.server.endpoint()).unwrap().sum(&series) as u64;
+    let watches =
+        || harness::test_support::MetricsPage::get(cluster.server.endpoint()).unwrap().sum(&series) as u64;
     let before = watches();
     cluster.ctl(&undo);
     assert_eq!(watches() - before, 1);

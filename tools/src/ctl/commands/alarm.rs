@@ -1,13 +1,14 @@
 //! The `alarm` commands.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+
 use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::print::Output;
 use super::super::session::Session;
 use super::super::tree::{Command, Group, Invocation};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::alarm_request::AlarmAction;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
 pub(super) static ALARM: Command =
     overview!("alarm", "Alarm related commands", Group::ClusterMaintenance, &[&DISARM, &LIST]);

@@ -1,16 +1,17 @@
 //! The `auth` commands, and the calls shared with `user` and `role`.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
+use base::text::quote;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
 use super::super::client::{Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::print::{Access, Output, write_out};
 use super::super::session::Session;
 use super::super::tree::{Command, Group, Invocation, Mode};
 use super::{role, user};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::auth_client::AuthClient;
-use base::text::quote;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 pub(super) static AUTH: Command = overview!(
     "auth",

@@ -1,15 +1,15 @@
 //! The `changes` command: what happened below a prefix since a revision or a time.
 
-use server_base::kubernetes;
-use server_base::admin_api::gravenpb::TimeBounds;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
-use features::backup::{ChangeLog, Time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};
-use server_base::kubernetes::ManagedFields;
+use features::backup::{ChangeLog, Time};
 use serde_json::json;
+use server_base::admin_api::gravenpb::TimeBounds;
+use server_base::kubernetes;
+use server_base::kubernetes::ManagedFields;
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
@@ -164,12 +164,15 @@ impl Printer {
 
 impl Since {
     pub(super) fn parse(text: &str) -> Result<Since, Exit> {
-        let since =
-            match (text.parse::<i64>(), text.parse::<Time>(), base::text::parse_duration(text.as_bytes()).ok()) {
-                (Ok(revision), ..) => (revision >= 0).then_some(Since::Revision(revision)),
-                (_, Ok(time), _) => Some(Since::Time(time)),
-                (.., nanos) => nanos.filter(|nanos| *nanos >= 0).map(|nanos| Since::MicrosAgo(nanos / 1000)),
-            };
+        let since = match (
+            text.parse::<i64>(),
+            text.parse::<Time>(),
+            base::text::parse_duration(text.as_bytes()).ok(),
+        ) {
+            (Ok(revision), ..) => (revision >= 0).then_some(Since::Revision(revision)),
+            (_, Ok(time), _) => Some(Since::Time(time)),
+            (.., nanos) => nanos.filter(|nanos| *nanos >= 0).map(|nanos| Since::MicrosAgo(nanos / 1000)),
+        };
         since.ok_or_else(|| {
             Exit::bad_args(
                 "--since needs a revision, a time such as 2026-01-31T14:05:00Z, or a duration such as 10m",

@@ -1,13 +1,15 @@
 //! The `check` commands: etcd's two workloads and their thresholds, run by graven-bench's load generator.
 
+use std::cell::RefCell;
+
+use bench::{CheckError, CheckRequest, EtcdCheck, Login};
+use net::discovery::{Address, Target};
+
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use bench::{CheckError, CheckRequest, EtcdCheck, Login};
-use net::discovery::{Address, Target};
-use std::cell::RefCell;
 
 pub(super) static CHECK: Command = Command {
     usage: "check <subcommand>",

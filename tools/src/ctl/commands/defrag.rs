@@ -1,5 +1,13 @@
 //! The `defrag` command. It handles one endpoint at a time.
 
+use std::time::Instant;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use base::text::format_duration;
+use tonic::Request;
+use tonic::transport::Channel;
+
 use super::super::client::CallError;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
@@ -9,12 +17,6 @@ use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::endpoint::call_endpoint;
 use super::learners::{allow_learner, note_staleness};
 use super::targets::targets;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use std::time::Instant;
-use base::text::format_duration;
-use tonic::Request;
-use tonic::transport::Channel;
 
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",

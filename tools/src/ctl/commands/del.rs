@@ -1,5 +1,11 @@
 //! The `del` command.
 
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use base::text::quote;
+
 use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
@@ -8,10 +14,6 @@ use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use super::get::{check_exclusive, extent};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use std::time::Duration;
-use base::text::quote;
 
 /// The time in which the user can cancel a range deletion.
 const CANCEL_DELAY: Duration = Duration::from_secs(2);

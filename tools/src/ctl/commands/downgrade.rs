@@ -1,13 +1,14 @@
 //! The `downgrade` commands.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::downgrade_request::DowngradeAction;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+
 use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::downgrade_request::DowngradeAction;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
 pub(super) static DOWNGRADE: Command = overview!(
     "downgrade",

@@ -1,5 +1,14 @@
 //! The `du` command: what fills the database, by prefix.
 
+use base::text::byte_size;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
+use server_base::admin_api::gravenpb::usage_client::UsageClient;
+use server_base::admin_api::gravenpb::{self as pb};
+
 use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
@@ -8,12 +17,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use server_base::admin_api::gravenpb::{self as pb, doctor_client::DoctorClient, usage_client::UsageClient};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use serde_json::{Value, json};
-use base::text::byte_size;
 
 pub(super) static DU: Command = Command {
     usage: "du [prefix]",

@@ -1,5 +1,12 @@
 //! The `elect` command: campaigns in an election, or observes its leader.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use bytes::Bytes;
+
 use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
@@ -9,12 +16,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, hold};
 use super::watch_stream::{WatchStream, WatchUpdate};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::range_request::{SortOrder, SortTarget};
-use api::mvccpb::event::EventType;
-use api::mvccpb::{Event, KeyValue};
-use bytes::Bytes;
 
 pub(super) static ELECT: Command = Command {
     usage: "elect <election-name> [proposal]",

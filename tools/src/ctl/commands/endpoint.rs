@@ -1,5 +1,21 @@
 //! The `endpoint` commands, which query each endpoint separately.
 
+use std::io::IsTerminal;
+use std::time::Instant;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use base::text::format_duration;
+use bytes::Bytes;
+use features::diagnosis::ReplicaState;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use server_base::admin_api::gravenpb::about_client::AboutClient;
+use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
+use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
 use super::super::client::{CallError, Client, Deadline, Retry, Service, StatusText};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
@@ -10,20 +26,6 @@ use super::learners::{allow_learner, is_stale};
 use super::targets::targets;
 use super::witness;
 use crate::cli::output::note;
-use server_base::admin_api::gravenpb::about_client::AboutClient;
-use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
-use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use bytes::Bytes;
-use features::diagnosis::ReplicaState;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use std::io::IsTerminal;
-use std::time::Instant;
-use base::text::format_duration;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 pub(super) static ENDPOINT: Command = Command {
     inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],

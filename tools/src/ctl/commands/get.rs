@@ -1,5 +1,14 @@
 //! The `get` command.
 
+use std::io::IsTerminal;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use base::text::quote;
+use tonic::Request;
+use tonic::transport::Channel;
+
 use super::super::client::{CallError, Deadline, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
@@ -9,13 +18,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::get_decoded;
 use super::learners::note_staleness;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::range_request::{SortOrder, SortTarget};
-use std::io::IsTerminal;
-use base::text::quote;
-use tonic::Request;
-use tonic::transport::Channel;
 
 /// etcdctl's flags, and the given ones.
 macro_rules! flags {

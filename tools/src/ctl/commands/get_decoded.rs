@@ -1,12 +1,13 @@
 //! `get --decode`: Kubernetes' objects as YAML, and all other values as escaped bytes.
 
+use api::mvccpb::KeyValue;
+use server_base::kubernetes::{DecodeError, ManagedFields};
+
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::print::{Format, Shown, Style, write_out};
 use super::super::tree::Mode;
 use crate::cli::output::{note, printable};
-use api::mvccpb::KeyValue;
-use server_base::kubernetes::{DecodeError, ManagedFields};
 
 pub(super) const DECODE: Flag = Flag::new(
     "decode",

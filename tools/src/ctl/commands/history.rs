@@ -4,14 +4,16 @@
 
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::usage_client::UsageClient;
-use server_base::admin_api::gravenpb::{RevisionBounds, RevisionTimesRequest, RevisionTimesResponse, TimeBounds};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::mvccpb::Event;
-use features::backup::Time;
 use bytes::Bytes;
+use features::backup::Time;
+use server_base::admin_api::gravenpb::usage_client::UsageClient;
+use server_base::admin_api::gravenpb::{
+    RevisionBounds, RevisionTimesRequest, RevisionTimesResponse, TimeBounds,
+};
 use tonic::transport::Channel;
 
 use super::super::client::{CallError, StatusText};

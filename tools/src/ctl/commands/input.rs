@@ -1,12 +1,14 @@
 //! Reads stdin without the buffer of `io::Stdin`, so that the next reader gets the unread input.
 
-use super::super::exit::{Code, Exit};
-use super::super::print::write_err;
-use super::super::tree::Mode;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, IsTerminal, Read};
 use std::os::fd::AsFd;
+
 use base::text::Encoding;
+
+use super::super::exit::{Code, Exit};
+use super::super::print::write_err;
+use super::super::tree::Mode;
 
 fn stdin() -> io::Result<File> {
     Ok(File::from(io::stdin().as_fd().try_clone_to_owned()?))

@@ -1,5 +1,15 @@
 //! The `lease` commands.
 
+use std::cell::Cell;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::lease_client::LeaseClient;
+use base::text::parse_int;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+
 use super::super::client::{CallError, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
@@ -7,14 +17,6 @@ use super::super::print::{Format, Output, write_out};
 use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::lease_client::LeaseClient;
-use std::cell::Cell;
-use std::time::Duration;
-use base::text::parse_int;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 pub(super) static LEASE: Command = overview!(
     "lease",

@@ -5,6 +5,20 @@
 //! Keys share a revision in the destination only if they changed together in the source. A Kubernetes informer resumes
 //! after the last revision that it has seen, so it would miss the other keys of a revision.
 
+use std::cell::Cell;
+use std::iter::Peekable;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::request_op::Request;
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use bytes::Bytes;
+use prost::Message;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
 use super::super::client::{CallError, Client, Retry};
 use super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
 use super::super::exit::Exit;
@@ -16,18 +30,6 @@ use super::super::session::Session;
 use super::super::settings::{GLOBAL, Settings};
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::watch_stream::WatchStream;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::request_op::Request;
-use api::mvccpb::event::EventType;
-use api::mvccpb::{Event, KeyValue};
-use bytes::Bytes;
-use prost::Message;
-use std::cell::Cell;
-use std::iter::Peekable;
-use std::time::Duration;
-use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 pub(super) static MAKE_MIRROR: Command = Command {
     usage: "make-mirror [options] <destination>",

@@ -1,6 +1,9 @@
 //! The `member` commands.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::cluster_client::ClusterClient;
 use base::text;
+
 use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
@@ -8,8 +11,6 @@ use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::get::is_serializable;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::cluster_client::ClusterClient;
 
 pub(super) static MEMBER: Command = overview!(
     "member",

@@ -1,12 +1,13 @@
 //! The `move-leader` command.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+
 use super::super::exit::Exit;
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::endpoint::{call_endpoint, status_of};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
 pub(super) static MOVE_LEADER: Command = Command {
     usage: "move-leader <transferee-member-id>",

@@ -3,15 +3,13 @@
 //! Each contender puts its own key under the name. The key with the lowest create revision owns the mutex; the others
 //! wait until all older keys are deleted. If a process dies, its key is deleted when its lease expires.
 
-use super::super::client::{CallError, Retry, StatusText};
-use super::super::exit::{Code, Exit};
-use super::super::print::{Output, write_err};
-use super::super::range::prefix_end;
-use super::super::session::Session;
-use super::super::tree::Mode;
-use super::child;
-use super::lease::keep_alive_until_gone;
-use super::watch_stream::WatchStream;
+use std::cell::Cell;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::pin::{Pin, pin};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
 use api::etcdserverpb as pb;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::kv_client::KvClient;
@@ -22,14 +20,18 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use rustix::process::{Pid, Signal, kill_process};
-use std::cell::Cell;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::pin::{Pin, pin};
-use std::process::Stdio;
-use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 use tokio::sync::oneshot;
+
+use super::super::client::{CallError, Retry, StatusText};
+use super::super::exit::{Code, Exit};
+use super::super::print::{Output, write_err};
+use super::super::range::prefix_end;
+use super::super::session::Session;
+use super::super::tree::Mode;
+use super::child;
+use super::lease::keep_alive_until_gone;
+use super::watch_stream::WatchStream;
 
 /// In seconds. Used if the user gives no positive TTL.
 pub(super) const DEFAULT_TTL: i64 = 60;

@@ -1,5 +1,9 @@
 //! The `put` command.
 
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use base::text::parse_int;
+
 use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
@@ -7,9 +11,6 @@ use super::super::print::Output;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::input;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use base::text::parse_int;
 
 pub(super) static PUT: Command = Command {
     usage: "put [options] <key> <value> (<value> can also be given from stdin)",

@@ -1,5 +1,11 @@
 //! The `role` commands.
 
+use api::authpb::Permission;
+use api::authpb::permission::Type;
+use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
+use bytes::Bytes;
+
 use super::super::client::{Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
@@ -9,10 +15,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::auth::{auth_deadline, call_auth, name};
 use super::user::{print_changed, single_name};
-use api::authpb::{Permission, permission::Type};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::auth_client::AuthClient;
-use bytes::Bytes;
 
 pub(super) static ROLE: Command = overview!(
     "role",

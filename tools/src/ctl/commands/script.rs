@@ -122,8 +122,9 @@ pub(super) fn invalid(why: impl std::fmt::Display) -> Exit {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::Cursor;
+
+    use super::*;
 
     /// The entries of the three parts.
     fn read(text: &str, mode: Mode, is_interactive: bool) -> Result<[Vec<String>; 3], Exit> {

@@ -1,5 +1,18 @@
 //! The `snapshot save` command: atomically saves a member's state to a file.
 
+use std::ffi::OsString;
+use std::io::IsTerminal as _;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use base::text::{Progress, byte_size};
+use tokio::signal::unix::{SignalKind, signal};
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+
 use super::super::client::CallError;
 use super::super::exit::{Code, Exit};
 use super::super::print::{write_err, write_out};
@@ -7,17 +20,6 @@ use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::snapshot_file::SnapshotFile;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use std::ffi::OsString;
-use std::io::IsTerminal as _;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use base::text::{Progress, byte_size};
-use tokio::signal::unix::{SignalKind, signal};
-use tonic::transport::Channel;
-use tonic::{Status, Streaming};
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",

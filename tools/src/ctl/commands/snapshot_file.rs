@@ -1,11 +1,13 @@
 //! The output file of `snapshot save`. It keeps a temporary name until it is complete and its checksum matches.
 
-use crate::cli::os_error;
-use sha2::{Digest as _, Sha256};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+
+use sha2::{Digest as _, Sha256};
+
+use crate::cli::os_error;
 
 /// The length of the SHA-256 hash that follows the database.
 const HASH_BYTES: usize = 32;

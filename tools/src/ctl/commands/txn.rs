@@ -9,6 +9,14 @@
 //!
 //! ```
 
+use std::io::IsTerminal;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::request_op::Request;
+use base::text::{parse_int, quote, unquote};
+
 use super::super::client::Retry;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, FlagError, Kind};
@@ -20,12 +28,6 @@ use super::super::words::split;
 use super::input::{self, Lines};
 use super::script::{Part, Script, invalid};
 use super::{del, get, put};
-use api::etcdserverpb as pb;
-use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::request_op::Request;
-use std::io::IsTerminal;
-use base::text::{parse_int, quote, unquote};
 
 pub(super) static TXN: Command = Command {
     usage: "txn [options]",

@@ -1,5 +1,9 @@
 //! The `user` commands.
 
+use api::authpb::UserAddOptions;
+use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
+
 use super::super::client::{Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
@@ -9,9 +13,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::auth::{auth_deadline, call_auth, name};
 use super::role;
-use api::authpb::UserAddOptions;
-use api::etcdserverpb as pb;
-use api::etcdserverpb::auth_client::AuthClient;
 
 pub(super) static USER: Command = overview!(
     "user",

@@ -1,5 +1,13 @@
 //! The `watch` command: prints events and may run a command for each. With `-i`, each input line adds a watcher.
 
+use std::os::unix::ffi::OsStringExt;
+
+use api::etcdserverpb as pb;
+use api::mvccpb::Event;
+use api::mvccpb::event::EventType;
+use base::text::quote;
+use tokio::sync::mpsc;
+
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::print::{Output, Style, WatchReport, write_err, write_out};
@@ -11,11 +19,6 @@ use super::child;
 use super::input::{self, Lines};
 use super::watch_args::{EnvironmentKeys, WatchArgs, from_command_line, from_interactive_line};
 use super::watch_stream::{WatchStream, WatchUpdate};
-use api::etcdserverpb as pb;
-use api::mvccpb::{Event, event::EventType};
-use std::os::unix::ffi::OsStringExt;
-use base::text::quote;
-use tokio::sync::mpsc;
 
 pub(super) static WATCH: Command = Command {
     usage: "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",

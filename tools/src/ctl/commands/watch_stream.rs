@@ -1,16 +1,18 @@
 //! Multiplexes watchers over one stream. After a reconnect or a login, each watcher resumes after its last revision.
 
-use super::super::client::{CallError, Client};
-use super::super::print::WatchReport;
-use super::super::renewal::Renewal;
+use std::collections::VecDeque;
+
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
-use std::collections::VecDeque;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
+
+use super::super::client::{CallError, Client};
+use super::super::print::WatchReport;
+use super::super::renewal::Renewal;
 
 /// The server uses this watch id both for a failed creation and for a response to all watchers.
 const NO_WATCHER: i64 = -1;

@@ -1,5 +1,12 @@
 //! The `witness` commands: a record in another store, with which either of two members can continue alone.
 
+use std::time::{Duration, Instant};
+
+use features::diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
+use serde_json::{Value, json};
+use server_base::admin_api::gravenpb::witness_client::WitnessClient;
+use server_base::admin_api::gravenpb::{self as pb};
+
 use super::super::client::{CallError, Deadline, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::print::write_out;
@@ -8,10 +15,6 @@ use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::{doctor, du, endpoint};
 use crate::cli::columns::align;
 use crate::cli::output::{note, printable};
-use server_base::admin_api::gravenpb::{self as pb, witness_client::WitnessClient};
-use features::diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
-use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 /// The default for `add` and `remove`, which wait for many requests to the witness's store.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,14 +1,15 @@
 //! The output of `auth`, `user` and `role` in each format.
 
+use api::authpb::Permission;
+use api::authpb::permission::Type;
+use prost::Message;
+
 use super::super::exit::Exit;
 use super::super::range::{ZERO, prefix_end};
 use super::super::tree::Mode;
 use super::fields::Fields;
 use super::json::Object;
 use super::{Format, Style, pb};
-use api::authpb::Permission;
-use api::authpb::permission::Type;
-use prost::Message;
 
 /// Responses about users, roles and permissions.
 #[derive(Clone, Debug)]
@@ -165,9 +166,10 @@ pub(super) fn protobuf(output: &Access) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::super::Output;
     use super::*;
-    use bytes::Bytes;
 
     fn header() -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { cluster_id: 7, member_id: 8, revision: 1, raft_term: 2 })

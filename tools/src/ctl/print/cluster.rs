@@ -1,8 +1,9 @@
 //! The output of commands that change the cluster.
 
+use prost::Message;
+
 use super::json::Object;
 use super::pb;
-use prost::Message;
 
 #[derive(Clone, Debug)]
 pub(crate) enum ClusterChange {

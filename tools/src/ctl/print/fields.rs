@@ -1,12 +1,14 @@
 //! `-w fields`: one `"Name" : value` per line.
 
-use super::super::exit::Exit;
-use super::{EndpointStatus, Output, Style, WatchReport, access, alarm_name};
+use std::fmt::Display;
+
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
-use std::fmt::Display;
 use base::text::quote;
+
+use super::super::exit::Exit;
+use super::{EndpointStatus, Output, Style, WatchReport, access, alarm_name};
 
 pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
     let mut fields = Fields { style, out: String::new() };

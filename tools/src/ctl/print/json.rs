@@ -1,13 +1,15 @@
 //! `-w json`: one line, as Go's encoding/json writes etcd's structs. Field names come from the `.proto` files, zero
 //! values are omitted, bytes are base64, and enums and 64-bit integers are numbers.
 
-use super::{Output, Style, WatchReport, access, cluster};
+use std::fmt::Display;
+
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use std::fmt::Display;
+
+use super::{Output, Style, WatchReport, access, cluster};
 
 #[derive(Debug, Default)]
 pub(crate) struct Json {

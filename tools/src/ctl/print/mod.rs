@@ -8,14 +8,14 @@ mod protobuf;
 mod simple;
 mod table;
 
+pub(crate) use access::Access;
+use api::{etcdserverpb as pb, mvccpb};
+pub(crate) use cluster::ClusterChange;
+pub(crate) use json::Json;
+
 use super::exit::{Code, Exit};
 use super::tree::Mode;
 pub(crate) use crate::cli::output::{write_err, write_out};
-pub(crate) use access::Access;
-use api::etcdserverpb as pb;
-use api::mvccpb;
-pub(crate) use cluster::ClusterChange;
-pub(crate) use json::Json;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -153,8 +153,9 @@ fn alarm_name(kind: i32) -> String {
 
 /// The row for one endpoint or member, shared by the simple and table formats.
 mod cells {
-    use super::{EndpointStatus, Health, pb};
     use base::text::byte_size;
+
+    use super::{EndpointStatus, Health, pb};
 
     pub(super) const MEMBER: [&str; 6] = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
     pub(super) const HEALTH: [&str; 4] = ["endpoint", "health", "took", "error"];

@@ -1,8 +1,9 @@
 //! `-w protobuf`: only the encoded message.
 
+use prost::Message;
+
 use super::super::exit::{Code, Exit};
 use super::{Format, Output, access, cluster, pb};
-use prost::Message;
 
 /// For lease responses, etcdctl encodes only the header, so this does too.
 pub(super) fn render(output: &Output) -> Result<Vec<u8>, Exit> {

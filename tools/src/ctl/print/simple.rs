@@ -1,9 +1,10 @@
 //! `-w simple`: plain lines for people and shell scripts.
 
-use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells, write_err};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
+
+use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells, write_err};
 
 /// Unhealthy endpoints go to stderr.
 pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {

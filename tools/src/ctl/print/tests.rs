@@ -1,11 +1,12 @@
 //! Every response in every format. The expected texts are the output of etcdctl 3.7.1.
 
-use super::*;
 use api::etcdserverpb::ResponseHeader;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 use prost::Message;
+
+use super::*;
 
 fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader {

@@ -1,12 +1,11 @@
 //! The `defrag` command: erases deleted data from the log and the database, and shrinks the database.
 
-use base::files;
-use base::text;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use base::{files, text};
 use engine::{Defragment, Options, OsFile, Sizes, Store};
 use serde_json::Value;
 use state::maintenance::ErasureFailure;

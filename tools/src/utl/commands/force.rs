@@ -1,12 +1,12 @@
 //! The command `force`, also named `witness force`. The running member decides and acts: see [`base::files::force`].
 
-use base::files;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base::files;
 use base::files::force;
 
 use super::required;

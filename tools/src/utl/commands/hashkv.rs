@@ -1,6 +1,5 @@
 //! The `hashkv` command.
 
-use state::bolt;
 use std::collections::HashMap;
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
@@ -8,10 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
-use state::bolt::{Entry, Reader};
 use engine::{Options, OsFile, Store};
 use prost::Message as _;
 use serde::Serialize;
+use state::bolt;
+use state::bolt::{Entry, Reader};
 
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};

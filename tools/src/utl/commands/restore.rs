@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
+use base::text::Progress;
 use features::backup::{Archive, HistoryRange, Point, Restored, Target};
 use serde_json::json;
-use base::text::Progress;
 
 use crate::cli::backup_flags::{self, bad_flag, open_for_times};
 use crate::cli::exit::Exit;

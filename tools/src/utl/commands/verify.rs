@@ -1,8 +1,8 @@
 //! The `verify` command: checks a continuous backup without restoring it.
 
+use base::text::byte_size;
 use features::backup::{Point, Verified};
 use serde_json::{Value, json};
-use base::text::byte_size;
 
 use crate::cli::backup_flags;
 use crate::cli::exit::{Code, Exit};

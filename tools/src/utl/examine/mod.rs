@@ -4,14 +4,15 @@ mod database;
 mod log;
 mod marks;
 
-use state::bolt;
-use base::files;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use base::files;
+use database::OpenDatabase;
 use engine::SystemBucket;
 use replication::{LogRange, MarkerFile};
+use state::bolt;
 use wal::Summary;
 
 use super::data_dir::{DataDir, open_regular, path_error};
@@ -19,7 +20,6 @@ use super::finding::{Finding, Severity, Verdict, remedy};
 use super::lock::LockTimeout;
 use super::member_file::lock_member_of;
 use super::report::{Database, Log, Report};
-use database::OpenDatabase;
 
 /// Examines a data directory, a database or a segment. Returns an error if `path` cannot be examined at all.
 pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, String> {

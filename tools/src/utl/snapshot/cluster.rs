@@ -1,12 +1,12 @@
 //! Derives the cluster of a restored member from the same flags that bootstrap a new member.
 
-use net::discovery;
-use state::snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::graven::MemberRecord;
+use net::discovery;
 use replication::{Identity, InitialMember};
+use state::snapshot;
 use state::snapshot::InitialLog;
 
 /// Validates in etcd's order and with its error texts.

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use state::snapshot::{Compacted, InitialLog, NewMember};
-use state::compression::Compression;
 use base::threads::CoreCount;
+use state::compression::Compression;
+use state::snapshot::{Compacted, InitialLog, NewMember};
 
 use super::cluster::cluster;
 use crate::cli::exit::Exit;

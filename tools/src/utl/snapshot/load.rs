@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use state::bolt::{Entry, Reader};
 use engine::Store;
+use state::bolt::{Entry, Reader};
 use state::snapshot::Compacted;
 
 use super::{hash_mismatch, hash_offset};

@@ -11,12 +11,11 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
+pub(crate) use load::load_snapshot;
+pub(super) use restore::ETCD_MAP_SIZE;
 use sha2::{Digest as _, Sha256};
 
 use crate::cli::tree::Command;
-
-pub(crate) use load::load_snapshot;
-pub(super) use restore::ETCD_MAP_SIZE;
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",

@@ -1,7 +1,5 @@
 //! The `snapshot restore` command.
 
-use state::snapshot;
-use base::files;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::BufWriter;
@@ -10,13 +8,15 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use state::bolt::Reader;
-use etcd_store::convert::CountedFile;
+use base::files;
+use base::text::Progress;
 use engine::{OsFile, Store};
+use etcd_store::convert::CountedFile;
 use replication::InitialMember;
 use serde_json::Value;
+use state::bolt::Reader;
+use state::snapshot;
 use state::snapshot::{Compacted, SnapshotWriter};
-use base::text::Progress;
 
 use super::destination::{self, Destination};
 use super::{ends_within_hash, hash_mismatch, hash_offset};

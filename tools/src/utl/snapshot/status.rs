@@ -1,7 +1,7 @@
 //! The `snapshot status` command.
 
-use state::bolt;
 use base::text::byte_size;
+use state::bolt;
 
 use super::summary::{Summary, summary};
 use super::{ends_within_hash, hash_mismatch};

@@ -1,15 +1,15 @@
 //! Computes the output of `snapshot status`.
 
-use base::text;
 use std::collections::HashSet;
 use std::collections::hash_map::RandomState;
 use std::fs::File;
 use std::hash::BuildHasher as _;
 
 use api::mvccpb::KeyValue;
-use state::bolt::{Bucket, Entry, Error, Reader};
+use base::text;
 use prost::Message as _;
 use serde::Serialize;
+use state::bolt::{Bucket, Entry, Error, Reader};
 
 /// The fields have etcdutl's names and order.
 #[derive(Debug, Default, Serialize)]

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use tempfile::TempDir;
 use harness::test_support::TestCommand;
+use tempfile::TempDir;
 
 use super::{assert_rejected, disk, entries, quick};
 use crate::reserve_port;

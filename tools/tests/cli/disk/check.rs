@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use serde_json::Value;
 use harness::test_support::memory_dir;
+use serde_json::Value;
 
 use super::{assert_rejected, disk, entries, signal};
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use serde_json::Value;
 use harness::test_support::{memory_dir, wait_until};
+use serde_json::Value;
 
 use super::bad_input::in_namespace;
 use super::{assert_rejected, disk, entries, signal};

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::mpsc;
 
-use layer::{Cut, Layer, Options};
-use tempfile::TempDir;
-
 use harness::test_size::sized;
 use harness::test_support::{Port, TIMEOUT, wait_until};
+use layer::{Cut, Layer, Options};
+use tempfile::TempDir;
 
 use crate::reserve_port;
 

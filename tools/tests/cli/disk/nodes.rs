@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
 use harness::test_support::memory_dir;
+use serde_json::{Value, json};
 
 use super::compare::compared;
 use super::saved::{read, shown};

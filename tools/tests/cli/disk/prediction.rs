@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 use anyhow::ensure;
-use tempfile::TempDir;
 use harness::test_support::wait_until;
+use tempfile::TempDir;
 
 use super::{disk, ensure_puts_were_measured, entries, repeat_until_plausible, signal};
 

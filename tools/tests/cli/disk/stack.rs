@@ -4,8 +4,8 @@ mod timed {
     use std::fs;
     use std::process::Command;
 
-    use layer::{Layer, Options};
     use harness::test_support::TestCommand;
+    use layer::{Layer, Options};
 
     /// `overlay UPPER POINT [,OPTIONS]` and `image DIR POINT [,OPTIONS]` each mount a layer, as do `fuse COMMAND...
     /// POINT`, `fuse_overlay` and `journaled TYPE JOURNAL_DIR POINT`. The loop devices detach themselves when the mount
@@ -295,7 +295,8 @@ mod timed {
 
         let urls = "--listen-client-urls http://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0 \
             --advertise-client-urls http://127.0.0.1:0";
-        let member = format!("{script}; {:?} --data-dir d/data {urls}", harness::test_support::server_binary());
+        let member =
+            format!("{script}; {:?} --data-dir d/data {urls}", harness::test_support::server_binary());
         let (_, text) = run(&member, "--version");
         assert!(text.contains(cause) && !text.contains("ulimit"), "{text}");
     }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use tempfile::TempDir;
 use harness::test_support::{MetricsPage, http, wait_until};
+use tempfile::TempDir;
 
 use super::{disk, entries, signal};
 

@@ -4,10 +4,8 @@
 //! other programs and never count. The exception is the marker that earlier releases wrote beside `member/`.
 
 use std::ffi::OsStr;
-use std::fmt;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
 
 use crate::files::{MARKER, RESTORED, UNFINISHED, WAL_LOCK};
 
@@ -121,7 +119,8 @@ impl Contents {
         }
 
         // Without a marker, only a database or a log counts as state.
-        let state = if exists(&database) { Some(database) } else { log_files(&crate::files::wal(data_dir)).pop() };
+        let state =
+            if exists(&database) { Some(database) } else { log_files(&crate::files::wal(data_dir)).pop() };
         Ok(match state {
             None => Contents::Vacant,
             Some(found) if was_complete(&member, &wal) => Contents::Unmarked { found },

@@ -36,7 +36,6 @@ mod wal;
 mod watch;
 mod witness;
 
-pub use crate::fault;
 pub use activity::ActivityFault;
 pub use admission::AdmissionFault;
 pub use apply::ApplyFault;
@@ -68,6 +67,8 @@ pub use transaction::TransactionFault;
 pub use wal::WalFault;
 pub use watch::WatchFault;
 pub use witness::WitnessFault;
+
+pub use crate::fault;
 
 /// Runs a wrong statement if the fault is planted in this thread. The second form replaces a variable's value.
 ///

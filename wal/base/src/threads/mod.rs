@@ -37,8 +37,7 @@ pub use job_queue::JobQueue;
 pub use kind::Kind;
 #[cfg(feature = "testing")]
 pub use pace_calls::PaceCalls;
-pub use pacing::has_new_requests;
-pub use pacing::{pace, pace_item, record_request, set_paced, take_yield_time};
+pub use pacing::{has_new_requests, pace, pace_item, record_request, set_paced, take_yield_time};
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
 pub use retry::retry_starts;

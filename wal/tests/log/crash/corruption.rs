@@ -1,15 +1,15 @@
 //! Corrupts closed logs: flipped bits, zeroed runs, blocks that are swapped, stale or from a log of the same shape, and
 //! truncated or extended files. Each corruption must be rejected or harmless.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use harness::fake_disk::{Disk, Image, Op};
 use base::mutants::WalFault;
+use harness::fake_disk::{Disk, Image, Op};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 use wal::{Error, Options, SegmentContent, inspect};
 
 use super::workload::{Expected, Workload, open};

@@ -1,9 +1,9 @@
 //! Fails each operation of a workload once, with each fault. A failed write or sync must stop the log, and the acknowledged
 //! batches must survive both a restart and a power cut.
 
-use harness::test_size;
-use harness::fake_disk::{Disk, Fault};
 use base::mutants::WalFault;
+use harness::fake_disk::{Disk, Fault};
+use harness::test_size;
 use wal::exists;
 
 use super::workload::{GROWING, OVERLAPPING, Workload};

@@ -11,12 +11,12 @@ mod overlap;
 mod power_cuts;
 mod workload;
 
-use base::mutants;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use base::mutants;
 use harness::test_size::{sized, variable};
 
 /// Multiplies by `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.

@@ -1,12 +1,12 @@
 //! Cuts the power at every sync of a workload, and opens each state that the unsynced sectors and directory changes allow:
 //! all of them where they are few, or else a random sample.
 
-use harness::test_size;
-use harness::fake_disk::{Disk, Fault, Image, Note, Op, crash_points};
 use base::mutants::{Mutant, WalFault};
+use harness::fake_disk::{Disk, Fault, Image, Note, Op, crash_points};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 use wal::{Options, exists};
 
 use super::workload::{Expected, GROWING, OVERLAPPING, Workload, grows, open, overlaps};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use harness::fake_disk::{Disk, Note};
 use base::mutants::{Fault, WalFault, planted_fault};
+use harness::fake_disk::{Disk, Note};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{

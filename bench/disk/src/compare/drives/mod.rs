@@ -5,7 +5,6 @@ mod rows;
 
 use bench::measure::{Table, printable};
 use bench::ssd::report::{Ending, Report};
-
 pub(super) use page::page;
 
 use super::ranking::{self, Row};

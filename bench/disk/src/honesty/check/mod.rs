@@ -22,10 +22,10 @@ use std::time::Duration;
 use bench::measure::{
     DirLocation, DirOwner, Result, Root, Setup, Stop, WorkDir, guard, note, print_line, public_path,
 };
-
-use super::Judgment;
 use evidence::Evidence;
 use judge::{Plausibility, judge};
+
+use super::Judgment;
 
 const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 

@@ -5,11 +5,12 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
+use bench::measure::{DirLocation, Root};
+
 use super::evidence::Evidence;
 use super::judge::{Plausibility, Verdict, judge};
 use super::probe::{Calls, IoCounts, Probe};
 use super::service_times::ServiceTime;
-use bench::measure::{DirLocation, Root};
 
 const SYNCS: u64 = 400;
 

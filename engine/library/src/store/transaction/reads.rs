@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::KeyRange;
-use base::mutants::fault;
 
 use super::pending::PendingValues;
 use super::range_set::{RangeSet, range_memory_bytes};

@@ -1,8 +1,9 @@
 //! The work of reads and of the validation is linear, whatever the transaction or the pending ones have written.
 
-use harness::test_support;
 use std::cell::Cell;
 use std::sync::Arc;
+
+use harness::test_support;
 
 use super::Transaction;
 use super::pending::{Outcome, Pending};

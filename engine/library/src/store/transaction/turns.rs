@@ -122,7 +122,9 @@ mod tests {
             let first = turns.take();
             for number in 0..8 {
                 scope.spawn(move || turns.take().push(number));
-                harness::test_support::wait_until("the thread waits", || lock(&turns.queue).waiting.len() > number);
+                harness::test_support::wait_until("the thread waits", || {
+                    lock(&turns.queue).waiting.len() > number
+                });
             }
             drop(first);
         });

@@ -9,8 +9,10 @@ mod tests;
 
 use std::borrow::Cow;
 
-use engine::{End, KeyRange};
 use base::mutants::fault;
+use cells::{Cells, Offset};
+use engine::{End, KeyRange};
+use index::Index;
 
 use super::ENTRY_OVERHEAD_BYTES;
 use super::range_set::RangeSet;
@@ -20,8 +22,6 @@ use crate::operation::{NO_END, Operation};
 use crate::request::check_size;
 use crate::view::owned_iter::Side;
 use crate::{Batch, Error, LeaseId, MAX_WRITE_BYTES, Result};
-use cells::{Cells, Offset};
-use index::Index;
 
 /// The caller keeps [`Writes::memory_bytes`] about below this. An insertion into a larger index would be slow.
 pub(super) const MAX_MEMORY_BYTES: usize = 256 << 20;

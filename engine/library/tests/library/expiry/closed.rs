@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use harness::fake_disk::{Disk, Hooked, Image};
 use graven::{Retention, Store};
+use harness::fake_disk::{Disk, Hooked, Image};
 use harness::test_support::{memory_dir, poll};
 
 use super::clocks::{Clocks, YEAR_SECONDS};

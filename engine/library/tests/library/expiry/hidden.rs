@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use graven::{Batch, Condition, Error, Store};
-use tempfile::TempDir;
 use harness::test_support::{memory_dir, wait_until};
+use tempfile::TempDir;
 
 use super::clocks::Clocks;
 use super::{HOUR, lease_of};

@@ -11,8 +11,8 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::fake_disk::{Hooked, Operation};
 use graven::{Error, KeyRange, LeaseId, Options, Store};
+use harness::fake_disk::{Hooked, Operation};
 use harness::test_support::wait_until;
 
 use crate::held_log::Log;

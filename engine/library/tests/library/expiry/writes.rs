@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use harness::fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Error, Store, Table, TableDefinition};
+use harness::fake_disk::{Disk, Image};
 use harness::test_support::wait_until;
 
 use super::clocks::Clocks;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use std::{env, fs, mem, thread};
 
 use graven::{Error, Options, Store};
+use harness::test_support::{child_argument, incompressible, memory_dir};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::Mode;
-use harness::test_support::{child_argument, incompressible, memory_dir};
 
 use super::system::{self, Demotion, DescriptorLimit};
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use graven::{Batch, Options, Store};
-use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
 use harness::test_support::{Process, child_argument, child_command, memory_dir};
+use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
 
 use crate::setup::contents;
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use graven::{Batch, Error, Options, Retention, Store};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use harness::test_support::{incompressible, memory_dir, wait_until};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::in_own_process;
 use crate::setup::{Clock, new_store, small};

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::{fs, mem, ptr, thread};
 
-use rustix::process::{Resource, Rlimit, getpriority_process, getrlimit, setpriority_process, setrlimit};
 use harness::test_support::{Process, child_command};
+use rustix::process::{Resource, Rlimit, getpriority_process, getrlimit, setpriority_process, setrlimit};
 
 /// A user and a group without privileges.
 pub(super) const SERVICE: u32 = 61234;

@@ -4,12 +4,12 @@
 //! The model has the true time. No key may vanish before its deadline, and no read may find it afterward. Only a
 //! restart after a wrong wall clock may move a deadline, and only to a later time.
 
-use harness::test_size;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use harness::fake_disk::{Disk, Image};
 use graven::{Batch, Condition, Store, View};
+use harness::fake_disk::{Disk, Image};
+use harness::test_size;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 

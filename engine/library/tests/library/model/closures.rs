@@ -6,10 +6,10 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::{self, Scope};
 
 use graven::{Error, LeaseId, Result, Store, Transaction};
+use harness::test_support::wait_until;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use state::local::{Check, Request};
-use harness::test_support::wait_until;
 
 use super::naive::{Key, Range, Record, Write};
 use super::transactions::write_to;

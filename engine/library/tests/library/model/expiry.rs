@@ -1,9 +1,9 @@
 //! Puts with a TTL, and puts that keep a lease.
 
-use harness::test_size;
 use std::collections::BTreeSet;
 
 use graven::{Batch, Store};
+use harness::test_size;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 

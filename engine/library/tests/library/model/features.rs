@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
-use harness::fake_disk::FailingFile;
 use graven::{Error, Retention, Store};
+use harness::fake_disk::FailingFile;
+use harness::test_support::wait_until;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
-use harness::test_support::wait_until;
 
 use super::naive::Write;
 use super::transactions::try_write_to;

@@ -11,19 +11,18 @@ mod large_writes;
 mod naive;
 mod transactions;
 
-use harness::test_size;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use graven::{Batch, Error, LeaseId, Store, View, Watcher};
-use rand::{RngExt as _, SeedableRng as _};
-use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
-
 use features::{Environment, Features};
+use graven::{Batch, Error, LeaseId, Store, View, Watcher};
+use harness::test_size;
+use harness::test_size::sized;
 use inputs::Inputs;
 use naive::{Model, Range, Record, Write};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 
 const DEFAULT_SEEDS: std::ops::Range<u64> = 1..9;
 const RUNS_PER_SEED: usize = 4;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 
-use graven::{Error, Keyspace, Store, Transaction};
 use base::mutants::{ExclusiveFault, TransactionFault};
+use graven::{Error, Keyspace, Store, Transaction};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 

@@ -1,6 +1,5 @@
 //! Tables that record their types.
 
-use harness::test_support;
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::ops::ControlFlow;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use graven::{
     Batch, Condition, Error, Key, KeyRange, Store, Table, TableDefinition, Uuid, Value, ValueError,
 };
+use harness::test_support;
 
 use super::own_types::UserId;
 use crate::setup::{contents, new_store, small};

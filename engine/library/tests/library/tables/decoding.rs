@@ -1,11 +1,11 @@
 //! Bytes that do not have a table's types.
 
-use harness::test_size;
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::io;
 
 use graven::{AsKey, Batch, Error, FromTuple, Key, Store, Table, TableDefinition, Uuid, Value, ValueError};
+use harness::test_size;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

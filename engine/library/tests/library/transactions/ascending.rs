@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
 
-use harness::fake_disk::FailingFile;
 use graven::{Error, Store, Transaction};
+use harness::fake_disk::FailingFile;
 use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
 

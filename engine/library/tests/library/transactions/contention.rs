@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use graven::{Batch, Error, Result, Retention, Store, Transaction};
+use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::{increment, number};
 use crate::held_log::Log;
@@ -48,7 +48,9 @@ fn a_closure_does_not_starve_beside_direct_writes() {
                 let began = store.revision()?;
                 attempts += 1;
                 if attempts == 1 {
-                    harness::test_support::wait_until("the key is written", || store.revision().unwrap() > began);
+                    harness::test_support::wait_until("the key is written", || {
+                        store.revision().unwrap() > began
+                    });
                 }
                 increment(txn, "hot")
             };

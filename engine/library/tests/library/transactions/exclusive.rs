@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use harness::fake_disk::FailingFile;
-use graven::{Batch, Error, KeyRange, Options, Result, Retention, Store, Transaction};
 use base::mutants::ExclusiveFault;
-use rand::{Rng as _, SeedableRng as _};
+use graven::{Batch, Error, KeyRange, Options, Result, Retention, Store, Transaction};
+use harness::fake_disk::FailingFile;
 use harness::test_support::wait_until;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::{increment, number};
 use crate::setup::{Clock, contents, new_store, small};

@@ -1,13 +1,13 @@
 //! Transactions that meet writes which are not durable yet.
 
-use harness::test_support;
-use base::mutants;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use graven::{Error, LeaseId, Result, Store, Transaction};
+use base::mutants;
 use base::mutants::TransactionFault;
+use graven::{Error, LeaseId, Result, Store, Transaction};
+use harness::test_support;
 
 use super::{in_second_attempt, increment, number};
 use crate::held_log::Log;

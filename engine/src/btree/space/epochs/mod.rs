@@ -65,16 +65,16 @@ mod views;
 use std::sync::Arc;
 
 use base::mutants::fault;
-
-use super::freelist::Freelist;
-use crate::btree::search::read::View;
-use crate::error::Error;
-use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
 use copies::CopyHistory;
 use file_pages::FilePages;
 use slots::{SlotState, Slots};
 use uncommitted_pages::ExclusivePages;
 use views::Views;
+
+use super::freelist::Freelist;
+use crate::btree::search::read::View;
+use crate::error::Error;
+use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
 
 /// A sweep checks this many retired pages, and twice as many as were retired since the last one. So the queue shrinks.
 const RECLAIM_PAGES: usize = 1024;

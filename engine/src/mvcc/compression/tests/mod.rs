@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::mutants::EngineFault;
+use base::threads::CoreCount;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use base::threads::CoreCount;
 
 use super::*;
 use crate::mvcc::layout::record::split_at_value;

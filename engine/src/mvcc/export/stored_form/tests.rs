@@ -1,8 +1,8 @@
 //! Copies of stores in every kind of state, and streams that are damaged or forged.
 
-use harness::test_size;
 use std::sync::Arc;
 
+use harness::test_size;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

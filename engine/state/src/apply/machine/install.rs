@@ -1,8 +1,8 @@
 //! Replaces the whole state with a snapshot of the leader.
 
+use base::mutants::fault;
 use engine::{Applied, Store};
 use entries::{Position, Snapshot};
-use base::mutants::fault;
 
 use super::StateMachine;
 use crate::alarm::ActiveAlarms;

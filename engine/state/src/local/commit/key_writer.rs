@@ -3,10 +3,10 @@
 //! Most of the bytes of a large transaction are closed extents, which never change again. Writing them and reading them
 //! back takes longer than changing the tree, and needs little of the CPU.
 
-use base::threads;
 use std::sync::mpsc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
+use base::threads;
 use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES, SystemBucket};
 
 use super::Committer;

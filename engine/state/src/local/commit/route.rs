@@ -11,9 +11,9 @@
 //! | up to a half, or all of it for a deletion | exclusive | the log, after a checkpoint, or else a refusal |
 //! | more | exclusive | a refusal |
 
+use base::mutants::fault;
 use engine::{Contents, Store};
 use entries::SpaceEffect;
-use base::mutants::fault;
 
 use super::Committer;
 use super::without_log::Written;

@@ -7,10 +7,10 @@
 
 use std::time::Instant;
 
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Applied, Contents, KeyRange, Store, View, Write};
 use entries::{Position, SpaceEffect};
-use base::mutants::fault;
 
 use super::Committer;
 use crate::kv::Operation;

@@ -7,11 +7,11 @@
 //! the library's first entry is a reading of the clock. So if the last reading is not of the last entry's term, another
 //! program has written to the store. The clock then continues from that reading, without the time since.
 
-use base::threads;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads;
 use engine::{Contents, SystemBucket};
 
 use super::ids::LeaseIds;

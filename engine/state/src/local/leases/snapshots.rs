@@ -1,6 +1,5 @@
 //! Saves the deadlines of leases with a snapshot, and restores them. The leases themselves have their full TTL there.
 
-use crate::snapshot;
 use std::time::Duration;
 
 use api::leasepb;
@@ -11,6 +10,7 @@ use super::Leases;
 use super::clock::micros;
 use crate::lease::{CLOCK_KEY, ClockReading, ExactDeadline, seconds_rounded_up};
 use crate::local::LocalMember;
+use crate::snapshot;
 
 /// The term of the entries with which the log of a restored member begins. Each opening has a later one.
 const RESTORED_TERM: u64 = 1;

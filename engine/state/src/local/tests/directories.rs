@@ -1,6 +1,5 @@
 //! What `open` creates, accepts and rejects.
 
-use base::files;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -9,6 +8,7 @@ use std::path::PathBuf;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use api::graven::MemberRecord;
+use base::files;
 use entries::MembershipKind::{self, AddLearner, AddVoter, Remove, Update};
 use entries::{EntryKind, Identity};
 

@@ -1,7 +1,7 @@
 //! After a compaction and a defragmentation, no file of the directory has a key or value that is gone.
 
-use base::files;
 use api::etcdserverpb::DeleteRangeRequest;
+use base::files;
 
 use super::*;
 

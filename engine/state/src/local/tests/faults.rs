@@ -1,10 +1,10 @@
 //! Backpressure, a full disk and storage errors.
 
-use base::files;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::channel;
 use std::{io, thread};
 
+use base::files;
 use entries::SpaceEffect;
 use harness::fake_disk::{FailingFile, Hooked, Operation};
 

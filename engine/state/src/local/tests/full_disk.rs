@@ -84,7 +84,9 @@ fn deletions_and_compactions_do_not_wait_for_a_checkpoint_that_cannot_be_written
     let database = Arc::new(disk.database());
     let options = Options { database: Some(database), max_changed_bytes: Some(128 << 10), ..options() };
     let member = try_open(dir.path(), options).unwrap();
-    disk.set_hook(|op| matches!(op, harness::fake_disk::Op::Write { .. }).then_some(harness::fake_disk::Fault::Enospc));
+    disk.set_hook(|op| {
+        matches!(op, harness::fake_disk::Op::Write { .. }).then_some(harness::fake_disk::Fault::Enospc)
+    });
     put(&member, "old/large", &incompressible(1 << 20)).unwrap();
     assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
     assert!(matches!(put(&member, "new", b""), Err(Error::NoSpace { .. })));

@@ -97,8 +97,11 @@ fn closing_releases_the_log() {
     let member = try_open(dir.path(), options).unwrap();
     (0..40).for_each(|_| _ = put(&member, "key", &incompressible(64 << 10)).unwrap());
     drop(member);
-    let log =
-        wal::inspect(&base::files::wal(dir.path()), Arc::new(wal::OsIo::new())).unwrap().rest.verdict.unwrap();
+    let log = wal::inspect(&base::files::wal(dir.path()), Arc::new(wal::OsIo::new()))
+        .unwrap()
+        .rest
+        .verdict
+        .unwrap();
     assert!(log.last_index - log.start.index <= 4, "one segment is left: {log:?}");
 }
 

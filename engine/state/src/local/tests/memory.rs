@@ -1,7 +1,8 @@
 //! A memory limit that changes while the member runs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use engine::{CheckpointPolicy, OsFile, Store};

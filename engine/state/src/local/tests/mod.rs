@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
-use prost::Message;
 use harness::test_support::{TIMEOUT, incompressible, wait_until};
+use prost::Message;
 
 use super::{ChangeSink, Error, LocalMember, Options, Request};
 

@@ -1,6 +1,7 @@
 //! Which jobs reach the background threads, and how they are paced.
 
 use harness::fake_disk;
+
 use super::*;
 
 impl Background {

@@ -1,7 +1,7 @@
 //! Keeps the database from getting ahead of the log, and writes the last checkpoint.
 
-use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, Store};
 use base::mutants::fault;
+use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, Store};
 
 use super::Maintainer;
 use crate::maintenance::Error;

@@ -4,9 +4,9 @@ pub(crate) mod listing;
 
 use std::collections::BTreeMap;
 
-use state::bolt::{Error, Sizes, Writer};
 use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
+use state::bolt::{Error, Sizes, Writer};
 
 pub(crate) type Buckets = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 

@@ -20,12 +20,12 @@ mod tests;
 use std::collections::{BTreeSet, HashMap};
 
 use api::mvccpb::KeyValue;
-
-use crate::kubernetes::deletion::deletion_timestamp;
-use crate::kubernetes::keys::ObjectKey;
 use deleted::{DEFINITIONS, Deleted, NAMESPACES};
 pub use list::{DeletedKey, Deletion, DeletionId};
 pub use removals::{Found, Removal};
+
+use crate::kubernetes::deletion::deletion_timestamp;
+use crate::kubernetes::keys::ObjectKey;
 
 /// The assumed time between two revisions, where the times are unknown.
 const REVISION_MS: i64 = 100;

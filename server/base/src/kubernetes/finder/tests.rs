@@ -167,7 +167,10 @@ fn a_namespace_takes_in_what_has_just_emptied_it_and_keeps_later_writes() {
     history.remove(&paths[3..]);
     let [old, emptied] = &history.finder.finish().deletions[..] else { panic!("not two deletions") };
     assert_eq!((old.keys, emptied.keys, emptied.id.revision, emptied.kind()), (1, 4, 8, "namespace"));
-    let changed = emptied.objects.iter().filter_map(|object| crate::kubernetes::decode(&object.kv.as_ref()?.value).ok());
+    let changed = emptied
+        .objects
+        .iter()
+        .filter_map(|object| crate::kubernetes::decode(&object.kv.as_ref()?.value).ok());
     assert_eq!(Vec::from_iter(changed.map(|object| object.name().to_owned())), ["changed"]);
 }
 
@@ -184,7 +187,10 @@ fn a_dependent_keeps_its_writes_from_before_the_deletion_of_its_root() {
     history.put("secrets/a/changed-later", metadata);
     history.remove(&["secrets/a/new", "secrets/a/changed-later"]);
     let [deletion] = &history.finder.finish().deletions[..] else { panic!("not one deletion") };
-    let changed = deletion.objects.iter().filter_map(|object| crate::kubernetes::decode(&object.kv.as_ref()?.value).ok());
+    let changed = deletion
+        .objects
+        .iter()
+        .filter_map(|object| crate::kubernetes::decode(&object.kv.as_ref()?.value).ok());
     assert_eq!(Vec::from_iter(changed.map(|object| object.name().to_owned())), ["new"]);
 }
 

@@ -1,11 +1,11 @@
 //! CAs, AWS profiles and home directories.
 
-use net::tls;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use rustls::sign::SingleCertAndKey;
+use net::tls;
 use net::tls::testing::{Identity, TestCa};
+use rustls::sign::SingleCertAndKey;
 
 use super::*;
 use crate::backup::location::{Cloud, expand_home};

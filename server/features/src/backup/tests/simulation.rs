@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use base::mutants::{BackupFault, plant_fault};
+use harness::test_size::sized;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::*;
 

@@ -13,13 +13,13 @@ mod timeline;
 
 use std::time::Duration;
 
+pub(crate) use senders::{sender, trigger};
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember};
-
-use crate::diagnosis::Observations;
-pub(crate) use senders::{sender, trigger};
 pub use timeline::client_name;
 pub(crate) use timeline::{Counted, Timeline, new_load};
+
+use crate::diagnosis::Observations;
 
 /// How far findings look back, unless the caller chooses.
 pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);

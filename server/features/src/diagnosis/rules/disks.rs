@@ -1,8 +1,8 @@
 //! Disks that are full, stalled, slow or corrupt.
 
+use base::text::byte_size;
 use server_base::admin_api::gravenpb::MemberFacts;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
-use base::text::byte_size;
 
 use crate::diagnosis::Overload;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem, recent};

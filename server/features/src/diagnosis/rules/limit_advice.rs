@@ -7,11 +7,11 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limit_target::Scope;
 use server_base::admin_api::gravenpb::{LimitBound, LimitTarget, LoadFacts, MemberFacts};
 use server_base::kubernetes::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
-use crate::limiter::{Affected, Limit, dry_run, max_small_read_bytes};
 
 use crate::diagnosis::FIELD_MANAGER;
 use crate::diagnosis::cluster::Cluster;
 use crate::diagnosis::diagnostic_record::{Timeline, client_name};
+use crate::limiter::{Affected, Limit, dry_run, max_small_read_bytes};
 
 /// At the suggested rate, a client that overwrites keys needs this long to fill the quota with history.
 const LIMITED_FILL_SECONDS: u64 = 2 * 3600;

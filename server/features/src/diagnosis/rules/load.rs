@@ -1,8 +1,8 @@
 //! Clients that harm the cluster.
 
+use base::text::byte_size;
 use server_base::admin_api::gravenpb::finding::Severity::{Note, Warning};
 use server_base::admin_api::gravenpb::{LoadFacts, MemberFacts};
-use base::text::byte_size;
 
 use super::limit_advice;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem, recent};

@@ -19,9 +19,9 @@ mod space;
 pub(crate) mod tests;
 mod witness;
 
-use crate::diagnosis::cluster::{Cluster, Findings};
-
 pub(crate) use disks::MIN_SYNCS;
+
+use crate::diagnosis::cluster::{Cluster, Findings};
 
 /// Causes come before their effects: a stalled disk makes a member lag, and a runaway writer fills the quota.
 pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {

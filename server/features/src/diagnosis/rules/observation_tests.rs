@@ -122,7 +122,8 @@ fn each_cause_of_an_overload_has_its_own_advice() {
         ("apply", "too-many-writes", "gravenctl top"),
         ("log", "too-many-writes", "the log's disk"),
     ] {
-        let scrape = crate::diagnosis::Scrape::parse(&format!("graven_writes_rejected_total{{cause=\"{cause}\"}} 30"));
+        let scrape =
+            crate::diagnosis::Scrape::parse(&format!("graven_writes_rejected_total{{cause=\"{cause}\"}} 30"));
         let mut observations = observations();
         observations.details[0].failed_requests = scrape.failures().since(&Default::default());
         let findings = Cluster::new(healthy(), Vec::new()).with_observations(observations).diagnose();

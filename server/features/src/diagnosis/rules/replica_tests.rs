@@ -1,6 +1,8 @@
 //! All rules on a cluster of one voter and two replicas.
 
-use server_base::admin_api::gravenpb::{BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, Setting};
+use server_base::admin_api::gravenpb::{
+    BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, Setting,
+};
 
 use super::tests::healthy;
 use crate::diagnosis::{Cluster, DataReading, Observations, ReplicaState, Scrape};

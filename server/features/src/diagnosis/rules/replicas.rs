@@ -1,8 +1,8 @@
 //! Replicas that are behind, full or wrong, or that use up `--max-learners`.
 
+use base::text::byte_size;
 use server_base::admin_api::gravenpb::MemberFacts;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
-use base::text::byte_size;
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::peer_probe::is_replaced;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use base::text::byte_size;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
-use base::text::byte_size;
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::replica::{is_replica, may_be_replica};

@@ -1,8 +1,8 @@
 //! Alarms, the quota and history. All members have the same data, so each rule reports the worst of them.
 
+use base::text::byte_size;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
-use base::text::byte_size;
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::replica::is_replica;

@@ -5,18 +5,18 @@ mod expiry;
 mod reads;
 mod small_reads;
 
-use harness::fake_disk;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::limit_bound::Measure;
-use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use api::etcdserverpb::RangeRequest;
 use engine::{KeyRange, Options, OsFile, Store};
+use harness::fake_disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use state::auth::AuthPolicy;
 use state::kv::Failure;
 

@@ -1,13 +1,13 @@
 //! TLS for the gRPC proxy's connections to members.
 
-use net::tls;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use net::discovery::Address;
-use server_base::pflag::Flags;
-use rustls::ClientConfig;
 use base::threads::lock;
+use net::discovery::Address;
+use net::tls;
+use rustls::ClientConfig;
+use server_base::pflag::Flags;
 use tracing::warn;
 
 use super::path;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::discovery::{Address, ClientRecord, Resolver};
-use server_base::pflag::Flags;
 use rustls::ClientConfig;
+use server_base::pflag::Flags;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;

@@ -9,16 +9,15 @@ mod server_tls;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use server_base::pflag::Flags;
-
-use crate::proxy::Error;
-
 pub(crate) use client_tls::ClientTls;
 pub(crate) use endpoints::{DIAL_TIMEOUT, Endpoint, endpoints};
 pub(crate) use flag_table::GATEWAY;
 pub use flag_table::{DEFINITIONS, Definition};
 pub(crate) use listeners::{bind, reject_loop};
+use server_base::pflag::Flags;
 pub(crate) use server_tls::server_tls;
+
+use crate::proxy::Error;
 
 /// Ten years. Longer durations would overflow when they are added to the clock.
 const MAX_DURATION: Duration = Duration::from_secs(10 * 365 * 24 * 3600);

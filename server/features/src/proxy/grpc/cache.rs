@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use base::threads::lock;
 use bytes::Bytes;
 use prost::Message;
-use base::threads::lock;
 
 use super::writes::{KeyRange, Writes};
 use crate::proxy::upstream::Credentials;

@@ -10,9 +10,9 @@ use api::etcdserverpb::{
 };
 use bytes::Bytes;
 use net::front::grpc::{self, Method, Status};
-use server_base::pflag::Flags;
 use prost::Message;
 use serde_json::{Value, json};
+use server_base::pflag::Flags;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

@@ -1,7 +1,8 @@
 //! The proxy's own metrics. Those that start with `etcd_` have etcd's names and types.
 
 use std::fmt::Write;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 
 #[derive(Default)]
 pub(super) struct Metric(AtomicI64);

@@ -26,20 +26,20 @@ mod writes;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cache::Cache;
+use context::Context;
+use members::{MemberList, Registration};
+use namespace::Namespace;
 use net::front::Counters;
 use net::front::loops::{Listener, Loops, Options, Protocols, Security};
 use server_base::pflag::Flags;
+use services::Router;
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use crate::proxy::Error;
 use crate::proxy::config::{self, ClientTls};
 use crate::proxy::upstream::{self, Upstream};
-use cache::Cache;
-use context::Context;
-use members::{MemberList, Registration};
-use namespace::Namespace;
-use services::Router;
 
 /// How long calls in flight may take after a stop signal.
 const STOP_GRACE: Duration = Duration::from_secs(5);

@@ -1,7 +1,8 @@
 //! A session is a task that serves all streams of one kind with the same credentials, over one stream to a member.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use base::threads::lock;

@@ -6,10 +6,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use net::front::grpc::{Code, Method, Status};
 use h2::client::ResponseFuture;
 use h2::{Reason, RecvStream, SendStream};
 use http::HeaderMap;
+use net::front::grpc::{Code, Method, Status};
 
 use super::connection::{Connection, Member, error_text};
 use super::{Credentials, Upstream};

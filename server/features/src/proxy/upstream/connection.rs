@@ -1,16 +1,17 @@
 //! The connection to one endpoint.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use bytes::Bytes;
-use net::discovery::{Stream, Target};
 use h2::client::SendRequest;
 use h2::{Ping, PingPong, Reason};
+use net::discovery::{Stream, Target};
 use rustls::ClientConfig;
-use base::threads::lock;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

@@ -8,22 +8,22 @@ mod connection;
 mod http_get;
 mod retry;
 
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use net::front::grpc::{Code, Metadata, Status};
-use http::HeaderValue;
 use base::threads::lock;
+pub(crate) use call::Call;
+use connection::{Connection, Member, PingBackoff};
+use http::HeaderValue;
+use net::front::grpc::{Code, Metadata, Status};
+pub(crate) use retry::{Request, is_read, is_unavailable};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
 
 use crate::proxy::config::{ClientTls, DIAL_TIMEOUT, Endpoint};
-use connection::{Connection, Member, PingBackoff};
-
-pub(crate) use call::Call;
-pub(crate) use retry::{Request, is_read, is_unavailable};
 
 pub(crate) struct Options {
     pub(crate) tls: ClientTls,

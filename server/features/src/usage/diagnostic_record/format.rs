@@ -8,8 +8,8 @@
 //! | 5 x 8 | the other fields of [`Header`] |
 //! | the rest | the body, a protobuf message, and zeros |
 
-use server_base::admin_api::gravenpb::RecordedLoad;
 use prost::Message;
+use server_base::admin_api::gravenpb::RecordedLoad;
 
 use super::figures::{Figure, Figures};
 use super::{loads, shortened};

@@ -5,8 +5,8 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use server_base::admin_api::gravenpb::{self as pb, RecordedLoad};
 use bytes::Bytes;
+use server_base::admin_api::gravenpb::{self as pb, RecordedLoad};
 
 use super::shortened;
 use crate::usage::prefix::DEFAULT_SEPARATOR;

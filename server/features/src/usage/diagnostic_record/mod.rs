@@ -26,16 +26,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMember};
-use net::front::grpc::{Code, Method};
-use prost::Message;
-use rustix::time::{ClockId, clock_gettime};
 use base::threads::lock;
-
 use block_file::{BlockFile, Entry, FreeSpace, THIS_RUN};
 pub use figures::{Figure, Figures};
 use format::{BLOCK_BYTES, Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_BYTES, Run};
+use net::front::grpc::{Code, Method};
+use prost::Message;
 pub use report::restrict_record;
+use rustix::time::{ClockId, clock_gettime};
+use server_base::admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMember};
 
 use crate::usage::statistics::Statistics;
 use crate::usage::times::wall_ms;

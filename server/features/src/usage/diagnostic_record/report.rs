@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::ops::Range;
 
-use server_base::admin_api::gravenpb::recorded_series::Kind as SeriesKind;
-use server_base::admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember, RecordedSeries};
 use engine::KeyRange;
 use prost::Message;
+use server_base::admin_api::gravenpb::recorded_series::Kind as SeriesKind;
+use server_base::admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember, RecordedSeries};
 
 use super::block_file::{Entry, THIS_RUN};
 use super::figures::{Figures, summarize_latencies};

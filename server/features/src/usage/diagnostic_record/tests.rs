@@ -3,8 +3,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 
-use server_base::admin_api::gravenpb::{ClientName, RecordedSeries};
 use engine::KeyRange;
+use server_base::admin_api::gravenpb::{ClientName, RecordedSeries};
 
 use super::*;
 use crate::usage::request_key::RequestKey;

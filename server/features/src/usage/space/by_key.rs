@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::{Error, KeyRange, KeySizes, View};
+use server_base::admin_api::gravenpb as pb;
 
 use super::index::{Summary, Visitor};
 use super::{DEFAULT_CHILDREN, add, range_of, to_message};

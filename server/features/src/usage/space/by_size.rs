@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-use server_base::admin_api::gravenpb as pb;
 use engine::KeySizes;
+use server_base::admin_api::gravenpb as pb;
 
 use super::index::{Summary, Visitor};
 use super::{DEFAULT_CHILDREN, add, to_message};

@@ -13,11 +13,11 @@ mod worker;
 
 use std::ops::ControlFlow;
 
-use server_base::admin_api::gravenpb::{self as pb, space_request::Order};
-use engine::{Error, KeyRange, KeySizes, View};
-
 pub use by_key::count_children;
+use engine::{Error, KeyRange, KeySizes, View};
 use index::{Pause, SpaceIndex, Visitor};
+use server_base::admin_api::gravenpb::space_request::Order;
+use server_base::admin_api::gravenpb::{self as pb};
 pub use worker::SpaceWorker;
 
 use crate::usage::scope::Scope;

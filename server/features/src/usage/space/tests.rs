@@ -198,7 +198,9 @@ fn later_requests_read_no_keys_even_after_writes_and_a_compaction() {
             ControlFlow::Continue(())
         }
         fn summary(&mut self, summary: &index::Summary) -> Option<ControlFlow<()>> {
-            summary.child_len(&crate::usage::prefix::Grouping::new(b"/", b"", 1)).map(|_| ControlFlow::Continue(()))
+            summary
+                .child_len(&crate::usage::prefix::Grouping::new(b"/", b"", 1))
+                .map(|_| ControlFlow::Continue(()))
         }
     }
     let dir = tempfile::tempdir().unwrap();

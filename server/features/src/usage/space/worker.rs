@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb as pb;
+use base::threads::{JobQueue, lock};
 use engine::{Error, Reader};
 use net::front::grpc::{self, Status};
 use net::front::{Counters, Pacer};
-use base::threads::{JobQueue, lock};
+use server_base::admin_api::gravenpb as pb;
 
 use super::index::SpaceIndex;
 use crate::usage::scope::Scope;

@@ -3,12 +3,12 @@
 //! It is a sequence of records of 20 bytes: two numbers of 8 bytes and a CRC-32 of them, all little endian. The first
 //! record has the ids of the cluster and the member. Each other one has a revision and a time in milliseconds.
 
-use base::files;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use base::files;
 use base::threads::lock;
 use tracing::warn;
 

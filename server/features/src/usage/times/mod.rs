@@ -15,11 +15,10 @@ mod tests;
 
 use std::time::SystemTime;
 
-use server_base::admin_api::gravenpb as pb;
 use engine::Reader;
-
 pub(crate) use file::TimesFile;
 pub(crate) use sampler::{ReadIndex, Sampler};
+use server_base::admin_api::gravenpb as pb;
 
 const MAX_MARKS: usize = 16 << 10;
 /// Thinning leaves marks this fraction of their age apart: 7 seconds after an hour, and 3 minutes after a day.

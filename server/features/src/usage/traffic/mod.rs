@@ -13,11 +13,10 @@ mod tests;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
-use server_base::admin_api::gravenpb as pb;
 use base::threads::lock;
-
 use intervals::Intervals;
 pub(crate) use sampler::Sampler;
+use server_base::admin_api::gravenpb as pb;
 
 use crate::usage::limits::{MAX_TRAFFIC_SECONDS, or_default};
 use crate::usage::request_key::RequestKey;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use server_base::admin_api::gravenpb as pb;
 use bytes::Bytes;
+use server_base::admin_api::gravenpb as pb;
 
 use super::{Sample, Sums};
 use crate::usage::limits::or_default;

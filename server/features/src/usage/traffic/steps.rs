@@ -1,8 +1,8 @@
 //! The samples of each short step, for the dry run of a limit.
 
-use server_base::admin_api::gravenpb as pb;
-use bytes::Bytes;
 use base::threads::lock;
+use bytes::Bytes;
+use server_base::admin_api::gravenpb as pb;
 
 use super::{SHORT_STEP_MS, Traffic};
 

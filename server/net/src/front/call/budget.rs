@@ -14,18 +14,19 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Instant;
+
+use base::threads::lock;
+use grpc::{Code, LARGE_RESPONSE_BYTES, Status};
 
 use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::frame::Frame;
 use super::options::Options;
 use super::service::CallId;
-use grpc::LARGE_RESPONSE_BYTES;
-use grpc::{Code, Status};
-use base::threads::lock;
 
 /// With overdrafts, the memory in use may be this many times the limit.
 pub const OVERDRAFT_FACTOR: usize = 4;

@@ -1,6 +1,7 @@
 //! The buffers of a loop, which an HTTP/2 connection borrows for one turn.
 
 use bytes::BytesMut;
+
 use crate::http2::server::{Connection as Protocol, Fields};
 
 #[derive(Default)]

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
+use grpc::{Code, Status};
+
 use self::durations::Durations;
 use super::budget::MemoryBudget;
 use super::inbox::LoopId;
 use super::metadata::Metadata;
 use super::method::Method;
-use grpc::{Code, Status};
 
 mod durations;
 

@@ -4,13 +4,13 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use grpc::Status;
 use grpc::framing::{self, PREFIX_BYTES};
 use grpc::header::Header;
 use prost::Message;
 
 use super::budget::Reservation;
 use super::pieces::{PieceSource, Pieces};
-use grpc::Status;
 
 /// A framed message, ready to be sent. Cloning shares the bytes.
 #[derive(Clone, Debug, Default)]

@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
-
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
+use grpc::{Code, Status};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::{Sleep, sleep, sleep_until};
 
@@ -32,7 +32,6 @@ use super::service::{CallId, StreamState};
 use super::shortage::Wait;
 use super::timer::CallTimer;
 use super::unsent::{REPORT_STEP, UnsentBytes};
-use grpc::{Code, Status};
 
 pub(crate) enum ResponsePart {
     Whole(HttpResponse),

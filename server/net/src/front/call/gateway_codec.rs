@@ -1,12 +1,12 @@
 //! The interface through which the services define the JSON gateway.
 
 use bytes::{Bytes, BytesMut};
+use grpc::{Code, Status};
 
 use super::frame::Frame;
 use super::http_message::HttpResponse;
 use super::metadata::Metadata;
 use super::method::Method;
-use grpc::{Code, Status};
 
 pub(super) const NEEDS_WHOLE_MESSAGES: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: response is too large for the gateway");

@@ -1,10 +1,10 @@
 //! Passes plain HTTP requests to the services and waits for their completions, for HTTP/1.1 and HTTP/2.
 
 use std::future::poll_fn;
-
 use std::rc::Rc;
 use std::task::Poll;
 
+use grpc::Status;
 use tokio::time::{Instant, timeout_at};
 
 use super::event_loop::{EventLoop, Mailbox};
@@ -12,7 +12,6 @@ use super::frame::Frame;
 use super::http_message::{HttpOutcome, HttpRequest, HttpResponse};
 use super::service::CallId;
 use crate::front::net::Origin;
-use grpc::Status;
 
 /// A mailbox and the client's origin, for one plain HTTP request at a time.
 pub(crate) struct HttpContext {

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grpc::Status;
 
 use super::frame::Frame;
 use super::service::{CallId, Timeout};
-use grpc::Status;
 
 /// A plain HTTP request.
 #[derive(Clone, Debug, Default)]

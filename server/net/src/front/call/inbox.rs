@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use base::threads::{WakeBatch, lock};
+use grpc::Status;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -21,7 +22,6 @@ use super::frame::Frame;
 use super::moves::MovedConnection;
 use super::service::CallId;
 use crate::front::listener::IncomingConnection;
-use grpc::Status;
 
 /// The number of a loop, starting at zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

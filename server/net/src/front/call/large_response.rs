@@ -3,11 +3,11 @@
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
+use grpc::Status;
 
 use super::PREFIX_BYTES;
 use super::frame::Frame;
 use super::pieces::Pieces;
-use grpc::Status;
 
 /// The bytes that are converted in one turn of the loop, if the message was built as a whole.
 pub(super) const PIECE_BYTES: usize = 256 << 10;

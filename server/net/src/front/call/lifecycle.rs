@@ -16,8 +16,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use grpc::header::Header;
+use grpc::{Code, Status};
 use http::HeaderMap;
-use crate::spans::{Failure, Span, Tracer, Value};
 
 use super::PREFIX_BYTES;
 use super::errors::TOO_MANY_UNSENT_BYTES;
@@ -31,8 +32,7 @@ use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, Stre
 use super::timer::CallTimer;
 use super::unsent::UnsentBytes;
 use crate::front::net::{LocalAddress, Origin};
-use grpc::header::Header;
-use grpc::{Code, Status};
+use crate::spans::{Failure, Span, Tracer, Value};
 
 /// The status of a call whose client disconnected or reset it.
 pub(crate) const CLIENT_CANCELED: Status = Status::fixed(Code::Canceled, "context canceled");

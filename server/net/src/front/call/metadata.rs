@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
+use grpc::{Code, Status};
 use http::HeaderValue;
-use crate::spans::Span;
 
 use super::errors::INVALID_CLIENT_API_VERSION;
 use super::http_message::HttpRequest;
 use super::timeout;
-use grpc::{Code, Status};
+use crate::spans::Span;
 
 /// The request headers that etcd interprets. Cheap to clone.
 #[derive(Clone, Debug, Default)]

@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use grpc::Status;
+
 use super::frame::Frame;
 use super::service::{Stream, StreamOut, StreamState};
-use grpc::Status;
 
 /// A stream used by an outer stream. It shares the outer stream's waker and backpressure.
 pub struct NestedStream {

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use grpc::Code;
+
 use super::frame::Frame;
 use super::method::Method;
 use super::service::CallId;
-use grpc::Code;
 
 /// A connection that makes its first call.
 #[non_exhaustive]

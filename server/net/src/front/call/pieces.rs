@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-
 use grpc::{Code, Status};
 
 const WRONG_LENGTH: Status = Status::fixed(Code::Internal, "etcdserver: response has the wrong length");

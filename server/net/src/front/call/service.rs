@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use grpc::Status;
 
 use super::frame::Frame;
 use super::gateway_codec::GatewayRpc;
@@ -16,7 +17,6 @@ use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection};
 use super::timer::CallTimer;
-use grpc::Status;
 
 /// The handlers behind the front end. All methods run on a loop's thread and must not block, because that would stall
 /// all connections of the loop.

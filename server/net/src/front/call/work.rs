@@ -189,8 +189,10 @@ mod tests {
         let work = async {
             event_loop.buffers.borrow_mut().input.reserve(1 << 20);
             event_loop.count_time_since(Instant::now() - WORK_THAT_GROWS_BUFFERS);
-            harness::test_support::until("it is freed", async || Ok(event_loop.buffers.borrow().input.capacity() == 0))
-                .await
+            harness::test_support::until("it is freed", async || {
+                Ok(event_loop.buffers.borrow().input.capacity() == 0)
+            })
+            .await
         };
         tokio::select! {
             biased;

@@ -3,14 +3,13 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use crate::http2::server::StreamKey;
-
 use super::deframe::Deframer;
 use super::heads::{Head, Request};
 use super::pieces::PiecesCall;
 use super::plain_http::PlainCall;
 use super::streaming::StreamCall;
 use crate::front::call::{ActiveCall, CallId, Expiry};
+use crate::http2::server::StreamKey;
 
 /// A table with more entries is freed when its last call ends.
 const MAX_IDLE_ENTRIES: usize = 1024;

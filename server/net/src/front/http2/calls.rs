@@ -1,15 +1,17 @@
 //! Passes each event to the call that it concerns, whatever the call's kind. Starts calls, or lets them wait.
 
 use bytes::Bytes;
-use crate::http2::frame::code;
-use crate::http2::server::{Event, Fields, StreamKey};
 
 use super::call_table::{CallEntry, Reading, State};
 use super::connection::Connection;
 use super::deframe::Deframer;
 use super::heads::{Request, TimedHead};
 use super::{plain_http, response};
-use crate::front::call::{CLIENT_CANCELED, CallId, DEADLINE_EXPIRED, Frame, Metadata, Method, Status, StreamEvent};
+use crate::front::call::{
+    CLIENT_CANCELED, CallId, DEADLINE_EXPIRED, Frame, Metadata, Method, Status, StreamEvent,
+};
+use crate::http2::frame::code;
+use crate::http2::server::{Event, Fields, StreamKey};
 
 /// A call whose state is out of the table.
 #[derive(Clone, Copy)]

@@ -14,7 +14,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use crate::http2::server::{Config, Connection as Protocol, StreamKey};
 use tokio::time::timeout;
 
 use super::call_table::CallTable;
@@ -27,6 +26,7 @@ use crate::front::call::{
     Buffers, ConnectionGuard, EventLoop, Mailbox, Move, Options, RequestBytes, Status, UnsentBytes,
 };
 use crate::front::net::{NetStream, Origin};
+use crate::http2::server::{Config, Connection as Protocol, StreamKey};
 
 /// Serves one connection until it closes or moves. `first` holds the bytes already read, starting with the preface.
 pub(crate) fn serve(

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderMap, HeaderValue};
-use crate::http2::server::{Fields, REMEMBERED_HEADS};
-use crate::spans::Span;
 
 use super::gzip::Encoding;
 use super::request::{self, ParsedHead, Rejection};
 use crate::front::call::{ClientCounter, EventLoop, Metadata, Method, start_span};
 use crate::front::net::Origin;
+use crate::http2::server::{Fields, REMEMBERED_HEADS};
+use crate::spans::Span;
 
 /// Methods share these places by their number, which gives Range, Put, Txn and DeleteRange one each.
 const RECENT_HEADS: usize = 4;

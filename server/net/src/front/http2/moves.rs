@@ -4,8 +4,6 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::http2::server::{Connection as Protocol, StreamKey};
-
 use super::call_table::{CallEntry, CallTable, Pending, Reading, State};
 use super::connection::Connection;
 use super::heads::{Heads, Request};
@@ -16,6 +14,7 @@ use crate::front::call::{
     ActiveCall, CallId, ConnectionGuard, EventLoop, LoopId, Mailbox, Move, RequestBytes, UnsentBytes,
 };
 use crate::front::net::Origin;
+use crate::http2::server::{Connection as Protocol, StreamKey};
 
 /// A move waits this long for a moment without a sampled call, whose response the statistics would miss.
 const MAX_WAIT_FOR_SAMPLES: Duration = Duration::from_millis(20);

@@ -8,8 +8,6 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use crate::http2::frame::code;
-use crate::http2::server::{Fields, Headers};
 use tokio::task::JoinHandle;
 
 use super::call_table::State;
@@ -23,6 +21,8 @@ use crate::front::call::{
     EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method, UnsentBytes, Wait,
 };
 use crate::front::net::Origin;
+use crate::http2::frame::code;
+use crate::http2::server::{Fields, Headers};
 
 /// The connection's side of a request. Dropping it ends the task.
 pub(super) struct PlainCall {

@@ -7,9 +7,9 @@ use std::time::SystemTime;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE};
 use http::{HeaderValue, Response, StatusCode};
-use crate::http2::server::{Connection as Protocol, Headers, StreamKey};
 
 use crate::front::call::{Code, HttpResponse, Status, http_date};
+use crate::http2::server::{Connection as Protocol, Headers, StreamKey};
 
 type Field<'a> = (&'a [u8], &'a [u8]);
 

@@ -6,12 +6,12 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use crate::http2::server::Connection as Protocol;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::tls_records::TlsRecords;
 use crate::front::call::Buffers;
 use crate::front::net::NetStream;
+use crate::http2::server::Connection as Protocol;
 
 /// Requests are slices of the read buffer. While one is in use, later reads go behind it.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -143,8 +143,6 @@ mod tests {
     use std::sync::Arc;
     use std::time::Instant;
 
-    use crate::tls::testing::{TestCa, client_config};
-    use crate::http2::server::Config;
     use tokio::io::AsyncWriteExt;
     use tokio::net::UnixStream;
     use tokio_rustls::TlsConnector;
@@ -153,6 +151,8 @@ mod tests {
     use super::*;
     use crate::front::net::Protocols;
     use crate::front::tls::{Endpoint, Settings, Tls, Version};
+    use crate::http2::server::Config;
+    use crate::tls::testing::{TestCa, client_config};
 
     /// The server's socket has a small send buffer.
     async fn connect() -> (Socket, TlsStream<UnixStream>) {

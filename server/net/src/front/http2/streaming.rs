@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use crate::http2::server::StreamKey;
 
 use super::call_table::{Reading, State};
 use super::calls::CallKey;
@@ -18,6 +17,7 @@ use crate::front::call::{
     ActiveCall, Code, Dispatch, Frame, Kind, LoopId, Method, STOPPED, Status, StreamEvent, StreamHandler,
     StreamState,
 };
+use crate::http2::server::StreamKey;
 
 const NO_REQUEST: Status = Status::fixed(
     Code::Internal,

@@ -4,12 +4,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use crate::http2::frame::code;
 use tokio::time::{Sleep, sleep_until};
 
 use super::call_table::State;
 use super::connection::{Connection, End};
 use crate::front::call::{REPORT_STEP, STOPPED, Wait};
+use crate::http2::frame::code;
 
 /// How often a client that does not read, or does not complete its requests, is checked.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);

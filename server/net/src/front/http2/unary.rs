@@ -1,7 +1,6 @@
 //! Unary calls over HTTP/2.
 
 use bytes::Bytes;
-use crate::http2::server::{Connection as Protocol, StreamKey};
 
 use super::call_table::{Pending, Reading, State};
 use super::calls::CallKey;
@@ -11,6 +10,7 @@ use super::response;
 use crate::front::call::{
     ActiveCall, CallId, CallTimer, Code, Dispatch, Expiry, Frame, Outcome, PREFIX_BYTES, Status,
 };
+use crate::http2::server::{Connection as Protocol, StreamKey};
 
 /// The client ended its side without a complete message. grpc-go returns its reader's error.
 pub(super) const NO_MESSAGE: Status = Status::fixed(Code::Unknown, "EOF");

@@ -6,12 +6,12 @@
 //! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::front::grpc::StreamWaker`]).
 //! A thread that is blocked in an inline write is replaced (`standby.rs`).
 
-use base::threads;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::threads;
 use tokio::sync::Notify;
 
 use self::running::LoopThreads;

@@ -1,6 +1,5 @@
 //! Starts, replaces and ends the loops' threads, and chooses the loop for a new connection.
 
-use base::threads;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
@@ -9,6 +8,7 @@ use std::thread::JoinHandle;
 
 use base::mutants::fault;
 use base::text::LogRateLimiter;
+use base::threads;
 use base::threads::lock;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};

@@ -1,14 +1,13 @@
 //! Verifies a peer's IP address against the subject alternative names of its certificate, by etcd's rules.
 
-use crate::dial;
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::tls::ParsedCertificate;
-
 use super::TlsError;
+use crate::dial;
+use crate::tls::ParsedCertificate;
 
 /// Returns all host names of an IP address, without a trailing dot. It may block.
 pub type ReverseLookup = fn(IpAddr) -> io::Result<Vec<String>>;
@@ -70,9 +69,8 @@ async fn check_reverse(hosts: &[&str], peer: IpAddr, reverse_lookup: ReverseLook
 
 #[cfg(test)]
 mod tests {
-    use crate::tls::testing::TestCa;
-
     use super::*;
+    use crate::tls::testing::TestCa;
 
     fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
         match address.to_string().as_str() {

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::tls::{Bundle, Certificate, ParsedCertificate};
 use time::OffsetDateTime;
 use tracing::warn;
+
+use crate::tls::{Bundle, Certificate, ParsedCertificate};
 
 /// A warning is logged in the last tenth of a certificate's validity period, but not earlier than this.
 const MAX_NOTICE_SECONDS: i64 = 30 * 24 * 3600;
@@ -181,10 +182,10 @@ fn unsuitable(certificate: &Certificate<'_>, purpose: Purpose) -> Option<&'stati
 
 #[cfg(test)]
 mod tests {
-    use crate::tls::testing::TestCa;
     use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 
     use super::*;
+    use crate::tls::testing::TestCa;
 
     fn inspect(text: &str, purpose: Purpose) -> CertificateFile {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::tls::ParsedCertificate;
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
@@ -10,6 +9,7 @@ use super::certificate_file::Purpose;
 use super::reload::Reloadable;
 use super::{AllowedNames, Suite, TlsError, Version, suites};
 use crate::front::net::NetStream;
+use crate::tls::ParsedCertificate;
 
 /// Makes TLS connections. The files are reloaded when they change. While they are invalid, for example during a
 /// rotation, the last valid configuration is used.

@@ -4,9 +4,8 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::tls::ParsedCertificate;
-
 use super::TlsError;
+use crate::tls::ParsedCertificate;
 
 /// The serial numbers of the CRLs in a file. Their signatures and dates are not checked.
 #[derive(Debug)]

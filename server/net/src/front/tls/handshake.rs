@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tls::ParsedCertificate;
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
 use super::client_hello::{self, ClientHello};
 use super::{Tls, address, invalid_server_name, verifier};
-use crate::front::net::NetStream;
-use crate::front::net::Protocols;
+use crate::front::net::{NetStream, Protocols};
+use crate::tls::ParsedCertificate;
 
 /// As in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -234,7 +234,6 @@ impl Context for RestoringContext {
 
 #[cfg(test)]
 mod tests {
-    use crate::tls::testing::{TestCa, client_config};
     use rustls::crypto::ring::kx_group;
     use rustls::version::{TLS12, TLS13};
     use tokio::net::UnixStream;
@@ -243,6 +242,7 @@ mod tests {
     use super::super::{ClientAuth, Endpoint, Settings, Tls, Version, base_config};
     use super::*;
     use crate::front::net::Protocols;
+    use crate::tls::testing::{TestCa, client_config};
 
     /// The client's name is valid, because rustls sends no other. `accept` hides it all the same.
     #[tokio::test]

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::tls::KeyPairError;
 use rustls::sign::CertifiedKey;
 
 use super::TlsError;
 use super::certificate_file::{CertificateExpiry, Purpose};
 use super::reload::Reloadable;
+use crate::tls::KeyPairError;
 
 pub(super) fn open(
     certificate: &Path,

@@ -31,28 +31,26 @@ mod verifier;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+pub use address::ReverseLookup;
+pub use certificate_file::CertificateExpiry;
+use certificate_file::Purpose;
+pub use connector::Connector;
+use crl::RevocationList;
+pub(crate) use handshake::Established;
+pub use key_pair::{ClientCertificateMonitor, check_key_pair};
+pub use rejections::FailedHandshakes;
+use rejections::Rejections;
+use reload::Reloadable;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-
-use certificate_file::Purpose;
-use crl::RevocationList;
-use rejections::Rejections;
-use reload::Reloadable;
+pub use suites::{Suite, SuiteError, Version};
+pub use verifier::PeerCertificate;
 use verifier::{TrustedCas, Verifier};
 
 use crate::front::net::Protocols;
-
-pub use address::ReverseLookup;
-pub use certificate_file::CertificateExpiry;
-pub use connector::Connector;
-pub(crate) use handshake::Established;
-pub use key_pair::{ClientCertificateMonitor, check_key_pair};
-pub use rejections::FailedHandshakes;
-pub use suites::{Suite, SuiteError, Version};
-pub use verifier::PeerCertificate;
 
 /// A TLS configuration or handshake error, with Go's text where etcd's users know it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

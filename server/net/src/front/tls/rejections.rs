@@ -6,8 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use super::Endpoint;
 use base::text::LogRateLimiter;
+
+use super::Endpoint;
 
 const MAX_KEPT: usize = 64;
 /// An error may quote names from the client's certificate.

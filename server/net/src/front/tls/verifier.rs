@@ -6,7 +6,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::tls::{ParsedCertificate, PresentedChain, Rejection, Side, TrustAnchors, verify_handshake_signature};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -18,6 +17,9 @@ use rustls::{
 use super::crl::RevocationList;
 use super::{AllowedNames, TlsError, invalid_server_name};
 use crate::front::net::NetStream;
+use crate::tls::{
+    ParsedCertificate, PresentedChain, Rejection, Side, TrustAnchors, verify_handshake_signature,
+};
 
 tokio::task_local! {
     /// Why the verifier has rejected the client of this handshake. rustls derives the alert from the verifier's error,

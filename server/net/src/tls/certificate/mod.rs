@@ -5,12 +5,12 @@ mod hostname;
 
 use std::net::IpAddr;
 
+pub(crate) use extensions::{AlternativeNames, Extensions, IpRange, NameConstraints, Subtrees};
+
 use crate::tls::der::{Der, INTEGER, SEQUENCE, constructed, is_negative, primitive, without_leading_zeros};
 use crate::tls::distinguished_name::Attributes;
 use crate::tls::rejection::Rejection;
 use crate::tls::signature::{Algorithm, PublicKey};
-
-pub(crate) use extensions::{AlternativeNames, Extensions, IpRange, NameConstraints, Subtrees};
 
 /// A well-formed certificate. That says nothing about who has issued it: see [`TrustAnchors`](crate::tls::TrustAnchors).
 #[derive(Debug)]

@@ -11,7 +11,9 @@ use rustls::sign::SigningKey;
 use super::algorithm::{Algorithm, Curve};
 use super::public::PublicKey;
 use super::rsa::RsaPrivateKey;
-use crate::tls::der::{Der, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, constructed, without_leading_zeros};
+use crate::tls::der::{
+    Der, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, constructed, without_leading_zeros,
+};
 use crate::tls::pem::{Block, Pem};
 
 /// A PKCS #8 document up to the 32 bytes of an Ed25519 seed.

@@ -11,10 +11,10 @@ mod reference;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use harness::test_size::sized;
 use net::http2::frame::{Frame, HEADER_BYTES, PREFACE, flag, kind};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use self::differences::{DATA_AFTER_REFUSAL, DIFFERENCES};
 use self::divergence::Divergence;

@@ -1,6 +1,5 @@
 //! Reads the log entries that a member's database has not applied yet.
 
-use crate::etcd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,13 +7,14 @@ use api::etcdserverpb::InternalRaftRequest;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::Applied;
-use crate::etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
 use prost::Message as _;
 use replication::{EntryKind, Identity, MarkerFile, MembershipChange};
 use wal::{Entry, SegmentContent, Summary, WalkResult};
 
 use crate::convert::members::{member_of, record_of};
 use crate::convert::{Error, Release};
+use crate::etcd;
+use crate::etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
 
 /// A validated log. Its proposals are not loaded into memory.
 pub(super) struct Log {

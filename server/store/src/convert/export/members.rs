@@ -4,12 +4,12 @@ use std::path::Path;
 
 use api::graven::MemberRecord;
 use engine::Applied;
-use crate::etcd::{LogEntry, Members};
 use replication::witness::is_witness;
 
 use super::log::Log;
 use crate::convert::members::{member_of, record_of};
 use crate::convert::{Error, Release};
+use crate::etcd::{LogEntry, Members};
 
 /// The default of etcd's `--max-learners`, and the fixed limit of etcd 3.5.
 pub(super) const DEFAULT_MAX_LEARNERS: usize = 1;

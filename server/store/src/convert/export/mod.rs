@@ -9,7 +9,6 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-use base::files;
 use std::fs::{File, OpenOptions};
 use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -17,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use engine::{Options, OsFile, Store, SystemBucket, View};
-use crate::etcd::{Cluster, LogStart, LogWriter, Position};
+use base::files;
 use base::files::OsDisk;
+use base::text::{Counted, Progress, ProgressReport};
+use engine::{Options, OsFile, Store, SystemBucket, View};
 use replication::witness::is_witness;
 use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
-use base::text::{Counted, Progress, ProgressReport};
 
 use self::log::Log;
 use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};
@@ -32,6 +31,7 @@ use self::target::Target;
 use crate::convert::members::member_of;
 use crate::convert::space::RequiredSpace;
 use crate::convert::{Directories, Error, Release, Swap};
+use crate::etcd::{Cluster, LogStart, LogWriter, Position};
 
 /// etcd extends the last file of its log to 64 MB, and preallocates the next.
 const ETCD_LOG_BYTES: u64 = 128_000_000;
@@ -248,7 +248,10 @@ impl Export {
 
 fn log_start(log: &Log, meta: &SnapshotMeta) -> LogStart {
     LogStart {
-        identity: crate::etcd::Identity { cluster_id: log.identity.cluster_id, member_id: log.identity.member_id },
+        identity: crate::etcd::Identity {
+            cluster_id: log.identity.cluster_id,
+            member_id: log.identity.member_id,
+        },
         members: meta.members.iter().map(member_of).collect(),
         version: meta.version.clone(),
         at: Position { index: meta.applied.index, term: meta.applied.term },

@@ -3,7 +3,6 @@
 //! etcd compares its quota with the size of its file, and Graven with the size of the data. etcd's file is up to twice
 //! as large, so data that fits under Graven may not fit under etcd with the same flags.
 
-use base::files;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
@@ -13,10 +12,11 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
     AlarmMember, AlarmType, DeleteRangeRequest, InternalRaftRequest, PutRequest, TxnRequest,
 };
+use base::files;
+use base::text::byte_size;
 use bytes::Bytes;
 use engine::{KeyRange, SystemBucket, View};
 use prost::Message as _;
-use base::text::byte_size;
 
 use crate::convert::Error;
 

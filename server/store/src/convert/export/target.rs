@@ -1,10 +1,10 @@
 //! Creates etcd's data directory atomically.
 
-use base::files;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use base::files;
 use base::files::Contents;
 
 use crate::convert::Error;

@@ -1,22 +1,21 @@
 //! Exports directories in particular states, and reads the result as etcd's.
 
-use state::bolt;
-use state::snapshot;
-use base::files;
 use std::fs::{self, File};
 use std::sync::Arc;
 
 use api::etcdserverpb::{InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest, PutRequest};
 use api::graven::MemberRecord;
 use api::leasepb::Lease;
+use base::files;
 use bytes::Bytes;
 use engine::{Applied, Options, OsFile, Store, SystemBucket};
-use crate::etcd::{Cluster, Directory, LogEntry, Position, RaftState};
 use prost::Message as _;
 use replication::{EntryKind, Identity};
+use state::{bolt, snapshot};
 
 use super::{Export, record_quota};
 use crate::convert::{Directories, Release, Takeover, reported_version_file};
+use crate::etcd::{Cluster, Directory, LogEntry, Position, RaftState};
 
 const OWN: u64 = 2;
 const SEGMENT_BYTES: u64 = 4 << 20;

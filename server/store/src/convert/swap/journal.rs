@@ -2,9 +2,8 @@
 //!
 //! Its paths are relative, because the process that recovers may see the directories under other names.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use base::files::Disk;
 use serde::{Deserialize, Serialize};

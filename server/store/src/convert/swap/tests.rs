@@ -5,8 +5,8 @@ use std::fs::OpenOptions;
 use std::path::Path;
 use std::sync::Arc;
 
-use harness::fake_disk::directory::{Tree, at_every_operation, read, tree};
 use base::files::Disk;
+use harness::fake_disk::directory::{Tree, at_every_operation, read, tree};
 
 use super::{Directories, Swap};
 

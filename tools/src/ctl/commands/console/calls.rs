@@ -2,23 +2,25 @@
 //!
 //! No header of the browser reaches a member, and each request is encoded anew from its JSON.
 
+use std::time::{Duration, Instant};
+
+use api::schema::Call;
+use bytes::{Buf, BufMut, Bytes};
+use hyper::http::uri::PathAndQuery;
+use net::front::http::HttpResponse;
+use prost::Message;
+use serde_json::json;
+use server_base::admin_api::gravenpb::DecodeRequest;
 use server_base::protojson;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
 use super::super::super::client::{CallError, Retry};
 use super::super::super::exit::Exit;
 use super::super::super::renewal::is_token_error;
 use super::super::super::session::Session;
 use crate::cli::output::printable;
-use server_base::admin_api::gravenpb::DecodeRequest;
-use api::schema::Call;
-use bytes::{Buf, BufMut, Bytes};
-use net::front::http::HttpResponse;
-use hyper::http::uri::PathAndQuery;
-use prost::Message;
-use serde_json::json;
-use std::time::{Duration, Instant};
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 /// The first count of a prefix reads all its keys. The page waits this long.
 const MIN_SPACE_TIMEOUT: Duration = Duration::from_secs(30);

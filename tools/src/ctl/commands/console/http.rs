@@ -3,22 +3,24 @@
 //! The token is the first segment of every path. It is not a cookie, because a browser would send that to every port of
 //! this machine. The page uses only relative URLs, so it does not know about the token.
 
-use super::super::super::session::Session;
-use super::calls;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
 use bytes::Bytes;
 use features::console::{Site, security_headers};
-use net::front::http::{HttpRequest, HttpResponse};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::net::SocketAddr;
-use std::rc::Rc;
-use std::time::Duration;
+use net::front::http::{HttpRequest, HttpResponse};
 use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
+
+use super::super::super::session::Session;
+use super::calls;
 
 /// The largest request has one value to decode, in base64.
 const MAX_BODY_BYTES: usize = 16 << 20;

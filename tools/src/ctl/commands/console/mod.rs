@@ -7,6 +7,12 @@
 mod calls;
 mod http;
 
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+
+use tokio::net::TcpListener;
+use tokio::task::LocalSet;
+
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::{write_err, write_out};
@@ -14,10 +20,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::du::number;
 use super::mutex::StopSignals;
-use std::net::Ipv4Addr;
-use std::rc::Rc;
-use tokio::net::TcpListener;
-use tokio::task::LocalSet;
 
 pub(super) static CONSOLE: Command = Command {
     usage: "console",

@@ -13,16 +13,16 @@ mod survey;
 
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::finding::Severity;
 use features::diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
+use observe::ClientPorts;
+use server_base::admin_api::gravenpb::finding::Severity;
+use survey::Survey;
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::write_out;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use observe::ClientPorts;
-use survey::Survey;
 
 pub(super) static DOCTOR: Command = Command {
     usage: "doctor",

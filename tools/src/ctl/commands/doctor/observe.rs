@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 use features::diagnosis::{ClientUrlCheck, DataReading};
 use futures_util::future::join_all;
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
 use super::super::super::client::Client;
 use super::compare::{MemberConnection, read_data};

@@ -1,7 +1,7 @@
 //! Prints what the probe of each member has found.
 
-use server_base::admin_api::gravenpb::MemberReport;
 use features::diagnosis::{PeerProbe, display_name};
+use server_base::admin_api::gravenpb::MemberReport;
 
 use crate::cli::output::printable;
 

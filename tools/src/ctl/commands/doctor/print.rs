@@ -1,10 +1,10 @@
 //! The table and the findings, for a terminal and as JSON.
 
-use server_base::admin_api::gravenpb::finding::Severity;
-use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
+use base::text::byte_size;
 use features::diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
 use serde_json::{Value, json};
-use base::text::byte_size;
+use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
 use crate::cli::output::printable;
 use crate::cli::table;

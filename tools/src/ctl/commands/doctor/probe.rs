@@ -8,18 +8,18 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
-use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
-use server_base::admin_api::gravenpb::{
-    AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
-    RecordedMember,
-};
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
 use features::diagnosis::{Endpoint, EtcdSettings, Scrape};
 use futures_util::future::join;
+use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
+use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
+use server_base::admin_api::gravenpb::{
+    AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
+    RecordedMember,
+};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 use features::diagnosis::{Cluster, Endpoint, EtcdSettings};
 use futures_util::future::{join_all, try_join_all};
+use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 
 use super::super::super::client::Client;
 use super::super::super::exit::Exit;

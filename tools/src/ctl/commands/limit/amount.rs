@@ -1,9 +1,10 @@
 //! The amounts of a limit, as flags and as text.
 
+use base::text::{byte_size, quote};
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+
 use crate::cli::columns::count;
 use crate::cli::exit::Exit;
-use server_base::admin_api::gravenpb::limit_bound::Measure;
-use base::text::{byte_size, quote};
 
 pub(super) fn flag(measure: Measure) -> &'static str {
     match measure {

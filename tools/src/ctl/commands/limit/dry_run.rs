@@ -1,7 +1,15 @@
 //! `limit set --dry-run`: who would be affected by a limit, from the recent requests of all members.
 
-use features::limiter;
+use std::collections::BTreeSet;
+
 use base::text;
+use features::limiter;
+use features::limiter::{Affected, Limit};
+use serde_json::json;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::admin_api::gravenpb::{self as pb};
+
 use super::super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::super::exit::Exit;
 use super::super::super::print::write_out;
@@ -10,10 +18,6 @@ use super::members::ask_all;
 use super::{amount, explain, is_unimplemented};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use server_base::admin_api::gravenpb::{self as pb, limit_bound::Measure, limits_client::LimitsClient};
-use features::limiter::{Affected, Limit};
-use serde_json::json;
-use std::collections::BTreeSet;
 
 const MAX_ROWS: usize = 20;
 const UNSUPPORTED: &str = "it is etcd, a proxy, or an earlier release of Graven";

@@ -1,13 +1,15 @@
 //! Makes one call to every member.
 
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+
 use super::super::super::client::{CallError, Client, Deadline, StatusText};
 use super::super::super::exit::Exit;
 use super::super::super::session::Session;
 use super::super::member;
 use crate::cli::output::printable;
-use futures_util::future::join_all;
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 /// For a call whose result is only a note.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,7 +5,16 @@ mod dry_run;
 mod members;
 mod rows;
 
+use std::time::Duration;
+
 use base::text;
+pub(super) use rows::{Row, rows, table};
+use serde_json::json;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::admin_api::gravenpb::{self as pb};
+
 use super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
@@ -14,12 +23,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::du;
 use crate::cli::output::{note, printable};
-use server_base::admin_api::gravenpb::{
-    self as pb, limit_bound::Measure, limit_target::Scope, limits_client::LimitsClient,
-};
-pub(super) use rows::{Row, rows, table};
-use serde_json::json;
-use std::time::Duration;
 
 const ID_DIGITS: usize = 12;
 const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -1,13 +1,16 @@
 //! Limits as a table or as JSON, for `limit` and `top`. All text in a row is escaped.
 
-use super::amount;
-use crate::cli::columns::{align, count};
-use crate::cli::output::printable;
-use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus, limit_bound::Measure};
+use std::collections::HashMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use std::collections::HashMap;
+use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
+
+use super::amount;
+use crate::cli::columns::{align, count};
+use crate::cli::output::printable;
 
 /// One bound of a limit.
 #[derive(Serialize)]
@@ -41,7 +44,11 @@ impl Row {
     fn expiry(&self) -> String {
         let Some(seconds) = self.remaining_seconds else { return "never".to_owned() };
         let then = self.permanent_max.map(|max| format!(", then {}", amount::show(self.kind, max)));
-        format!("in {}{}", features::diagnosis::duration(seconds.saturating_mul(1_000_000)), then.unwrap_or_default())
+        format!(
+            "in {}{}",
+            features::diagnosis::duration(seconds.saturating_mul(1_000_000)),
+            then.unwrap_or_default()
+        )
     }
 }
 

@@ -4,6 +4,14 @@ mod report;
 mod show;
 mod terminal;
 
+use std::rc::Rc;
+use std::time::Duration;
+
+use report::{Query, Report};
+use server_base::admin_api::gravenpb::clients_request::Order;
+use server_base::admin_api::gravenpb::{self as pb};
+use terminal::{Input, Terminal};
+
 use super::super::client::Client;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
@@ -12,11 +20,6 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use super::{du, member};
 use crate::cli::output::printable;
-use server_base::admin_api::gravenpb::{self as pb, clients_request::Order};
-use report::{Query, Report};
-use std::rc::Rc;
-use std::time::Duration;
-use terminal::{Input, Terminal};
 
 pub(super) static TOP: Command = Command {
     usage: "top [prefix]",

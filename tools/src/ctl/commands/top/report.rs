@@ -1,16 +1,20 @@
 //! Asks the members, and adds up their responses. All text in a report is escaped.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use server_base::admin_api::gravenpb::clients_request::Order;
+use server_base::admin_api::gravenpb::usage_client::UsageClient;
+use server_base::admin_api::gravenpb::{self as pb};
+
 use super::super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::du::explain;
 use super::super::limit;
 use super::Members;
 use crate::cli::output::printable;
-use server_base::admin_api::gravenpb::{self as pb, clients_request::Order, usage_client::UsageClient};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 /// The bytes that load a member as much as one request, as in `usage.proto`.
 const BYTES_PER_REQUEST: f64 = 4096.0;

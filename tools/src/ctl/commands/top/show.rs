@@ -1,10 +1,11 @@
 //! A report as lines of text or as JSON.
 
+use base::text::byte_size;
+use chrono::{DateTime, Local};
+
 use super::super::limit;
 use super::report::{ClientRow, Name, Prefix, Report, Slow};
 use crate::cli::columns::{align, count};
-use chrono::{DateTime, Local};
-use base::text::byte_size;
 
 const KEYS: &str = "q quit   sort clients: r requests  b bytes  t time  w watchers  l lag   c connections";
 

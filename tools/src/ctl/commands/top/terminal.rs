@@ -1,12 +1,14 @@
 //! The live screen: single keys in, whole screens out.
 
-use super::super::super::print::write_out;
+use std::io::{self, IsTerminal, Read, Write};
+
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
-use std::io::{self, IsTerminal, Read, Write};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+
+use super::super::super::print::write_out;
 
 /// The alternate screen, without a cursor and without wrapping.
 const ENTER: &[u8] = b"\x1b[?1049h\x1b[?25l\x1b[?7l";

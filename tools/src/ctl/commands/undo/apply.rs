@@ -186,7 +186,8 @@ impl Writer<'_> {
         let prefix = self.prefix;
         let replayed = prefix.replay(after, prefix.header()?.revision, Events::All, |events| {
             for (event, kv) in events.iter().filter_map(|event| Some((event, event.kv.as_ref()?))) {
-                if event.r#type() == EventType::Delete || server_base::kubernetes::deletion_timestamp(&kv.value).is_some()
+                if event.r#type() == EventType::Delete
+                    || server_base::kubernetes::deletion_timestamp(&kv.value).is_some()
                 {
                     let key = Prefix::new(prefix.session, &kv.key, Extent::One);
                     let written = Pages::new(&key, None, after).without_values().next()?;

@@ -1,9 +1,9 @@
 //! The `deleted` command: recent deletions as a person made them.
 
-use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use chrono::{DateTime, SecondsFormat};
-use server_base::kubernetes::{Deletion, Found};
 use serde_json::json;
+use server_base::admin_api::gravenpb::RevisionTimesRequest;
+use server_base::kubernetes::{Deletion, Found};
 
 use super::objects::{self, REGISTRY_PREFIX};
 use super::rerun::quote;

@@ -31,7 +31,15 @@ mod source;
 
 use std::collections::HashSet;
 
+pub(super) use deleted::DELETED;
 use features::backup::Target;
+use identity::Identity;
+use plan::{ExpiredLeases, LaterDeletions, Plan, Rules, fingerprint};
+use report::Report;
+use rerun::Rerun;
+use scope::Scope;
+use search::Search;
+use source::{Origin, Source};
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
@@ -42,15 +50,6 @@ use super::backup_log;
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
 use crate::cli::output::{note, printable};
-use identity::Identity;
-use plan::{ExpiredLeases, LaterDeletions, Plan, Rules, fingerprint};
-use report::Report;
-use rerun::Rerun;
-use scope::Scope;
-use search::Search;
-use source::{Origin, Source};
-
-pub(super) use deleted::DELETED;
 
 const HISTORY: Flag = Flag::new("history", Kind::Text(""), "The history of the backup, if it has several");
 const NO_BACKUP: Flag = Flag::new(

@@ -167,8 +167,10 @@ impl Plan {
             let is_conflict = step.guard > rules.as_of
                 || current.is_some() && rules.only.is_some()
                 || current.is_none() && !deleted.is_empty() && deleted.contains(&fingerprint(&step.key));
-            let is_terminating =
-                step.value.as_ref().is_some_and(|value| server_base::kubernetes::deletion_timestamp(value).is_some());
+            let is_terminating = step
+                .value
+                .as_ref()
+                .is_some_and(|value| server_base::kubernetes::deletion_timestamp(value).is_some());
             let reasons = [
                 (is_skipped, Outcome::Expired),
                 (is_conflict, Outcome::Conflict),

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
-use server_base::admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
-use features::backup::{ChangeLog, Target, Time};
 use bytes::Bytes;
+use features::backup::{ChangeLog, Target, Time};
+use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
+use server_base::admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
 use server_base::kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 
 use super::identity::is_compacted;

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
-use features::backup::{Target, Time};
 use engine::{OsFile, Store, View};
+use features::backup::{Target, Time};
+use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use state::snapshot::Compacted;
 
 use super::super::super::client::{CallError, StatusText};

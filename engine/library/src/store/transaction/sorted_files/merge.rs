@@ -7,9 +7,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use base::mutants::fault;
 use bytes::Bytes;
 use engine::{End, KeyRange};
-use base::mutants::fault;
 
 use super::file::{FileCursor, Kind, SortedFile};
 use crate::Result;

@@ -26,7 +26,11 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn new(key_bytes: usize) -> Contents {
-        Contents { key_bytes, noise: harness::test_support::incompressible(2 * OFFSETS), puts: BTreeMap::new() }
+        Contents {
+            key_bytes,
+            noise: harness::test_support::incompressible(2 * OFFSETS),
+            puts: BTreeMap::new(),
+        }
     }
 
     /// The keys are in the order of their numbers. They share no long prefix, which the index would store once.

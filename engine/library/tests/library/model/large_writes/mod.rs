@@ -55,7 +55,8 @@ fn check_seeds(usual: std::ops::Range<u64>) {
     if !can_mount_or_skip() {
         return;
     }
-    let failed: Vec<_> = harness::test_size::seeds(usual).filter(|seed| run(*seed, None).contains(FAILED)).collect();
+    let failed: Vec<_> =
+        harness::test_size::seeds(usual).filter(|seed| run(*seed, None).contains(FAILED)).collect();
     assert!(failed.is_empty(), "the seeds {failed:?} have failed");
 }
 

@@ -1,11 +1,11 @@
 //! Power cuts, failed operations, a full disk and a corrupt meta page.
 
-use harness::test_size;
-use harness::fake_disk::{DATABASE, Fault, Note, Op, Sampling, crash_points};
 use base::mutants::ExclusiveFault;
+use harness::fake_disk::{DATABASE, Fault, Note, Op, Sampling, crash_points};
+use harness::test_size;
+use harness::test_size::sized;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::*;
 
@@ -38,7 +38,8 @@ fn replace_old_keys(member: &LocalMember) -> Result<i64, Error> {
 /// The index of the first entry that a server could send to a new member.
 fn first_index(disk: &Disk, dir: &Path) -> u64 {
     let options = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, ..options().wal };
-    let (log, ..) = wal::Wal::open_without_entries(&base::files::wal(dir), Arc::new(disk.fork()), options).unwrap();
+    let (log, ..) =
+        wal::Wal::open_without_entries(&base::files::wal(dir), Arc::new(disk.fork()), options).unwrap();
     log.first_index()
 }
 

@@ -1,6 +1,7 @@
 //! The end of a lease whose deletions do not fit into memory.
 
 use harness::fake_disk;
+
 use super::*;
 
 const KEYS: u64 = 3000;

@@ -4,9 +4,9 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use engine::End;
 use harness::fake_disk::{DATABASE, Op};
+use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::*;
 use crate::kv::Operation;

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::task::Waker;
 
-use net::front::grpc::{Frame, Status};
 use base::threads::lock;
+use net::front::grpc::{Frame, Status};
 
 /// Watchers are paused at this size.
 const MAX_BYTES: usize = 4 << 20;

@@ -50,7 +50,13 @@ mod volumes;
 
 use std::time::Duration;
 
+use namespace::Phase;
+pub(super) use namespace::find_deletion;
+pub(super) use nearby::Nearby;
+use plan::Plan;
+use registry::Registry;
 use server_base::kubernetes::{Deletion, DeletionId, ObjectKey};
+pub(super) use volumes::advise_on_volumes;
 
 use super::rejected;
 use super::report::Report;
@@ -60,13 +66,6 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Flags, Kind};
 use crate::cli::output::{printable, write_err};
 use crate::ctl::commands::history::Prefix;
-use namespace::Phase;
-use plan::Plan;
-use registry::Registry;
-
-pub(super) use namespace::find_deletion;
-pub(super) use nearby::Nearby;
-pub(super) use volumes::advise_on_volumes;
 
 pub(super) const REGISTRY_PREFIX: Flag =
     Flag::new("registry-prefix", Kind::Text("/registry"), "The --etcd-prefix of Kubernetes' API server");

@@ -6,8 +6,8 @@
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use features::backup::Target;
-use server_base::kubernetes::DeletionId;
 use prost::Message as _;
+use server_base::kubernetes::DeletionId;
 
 use super::super::identity::is_compacted;
 use super::super::search::Search;

@@ -3,10 +3,10 @@
 //! They join this plan, so two deletions that need each other cause no cycle. Only a Namespace or a Node needs an undo
 //! of its own: see [`super::checks::order_of_undos`].
 
-use server_base::kubernetes;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
+use server_base::kubernetes;
 use server_base::kubernetes::{ObjectKey, Removal};
 
 use super::checks::DEFINITIONS;

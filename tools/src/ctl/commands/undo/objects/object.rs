@@ -1,8 +1,8 @@
 //! A stored object of Kubernetes, and the few fields that an undo depends on.
 
-use server_base::kubernetes;
 use api::mvccpb::KeyValue;
 use serde_json::Value;
+use server_base::kubernetes;
 
 pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use server_base::kubernetes::Deletion;
 use serde_json::{Value, json};
+use server_base::kubernetes::Deletion;
 
 use super::super::report::{Report, lines};
 use super::super::source::Source;

@@ -1,6 +1,5 @@
 //! Writes a plan stage by stage, with one guarded txn for each object.
 
-use server_base::kubernetes;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
+use server_base::kubernetes;
 
 use super::super::apply::{LEASE_NOT_FOUND, guarded, has_revision, is_too_large, send, send_all};
 use super::super::plan::{Step, is_alive};

@@ -3,8 +3,9 @@
 //! A volume that exists is not written: Kubernetes binds a retained one again by the claim's UID. The claim is restored
 //! in any case, so that its pods do not start on a new, empty volume.
 
-use server_base::kubernetes;
 use std::collections::HashSet;
+
+use server_base::kubernetes;
 
 use super::super::rerun::quote;
 use super::States;

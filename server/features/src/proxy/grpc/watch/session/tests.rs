@@ -1,16 +1,16 @@
 //! Random schedules against a model of a member. Clients come, stall and leave, members fail and lag, history is
 //! compacted, and confirmations overtake other responses as they do in etcd. Each client checks what it receives.
 
-use harness::test_size;
-use net::front;
 use std::task::Waker;
 
 use api::etcdserverpb::{WatchCancelRequest, WatchProgressRequest};
 use api::mvccpb::{Event, KeyValue};
+use harness::test_size;
+use harness::test_size::sized;
+use net::front;
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use harness::test_size::sized;
 
 use super::super::outbox::Next;
 use super::*;
