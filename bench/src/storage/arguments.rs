@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use engine::CheckpointPolicy;
-use state::local;
+use graven::member;
 
 use crate::measure::WalMethod;
 
@@ -145,8 +145,8 @@ impl Sizes {
     }
 
     /// The options of a member with these sizes. It defragments only when it is asked to.
-    pub(crate) fn member(&self, method: wal::Method) -> local::Options {
-        let mut options = local::Options::default();
+    pub(crate) fn member(&self, method: wal::Method) -> member::Options {
+        let mut options = member::Options::default();
         options.wal = self.wal(method);
         options.checkpoints.dirty_bytes = self.dirty_bytes;
         options.auto_defragment = false;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use engine::{CheckpointPolicy, KeyRange};
+use graven::member::LocalMember;
 use serde::{Deserialize, Serialize};
-use state::local::LocalMember;
 
 use super::arguments::Sizes;
 use super::drive::{Pace, drive};

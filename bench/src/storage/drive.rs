@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use state::local::{self, LocalMember};
+use graven::member::{self, LocalMember};
 
 use super::load::Arrivals;
 use super::request::RequestBuffer;
@@ -49,7 +49,7 @@ struct InFlight<'m> {
 }
 
 /// The start of a request, and its result.
-type Completion = (Instant, std::result::Result<(), local::Error>);
+type Completion = (Instant, std::result::Result<(), member::Error>);
 
 impl InFlight<'_> {
     fn send(&mut self, request: &RequestBuffer, since: Instant) -> Result<()> {

@@ -1,8 +1,8 @@
 //! Generates puts, and fills a store with its initial keys.
 
+use graven::member::LocalMember;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use state::local::LocalMember;
 
 use super::drive::{LoadResult, Pace, drive, for_requests};
 use super::load::{self, Values};

@@ -1,5 +1,5 @@
 //! `graven-bench storage`: measures the WAL and the engine against their goals. Except for the rows of the WAL alone,
-//! it uses the server's own state machine and maintenance, in a member without a network (`state::local`).
+//! it uses the server's own state machine and maintenance, in a member without a network (`graven::member`).
 //!
 //! Each row of the goals is one file in `rows/`. A row is measured in rounds, and the variants that it compares are
 //! interleaved within a round. The disk is probed between rounds (`measure::DiskBaseline`). If its speed changes by
@@ -27,10 +27,10 @@ use std::sync::Arc;
 pub(crate) use arguments::Arguments;
 use arguments::Sizes;
 pub(crate) use child::{ChildArguments, run_child};
+use graven::member::LocalMember;
 use report::FORMAT;
 pub(crate) use report::Report;
 use rows::RowKind;
-use state::local::LocalMember;
 use timings::Recorder;
 
 use crate::error::{Error, Result};

@@ -1,7 +1,7 @@
 //! Encodes requests of etcd's API into one reused buffer.
 
+use graven::member::Request;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
-use state::local::Request;
 
 // Fields of PutRequest and DeleteRangeRequest.
 const KEY: u32 = 1;

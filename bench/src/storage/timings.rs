@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use engine::SliceKind;
-use state::local::{MaintenanceStep, Options};
+use graven::member::{MaintenanceStep, Options};
 
 use crate::measure::cpu;
 

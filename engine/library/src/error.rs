@@ -5,9 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use state::local::{self, AccessError};
-
 use crate::Revision;
+use crate::member::{self, AccessError};
 
 /// What to do about a write that exceeds a limit.
 const ANY_SIZE: &str =
@@ -304,29 +303,29 @@ impl From<Error> for io::Error {
 // These are not `From` implementations, which would make the internal types part of the API.
 impl Error {
     #[cold]
-    pub(crate) fn from_member(error: local::Error) -> Error {
+    pub(crate) fn from_member(error: member::Error) -> Error {
         match error {
-            local::Error::InvalidOption(reason) => Error::InvalidArgument { reason },
-            local::Error::Locked { path, .. } => Error::Locked { path, timeout: Duration::ZERO },
-            local::Error::InCluster { path, members } => Error::InCluster { path, members },
-            local::Error::Unusable { path, reason } => Error::Unusable { path, reason },
-            local::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
-            local::Error::Io { path, cause } => match cause.downcast_ref() {
+            member::Error::InvalidOption(reason) => Error::InvalidArgument { reason },
+            member::Error::Locked { path, .. } => Error::Locked { path, timeout: Duration::ZERO },
+            member::Error::InCluster { path, members } => Error::InCluster { path, members },
+            member::Error::Unusable { path, reason } => Error::Unusable { path, reason },
+            member::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
+            member::Error::Io { path, cause } => match cause.downcast_ref() {
                 Some(AccessError::NotFound) => Error::NotFound { path },
                 Some(AccessError::ReadOnly) => Error::ReadOnly { path },
                 Some(AccessError::Forked) => Error::Forked { path },
-                None => match cause.downcast_ref::<local::Unavailable>() {
+                None => match cause.downcast_ref::<member::Unavailable>() {
                     Some(cause) => Error::Unavailable { path, kind: cause.kind(), reason: cause.to_string() },
                     None => Error::io(path, &*cause),
                 },
             },
-            local::Error::NoSpace { path } => Error::NoSpace { path },
-            local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
-            local::Error::LeaseNotFound => Error::LeaseNotFound,
-            local::Error::Rejected(reason) => Error::rejected(&reason),
-            local::Error::Closed => Error::Closed,
+            member::Error::NoSpace { path } => Error::NoSpace { path },
+            member::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
+            member::Error::LeaseNotFound => Error::LeaseNotFound,
+            member::Error::Rejected(reason) => Error::rejected(&reason),
+            member::Error::Closed => Error::Closed,
             // Only a compaction returns these, and `Store::compact` handles them.
-            local::Error::Compacted | local::Error::FutureRevision => {
+            member::Error::Compacted | member::Error::FutureRevision => {
                 Error::Rejected { reason: error.to_string() }
             }
         }
@@ -340,7 +339,7 @@ impl Error {
 
     /// Poisons the store with the error of a read.
     #[cold]
-    pub(crate) fn from_read(member: &local::LocalMember, error: engine::Error) -> Error {
+    pub(crate) fn from_read(member: &member::LocalMember, error: engine::Error) -> Error {
         Error::from_member(member.read_failed(error))
     }
 

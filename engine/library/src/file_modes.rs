@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use base::files;
 use state::data_dir::ID_FILE;
-use state::local::{self, OpenMode};
 
+use crate::member::{self, OpenMode};
 use crate::{Error, Result};
 
 const PERMISSION_BITS: u32 = 0o777;
@@ -44,7 +44,7 @@ struct Plan {
 
 impl FileModes {
     /// Call it before any directory is created.
-    pub(crate) fn plan(dir: &Path, options: &local::Options) -> FileModes {
+    pub(crate) fn plan(dir: &Path, options: &member::Options) -> FileModes {
         let Some(mode) = options.file_mode else { return FileModes(None) };
         if options.mode == OpenMode::ReadOnly {
             return FileModes(None);

@@ -31,6 +31,8 @@ mod key_range;
 mod last_write;
 mod lease;
 mod limits;
+#[doc(hidden)]
+pub mod member;
 mod operation;
 mod options;
 mod request;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::threads::CoreCount;
-use state::local::{self, AutoCompaction, OpenMode};
 
+use crate::member::{self, AutoCompaction, OpenMode};
 use crate::{Error, Result, Retention, file_modes};
 
 /// Less would mean a checkpoint for every few writes.
@@ -39,13 +39,13 @@ pub struct Options {
     pub(crate) buffer_bytes: Option<usize>,
     total_memory_bytes: Option<u64>,
     cores: Option<usize>,
-    member: local::Options,
+    member: member::Options,
 }
 
 impl Options {
     /// The defaults, which [`Store::open`](crate::Store::open) uses.
     pub fn new() -> Options {
-        let mut member = local::Options::default();
+        let mut member = member::Options::default();
         member.max_request_bytes = state::limits::MAX_REQUEST_BYTES;
         member.polls = false;
         member.compression = member.compression.only_in_large_store();
@@ -303,7 +303,7 @@ impl Options {
 
     /// For Graven's own tests and benchmarks: replaces the disk or the clock. This is not part of the stable API.
     #[doc(hidden)]
-    pub fn member_options(mut self, change: impl FnOnce(&mut local::Options)) -> Options {
+    pub fn member_options(mut self, change: impl FnOnce(&mut member::Options)) -> Options {
         change(&mut self.member);
         self
     }
@@ -325,7 +325,7 @@ impl Options {
     }
 
     /// Validates the options, and converts them.
-    pub(crate) fn for_member(&self) -> Result<local::Options> {
+    pub(crate) fn for_member(&self) -> Result<member::Options> {
         let mut member = self.member.clone();
         member.mode = if self.is_read_only {
             OpenMode::ReadOnly

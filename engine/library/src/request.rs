@@ -8,12 +8,12 @@ use bytes::Bytes;
 use engine::Contents;
 use prost::encoding::message;
 use state::kv::{self, Txn};
-use state::local::{Check, Exclusive, Expired, LocalMember, Pending, Request};
 use state::status::{self, Status};
 
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
+use crate::member::{Check, Exclusive, Expired, LocalMember, Pending, Request};
 use crate::operation::{COMPARE, Operation};
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 

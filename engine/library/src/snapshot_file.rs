@@ -6,10 +6,10 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use state::local::LocalMember;
 use state::snapshot;
 use state::snapshot::SnapshotWriter;
 
+use crate::member::LocalMember;
 use crate::{Error, Result, Revision};
 
 const WRITE_BYTES: usize = 1 << 20;

@@ -1,5 +1,5 @@
 //! The durable store: this crate joins the log (`graven-wal`) and the tree with its history (`graven-engine`). It has
-//! the group commit, the state machine that applies the log's entries, leases, maintenance and the data directory. It
+//! the state machine that applies the log's entries, leases, maintenance and the data directory. It
 //! needs no raft, no async runtime and no network.
 //!
 //! This crate is internal. Programs use the package `graven`, whose front page (`engine/README.md`) follows one put
@@ -12,13 +12,12 @@
 //!   between two groups:   checkpoint the published state --> release the part of the log that the checkpoint has
 //! ```
 //!
-//! [`local`] runs these steps for a store without peers. Read its introduction first: it says what the store
-//! guarantees, and why a crash at any point is harmless. The server puts raft in the place of `local`, and uses the
-//! other modules as they are. So each can open the other's data directory.
+//! The library runs these steps for a store without peers (`engine/library/src/member`). Read that introduction first:
+//! it says what the store guarantees, and why a crash at any point is harmless. The server runs them with raft. Both
+//! use these modules as they are, so each can open the other's data directory.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`local`] | a store without peers: opening and recovery, group commit, the background thread, closing |
 //! | [`apply`] | the deterministic state machine, which applies committed entries to the tree |
 //! | [`maintenance`] | the work between two batches: checkpoints, compaction, defragmentation, scrubbing |
 //! | [`storage`], [`data_dir`] | the directory with its lock and format, and the opening of the log and the database |
@@ -39,7 +38,6 @@ pub mod events;
 pub mod kv;
 pub mod lease;
 pub mod limits;
-pub mod local;
 pub mod maintenance;
 pub mod memory;
 pub mod metrics;

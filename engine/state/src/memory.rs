@@ -13,7 +13,7 @@ pub fn bytes() -> u64 {
 
 /// Like [`bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and the start of a
 /// store asks several times. So the function repeats its result for a part of [`READ_INTERVAL`].
-pub(crate) fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
+pub fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
     let last = Mutex::new((Instant::now(), bytes_now));
     move || {
         // In the child of a `fork`, the lock may be held forever.
@@ -51,7 +51,7 @@ impl MemoryFollower {
     }
 
     /// That limit also follows the index: see [`engine::CheckpointPolicy::dirty_bytes_for_index`].
-    pub(crate) fn with_dirty_index(self) -> MemoryFollower {
+    pub fn with_dirty_index(self) -> MemoryFollower {
         MemoryFollower { keeps_index_dirty: true, ..self }
     }
 

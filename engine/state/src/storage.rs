@@ -9,7 +9,7 @@
 
 #![expect(clippy::result_large_err, reason = "these functions run once, at the start")]
 
-pub(crate) mod unsynced;
+pub mod unsynced;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -241,13 +241,13 @@ impl<'d> Stored<'d> {
     }
 
     /// See [`LogOpener::begin_with`].
-    pub(crate) fn with_log_access(self, log_access: wal::Access) -> Stored<'d> {
+    pub fn with_log_access(self, log_access: wal::Access) -> Stored<'d> {
         Stored { log_access, ..self }
     }
 
     /// For a caller that opens the log before it writes anything, which syncs the log's directory. Locking has synced
     /// `member/` if that holds the log. So only a database that may be new needs further syncs.
-    pub(crate) fn without_repeated_syncs(self) -> Stored<'d> {
+    pub fn without_repeated_syncs(self) -> Stored<'d> {
         let syncs_directories = self.applied.index == 0 || self.data_dir.has_separate_log();
         Stored { syncs_directories, ..self }
     }
@@ -281,7 +281,7 @@ impl<'d> Stored<'d> {
     }
 
     /// Does not open the log first, so the database must have a state or be read-only.
-    pub(crate) fn open_database_unverified(self) -> Result<Store, StorageError> {
+    pub fn open_database_unverified(self) -> Result<Store, StorageError> {
         let data_dir = self.data_dir;
         let path = self.data_dir.engine_file();
         let (OpenFile { file, is_direct }, existing) = match self.existing {

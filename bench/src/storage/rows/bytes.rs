@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use state::local::LocalMember;
+use graven::member::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;

@@ -4,9 +4,9 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use engine::{End, KeyRange, View};
+use graven::member::LocalMember;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use state::local::LocalMember;
 
 use super::read::{page, warm};
 use super::{RowKind, Space};

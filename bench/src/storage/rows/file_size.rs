@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use state::local::LocalMember;
+use graven::member::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;

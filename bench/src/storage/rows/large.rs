@@ -1,6 +1,6 @@
 //! Put latency and memory use with 30 times the data.
 
-use state::local::LocalMember;
+use graven::member::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use engine::ChangeKind;
-use state::local::DeletionPolicy;
 
 use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
 use crate::Revision;
+use crate::member::DeletionPolicy;
 use crate::view::oldest_revision;
 use crate::watch::Hub;
 

@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use state::local::LocalMember;
-
 use crate::Revision;
+use crate::member::LocalMember;
 use crate::view::oldest_revision;
 use crate::watch::Hub;
 use deletions::Deletions;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::End;
-use state::local;
 use state::space::DISK_TOO_FULL;
 use state::space::write_cost::{FirstKeys, WriteCost};
 
 use super::Store;
 use crate::key_range::successor;
 use crate::limits::MAX_QUEUED_CHANGES;
+use crate::member;
 use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, Result, View, reserved};
 
@@ -117,7 +117,7 @@ impl Store {
         }
         match waited {
             // Deletions continue on a full disk. The next piece is rejected if there is no room for it.
-            Ok(()) | Err(local::Error::NoSpace { .. }) => Ok(()),
+            Ok(()) | Err(member::Error::NoSpace { .. }) => Ok(()),
             Err(error) => Err(Error::from_member(error)),
         }
     }

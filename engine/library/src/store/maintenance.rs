@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use state::local;
-
 use super::Store;
+use crate::member;
 use crate::view::oldest_revision;
 use crate::{Error, Result, Revision, snapshot_file};
 
@@ -28,7 +27,7 @@ impl Store {
             return Ok(());
         }
         match self.shared.member.compact(revision) {
-            Ok(()) | Err(local::Error::Compacted) => Ok(()),
+            Ok(()) | Err(member::Error::Compacted) => Ok(()),
             Err(error) => Err(Error::from_member(error)),
         }
     }
@@ -76,7 +75,7 @@ impl Store {
 
 /// Whether the file `path`, which need not exist, is in `member/` or below it. After `chroot`, that directory has
 /// another path than at the opening.
-fn is_inside(path: &Path, member: &local::LocalMember) -> bool {
+fn is_inside(path: &Path, member: &member::LocalMember) -> bool {
     let Ok(path) = std::path::absolute(path) else { return false };
     let Some(parent) = path.parent() else { return false };
     let Ok(parent) = parent.canonicalize() else { return false };

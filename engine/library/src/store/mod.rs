@@ -15,6 +15,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use crate::member::{self, LocalMember, OpenMode, Response};
 use api::etcdserverpb::DeleteRangeResponse;
 use base::files;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
@@ -22,7 +23,6 @@ pub use loader::Loader;
 use prost::Message as _;
 pub use sharing::ReaderProcess;
 use state::data_dir::Ownership;
-use state::local::{self, LocalMember, OpenMode, Response};
 use transaction::{Phase, Sequencer};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
@@ -102,7 +102,7 @@ impl Options {
         let hub = Arc::new(Hub::default());
         let timeout = options.lock_timeout;
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(|error| match error {
-            local::Error::Locked { path, .. } => Error::Locked { path, timeout },
+            member::Error::Locked { path, .. } => Error::Locked { path, timeout },
             error => Error::from_member(error),
         })?;
         if may_write && let Some(wal_dir) = &wal_dir {
@@ -387,7 +387,7 @@ impl Store {
         let _in_flight = self.begin_write(Phase::Direct)?;
         let pending = request.submit(&self.shared.member)?;
         // This thread now commits all queued requests, or waits for the thread that does. The steps are in
-        // `Committer::commit` (`engine/state/src/local/commit.rs`), and `Committer::route` decides whether the
+        // `Committer::commit` (`engine/library/src/member/commit.rs`), and `Committer::route` decides whether the
         // request needs too much memory or disk space.
         pending.wait().map_err(Error::from_member)
     }

@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 
 use state::data_dir::Ownership;
-use state::local::{check_platform, on_own_stack, restore_deadlines};
 use state::snapshot;
 
 use super::Store;
 use crate::file_modes::FileModes;
+use crate::member::{check_platform, on_own_stack, restore_deadlines};
 use crate::{Error, Options, Result, directories};
 
 impl Options {

@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use engine::KeyValueRef;
-use state::local::{Expired, LocalMember};
 
+use crate::member::{Expired, LocalMember};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.

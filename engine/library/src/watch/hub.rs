@@ -6,10 +6,10 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use engine::{Change, ChangeKind, KeyRange};
-use state::local::{self, ChangeSink};
 use state::watch_index::{Index, Registration};
 
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
+use crate::member::{self, ChangeSink};
 use crate::{Error, Revision};
 
 /// A waker runs the program's code, so none is woken or dropped under this lock.
@@ -259,7 +259,7 @@ impl ChangeSink for Hub {
         }
     }
 
-    fn ended(&self, error: &local::Error) {
+    fn ended(&self, error: &member::Error) {
         let mut state = self.lock();
         state.end = Some(Error::from_member(error.clone()));
         let wakers: Vec<_> = state.watchers.iter_mut().filter_map(|watcher| watcher.waker.take()).collect();

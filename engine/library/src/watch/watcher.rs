@@ -8,11 +8,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use state::local::{LocalMember, Parker};
 
 use super::Event;
 use super::hub::{Hub, Next, QueuedChange, Unread, WatchId};
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
+use crate::member::{LocalMember, Parker};
 use crate::view::oldest_revision;
 use crate::{Error, Result, Revision, reserved};
 

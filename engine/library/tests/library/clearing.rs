@@ -52,7 +52,7 @@ impl Measured {
     fn open(options: Options, dir: &TempDir) -> Measured {
         let peak_bytes = Arc::<AtomicUsize>::default();
         let peak = Arc::clone(&peak_bytes);
-        let observe = move |step: &state::local::MaintenanceStep<'_>| {
+        let observe = move |step: &graven::member::MaintenanceStep<'_>| {
             peak.fetch_max(step.changed_bytes, Ordering::Relaxed);
         };
         let options = options.compression(false).memory_bytes(MEMORY_BYTES);

@@ -40,7 +40,7 @@ fn the_paths_of_the_front_page_exist() {
     let spans = FRONT_PAGE.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
     let paths: Vec<_> =
         spans.filter(|span| span.starts_with("engine/") || span.starts_with("wal/")).collect();
-    assert!(paths.contains(&"engine/state/src/local/commit.rs"), "{paths:?}");
+    assert!(paths.contains(&"engine/library/src/member/commit.rs"), "{paths:?}");
     let missing: Vec<_> = paths.into_iter().filter(|path| !root.join(path).exists()).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }

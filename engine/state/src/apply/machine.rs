@@ -198,7 +198,7 @@ impl StateMachine {
         &self.store
     }
 
-    pub(crate) fn lessor(&self) -> &Lessor {
+    pub fn lessor(&self) -> &Lessor {
         &self.lessor
     }
 
@@ -315,12 +315,12 @@ impl StateMachine {
     }
 
     /// Looks up the keys of the next entries together on this thread, which overlaps their cache misses.
-    pub(crate) fn prepare_writes<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) {
+    pub fn prepare_writes<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) {
         self.store.prepare_writes(changed_keys(entries));
     }
 
     /// See [`Store::load_leaves`].
-    pub(crate) fn load_leaves<'e>(&self, entries: impl Iterator<Item = &'e [u8]>) {
+    pub fn load_leaves<'e>(&self, entries: impl Iterator<Item = &'e [u8]>) {
         self.store.load_leaves(changed_keys(entries));
     }
 
@@ -401,12 +401,12 @@ impl StateMachine {
     }
 
     /// Runs a slice of compaction before the batch is published, and returns whether another may follow.
-    pub(crate) fn compact_while_waiting(&mut self) -> Result<bool, engine::Error> {
+    pub fn compact_while_waiting(&mut self) -> Result<bool, engine::Error> {
         self.maintainer.compact_while_waiting(&mut self.store)
     }
 
     /// Lets a maintenance thread take the page faults that the next changes would cause.
-    pub(crate) fn populate_memory(&mut self) {
+    pub fn populate_memory(&mut self) {
         self.maintainer.populate_memory(&mut self.store);
     }
 
@@ -432,33 +432,33 @@ impl StateMachine {
     }
 
     /// Waits for the background write in progress, if there is one.
-    pub(crate) fn finish_background_write(&mut self) -> Result<(), maintenance::Error> {
+    pub fn finish_background_write(&mut self) -> Result<(), maintenance::Error> {
         self.maintainer.finish_write(&mut self.store)
     }
 
     /// For the reserve of the file and for compaction. The caller must not write keys.
-    pub(crate) fn store_for_reserve(&mut self) -> &mut Store {
+    pub fn store_for_reserve(&mut self) -> &mut Store {
         &mut self.store
     }
 
     /// For an exclusive write, which has no entry.
-    pub(crate) fn store_for_exclusive(&mut self) -> &mut Store {
+    pub fn store_for_exclusive(&mut self) -> &mut Store {
         &mut self.store
     }
 
     /// Call it when an exclusive write has removed a lease from the store.
-    pub(crate) fn forget_lease(&mut self, id: i64) {
+    pub fn forget_lease(&mut self, id: i64) {
         self.lessor.revoked(id);
         self.host.lease_revoked();
     }
 
     /// Rejects a write without an entry if an active alarm forbids its operation.
-    pub(crate) fn check_alarms(&self, operation: Operation) -> Result<(), Status> {
+    pub fn check_alarms(&self, operation: Operation) -> Result<(), Status> {
         self.alarms.admit(&Proposal { operation, body: Bytes::new() })
     }
 
     /// Gives free pages back to the file system after the last checkpoint.
-    pub(crate) fn shrink_database(&mut self) -> Result<(), engine::Error> {
+    pub fn shrink_database(&mut self) -> Result<(), engine::Error> {
         self.store.shrink_file()
     }
 

@@ -8,7 +8,7 @@ pub(super) fn parse(json: &[u8]) -> Option<RawJson<'_>> {
 }
 
 /// A field of an object. `None` if the JSON is invalid, or if the field is missing or has another type.
-pub(crate) fn field<T>(json: &[u8], name: &str) -> Option<T>
+pub fn field<T>(json: &[u8], name: &str) -> Option<T>
 where
     T: for<'text, 'raw> TryFrom<RawJsonValue<'text, 'raw>>,
 {

@@ -4,7 +4,7 @@
 mod changes;
 mod corruption;
 mod etcd_release;
-pub(crate) mod json;
+pub mod json;
 mod learner_limits;
 mod members;
 mod options;

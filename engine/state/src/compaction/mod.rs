@@ -9,7 +9,7 @@
 //!  revision 500   every 5 min, at the current revision minus 500
 //! ```
 //!
-//! This module has only the rules. The caller supplies the time and the revision, and proposes: `local/tasks.rs` in the
+//! This module has only the rules. The caller supplies the time and the revision, and proposes: `member/tasks.rs` in the
 //! library, and `server/src/tasks/auto_compaction.rs` in the server.
 
 mod periodic;

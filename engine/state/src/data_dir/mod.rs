@@ -66,7 +66,7 @@ pub use error::DataDirError;
 use error::{failed, not_locked};
 use format::{check_format, earlier_writers};
 pub use owner::{ID_FILE, Ownership};
-pub(crate) use read_only::Writers;
+pub use read_only::Writers;
 use tracing::warn;
 use wal::{Directory, Unavailable};
 
@@ -183,7 +183,7 @@ impl DataDir {
 
     /// For a process with many stores: keeps fewer descriptors, and gives the log's files `file_mode`. New files get the
     /// owner of their directory.
-    pub(crate) fn for_library(mut self, file_mode: Option<u32>) -> Result<Self, DataDirError> {
+    pub fn for_library(mut self, file_mode: Option<u32>) -> Result<Self, DataDirError> {
         if self.has_witness_format()? {
             let why = "its member has a witness; remove the witness first (gravenctl witness remove). If the \
                        member was just forced, run it for a few seconds";
@@ -198,13 +198,13 @@ impl DataDir {
     }
 
     /// See [`Directory::tolerate_lost_permissions`].
-    pub(crate) fn tolerate_lost_permissions(&self) {
+    pub fn tolerate_lost_permissions(&self) {
         self.member.tolerate_lost_permissions();
         self.wal.tolerate_lost_permissions();
     }
 
     /// Why the log could not reach one of its files, if that has happened from `since` on.
-    pub(crate) fn log_unavailable_since(&self, since: Instant) -> Option<Unavailable> {
+    pub fn log_unavailable_since(&self, since: Instant) -> Option<Unavailable> {
         self.wal.unavailable_since(since)
     }
 

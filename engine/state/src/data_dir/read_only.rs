@@ -14,7 +14,7 @@ use super::{DataDir, DataDirError, check_contents, failed, log_path};
 
 /// Which writers a read-only process keeps out. `shared.rs` has the locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Writers {
+pub enum Writers {
     All,
     /// Those that do not share the directory with readers.
     NotSharing,
@@ -22,7 +22,7 @@ pub(crate) enum Writers {
 
 impl DataDir {
     /// The directory must have a log. The caller must not call the methods that write.
-    pub(crate) fn open_read_only(
+    pub fn open_read_only(
         path: &Path,
         wal_dir: Option<&Path>,
         excluded: Writers,

@@ -24,7 +24,7 @@ use super::{DataDir, DataDirError, failed};
 
 impl DataDir {
     /// Like [`DataDir::open_on`], for a sharing writer. It must call [`DataDir::admit_readers`] once it is open.
-    pub(crate) fn open_shared(
+    pub fn open_shared(
         disk: Arc<dyn Disk>,
         path: &Path,
         wal_dir: Option<&Path>,
@@ -41,7 +41,7 @@ impl DataDir {
     }
 
     /// Shares the marker that this process has created, if any.
-    pub(crate) fn admit_readers(&self) -> Result<(), DataDirError> {
+    pub fn admit_readers(&self) -> Result<(), DataDirError> {
         let Some(marker) = self.created_marker.get() else { return Ok(()) };
         lock_shared(&self.path, &files::marker(&self.path), marker)
     }

@@ -18,7 +18,7 @@ pub fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, us
 
 /// With a range, every key in it must match. A missing key has 0 for all numbers, and fails any value compare. A key
 /// counts as missing unless `exists` is true for its head.
-pub(crate) fn succeeds_among(
+pub fn succeeds_among(
     view: Contents<'_>,
     compare: &Compare,
     exists: impl Fn(&Head) -> Result<bool, engine::Error>,

@@ -50,7 +50,7 @@ mod tests;
 pub use allowance::{Allowance, max_message_bytes};
 pub use canonical::Canonical;
 pub use compare::all_succeed;
-pub(crate) use compare::succeeds_among;
+pub use compare::succeeds_among;
 pub use describe::{Describe, describe};
 pub use failure::Failure;
 pub use flat_txn::{Op, Txn};

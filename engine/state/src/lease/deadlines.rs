@@ -14,7 +14,7 @@ use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
 use expired::Expired;
-pub(crate) use library::ExactCheckpoint;
+pub use library::ExactCheckpoint;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
 use super::map::LeaseMap;

@@ -2,7 +2,7 @@
 //!
 //! The *lease clock* of a store counts the time for which its leases have aged. A lease checkpoint of the library has a
 //! reading of that clock, and each lease's deadline on it. So one later reading updates the remaining time of all
-//! leases. `local/leases/clock.rs` decides whether a stored reading can be trusted.
+//! leases. `member/leases/clock.rs` decides whether a stored reading can be trusted.
 //!
 //! A deadline is stored only together with a remaining TTL, and the next checkpoint of its lease replaces both. Every
 //! release clears the remaining TTL before it acknowledges a renewal, so no deadline outlives a renewal.
@@ -18,22 +18,22 @@ pub const CLOCK_KEY: &[u8] = b"lease_clock";
 
 /// The lease clock, the wall clock and the boot clock at one moment. 0.5.0 has only the first four fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClockReading {
+pub struct ClockReading {
     /// Identifies the lease clock: the term in which it was started. It is never 0.
-    pub(crate) clock_id: u64,
-    pub(crate) elapsed_micros: u64,
+    pub clock_id: u64,
+    pub elapsed_micros: u64,
     /// The latest of the wall times, since the Unix epoch.
-    pub(crate) wall_micros: u64,
+    pub wall_micros: u64,
     /// The term of the entry. Apply sets it.
-    pub(crate) term: u64,
+    pub term: u64,
     /// Identifies the boot clock. It is 0 if that is unknown.
-    pub(crate) boot_id: u64,
-    pub(crate) boot_micros: u64,
-    /// See `local/leases/wall_times.rs`.
-    pub(crate) exact_wall_micros: Vec<u64>,
-    pub(crate) min_wall_micros: Vec<u64>,
+    pub boot_id: u64,
+    pub boot_micros: u64,
+    /// See `member/leases/wall_times.rs`.
+    pub exact_wall_micros: Vec<u64>,
+    pub min_wall_micros: Vec<u64>,
     /// The lease clock continues after this reading: the store is open, or its leases age while it is closed.
-    pub(crate) is_running: bool,
+    pub is_running: bool,
 }
 
 api::message!(ClockReading {
@@ -50,26 +50,26 @@ api::message!(ClockReading {
 
 /// Further fields of a `LeaseCheckpointRequest`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ExactTimes {
-    pub(crate) reading: Option<ClockReading>,
+pub struct ExactTimes {
+    pub reading: Option<ClockReading>,
     /// One for each checkpoint of the request, on the lease clock.
-    pub(crate) deadlines_micros: Vec<u64>,
+    pub deadlines_micros: Vec<u64>,
 }
 
 api::message!(ExactTimes { 20001 => reading: optional message, 20002 => deadlines_micros: packed uint64 });
 
 /// Further fields of a lease's record. A record without them has the clock id 0.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ExactDeadline {
-    pub(crate) clock_id: u64,
-    pub(crate) micros: u64,
+pub struct ExactDeadline {
+    pub clock_id: u64,
+    pub micros: u64,
 }
 
 api::message!(ExactDeadline { 20001 => clock_id: uint64, 20002 => micros: uint64 });
 
 impl ExactTimes {
     /// The deadline of the request's checkpoint at `index`.
-    pub(crate) fn deadline(&self, index: usize) -> Option<ExactDeadline> {
+    pub fn deadline(&self, index: usize) -> Option<ExactDeadline> {
         let clock_id = self.reading.as_ref()?.clock_id;
         let micros = *self.deadlines_micros.get(index)?;
         Some(ExactDeadline { clock_id, micros })
@@ -78,27 +78,27 @@ impl ExactTimes {
 
 impl ClockReading {
     /// The last one that was applied.
-    pub(crate) fn stored(contents: Contents<'_>) -> Result<Option<ClockReading>, engine::Error> {
+    pub fn stored(contents: Contents<'_>) -> Result<Option<ClockReading>, engine::Error> {
         let stored = contents.system_get(SystemBucket::Meta, CLOCK_KEY)?;
         let reading = stored.and_then(|stored| ClockReading::decode(stored).ok());
         Ok(reading.filter(|reading| reading.clock_id != 0))
     }
 
     /// The time from this reading until a deadline on its clock.
-    pub(crate) fn time_until(&self, deadline_micros: u64) -> Duration {
+    pub fn time_until(&self, deadline_micros: u64) -> Duration {
         Duration::from_micros(deadline_micros.saturating_sub(self.elapsed_micros))
     }
 }
 
 impl ExactDeadline {
     /// The deadline in a lease's record, if it has one on this clock.
-    pub(crate) fn micros_in(record: &[u8], clock_id: u64) -> Option<u64> {
+    pub fn micros_in(record: &[u8], clock_id: u64) -> Option<u64> {
         let deadline = ExactDeadline::decode(record).ok()?;
         (deadline.clock_id == clock_id).then_some(deadline.micros)
     }
 
     /// The record of a lease with this deadline.
-    pub(crate) fn record_of(self, lease: leasepb::Lease) -> Vec<u8> {
+    pub fn record_of(self, lease: leasepb::Lease) -> Vec<u8> {
         // Two encoded messages in a row are one message with the fields of both.
         let mut record = lease.encode_to_vec();
         self.encode_raw(&mut record);

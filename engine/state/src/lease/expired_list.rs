@@ -5,31 +5,31 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 /// A list that only grows. A clone shares the memory, and keeps the leases that the list had then.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ExpiredList {
+pub struct ExpiredList {
     /// The position of each lease.
     positions: Arc<RwLock<BTreeMap<i64, usize>>>,
     len: usize,
 }
 
 impl ExpiredList {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub(crate) fn contains(&self, id: i64) -> bool {
+    pub fn contains(&self, id: i64) -> bool {
         !self.is_empty() && self.positions().get(&id).is_some_and(|position| *position < self.len)
     }
 
-    pub(crate) fn ids(&self) -> Vec<i64> {
+    pub fn ids(&self) -> Vec<i64> {
         self.positions().iter().filter(|(_, position)| **position < self.len).map(|(id, _)| *id).collect()
     }
 
     /// True only if both have the same leases.
-    pub(crate) fn is_same(&self, other: &ExpiredList) -> bool {
+    pub fn is_same(&self, other: &ExpiredList) -> bool {
         Arc::ptr_eq(&self.positions, &other.positions) && self.len == other.len
     }
 

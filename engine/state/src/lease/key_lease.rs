@@ -1,14 +1,14 @@
 //! The ids of *key leases*. The library grants one for each put with a TTL, and it ends when it has no key.
 //!
 //! Until such a put is committed, it has a *provisional* id that holds only its TTL. So batches, transactions and
-//! loaders keep it like any put with a lease. `local/commit/key_leases.rs` replaces that id, so it is never stored.
+//! loaders keep it like any put with a lease. `member/commit/key_leases.rs` replaces that id, so it is never stored.
 
 use std::ops::RangeInclusive;
 
 use super::MAX_TTL_SECONDS;
 
 /// The prefix shows, also after the next opening, that a lease was granted for one key. It is "tt" in ASCII.
-pub(crate) const KEY_LEASE_IDS: RangeInclusive<i64> = 0x7474_0000_0000_0000..=0x7474_ffff_ffff_ffff;
+pub const KEY_LEASE_IDS: RangeInclusive<i64> = 0x7474_0000_0000_0000..=0x7474_ffff_ffff_ffff;
 
 /// The provisional id of the TTL 0. Its encoding is as long as that of a key lease's id.
 const FIRST_PROVISIONAL_ID: i64 = 0x7475_746c_0000_0000;
@@ -21,7 +21,7 @@ pub fn provisional_lease(ttl_seconds: i64) -> i64 {
 
 /// The TTL in seconds, if the id is provisional.
 #[inline]
-pub(crate) fn provisional_ttl(id: i64) -> Option<i64> {
+pub fn provisional_ttl(id: i64) -> Option<i64> {
     let is_provisional = (FIRST_PROVISIONAL_ID..=FIRST_PROVISIONAL_ID + MAX_TTL_SECONDS).contains(&id);
     is_provisional.then(|| id - FIRST_PROVISIONAL_ID)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug)]
@@ -14,13 +14,13 @@ pub(super) struct LeaseMap<T> {
 /// Counts the visited leases, but only in tests.
 #[derive(Debug, Default)]
 struct Steps {
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     count: AtomicU64,
 }
 
 impl Steps {
     fn add_one(&self) {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -70,7 +70,7 @@ impl<T> LeaseMap<T> {
         self.leases.values_mut().inspect(|_| steps.add_one())
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn steps(&self) -> u64 {
         self.steps.count.load(Ordering::Relaxed)
     }

@@ -9,7 +9,7 @@
 //! the loss never shortens it. The library also stores exact deadlines (`exact.rs`), on a schedule (`schedule.rs`).
 //!
 //! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
-//! `local/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
+//! `member/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
 //! `server/src/tasks/lease_expiry.rs`.
 
 mod checkpoint;
@@ -26,21 +26,21 @@ mod schedule;
 use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
-pub(crate) use deadlines::ExactCheckpoint;
+pub use deadlines::ExactCheckpoint;
 pub use deadlines::Renewal;
 pub use exact::CLOCK_KEY;
-pub(crate) use exact::{ClockReading, ExactDeadline, ExactTimes};
-pub(crate) use expired_list::ExpiredList;
+pub use exact::{ClockReading, ExactDeadline, ExactTimes};
+pub use expired_list::ExpiredList;
 pub use grant::{Grant, min_ttl_seconds};
 pub use key_lease::provisional_lease;
-pub(crate) use key_lease::{KEY_LEASE_IDS, provisional_ttl};
+pub use key_lease::{KEY_LEASE_IDS, provisional_ttl};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
 
 /// The maximum TTL in seconds: 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 
-pub(crate) fn seconds_rounded_up(duration: Duration) -> i64 {
+pub fn seconds_rounded_up(duration: Duration) -> i64 {
     let whole_seconds = duration.as_secs().cast_signed();
     if duration.subsec_nanos() > 0 { whole_seconds + 1 } else { whole_seconds }
 }

@@ -260,7 +260,7 @@ impl Background {
 }
 
 /// Runs the jobs, and scrubs while there is none.
-pub(crate) struct Worker {
+pub struct Worker {
     work: Receiver<Submitted>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
@@ -272,7 +272,7 @@ pub(crate) struct Worker {
 
 /// The result of [`Worker::run_one`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Worked {
+pub enum Worked {
     /// It has taken a job, or has a result for the maintainer.
     Progress,
     /// There was no job. It may have scrubbed a slice.
@@ -282,12 +282,12 @@ pub(crate) enum Worked {
 }
 
 impl Worker {
-    pub(crate) fn time_to_next_scrub(&self) -> Option<Duration> {
+    pub fn time_to_next_scrub(&self) -> Option<Duration> {
         self.scrubber.as_deref().map(Scrubber::wait)
     }
 
     /// Runs a job that arrives within `timeout`, or else a slice of scrubbing that is due.
-    pub(crate) fn run_one(&mut self, timeout: Duration) -> Worked {
+    pub fn run_one(&mut self, timeout: Duration) -> Worked {
         if let Some(write) = &self.fallback_write {
             write();
         }

@@ -67,7 +67,7 @@ pub struct Maintainer {
     /// A caller waits until the pending compaction has removed its records.
     is_compaction_awaited: bool,
     /// A thread of the library waits for a compaction, a checkpoint or a defragmentation.
-    pub(crate) has_waiting_caller: bool,
+    pub has_waiting_caller: bool,
     requests: Requests,
     /// As of the last step: the time until awaited work changes to full speed, which needs another step.
     full_speed_in: Option<Duration>,
@@ -106,7 +106,7 @@ impl Maintainer {
 
     /// The first write starts the writer thread, which calls `wake` after each one. The caller runs the worker,
     /// which also writes while that thread cannot start.
-    pub(crate) fn with_worker(
+    pub fn with_worker(
         options: Options,
         clock: Clock,
         observer: Arc<dyn Observer>,
@@ -181,7 +181,7 @@ impl Maintainer {
     }
 
     /// See [`engine::Maintainer::shrink`].
-    pub(crate) fn shrink(&mut self) {
+    pub fn shrink(&mut self) {
         self.engine.shrink();
     }
 
@@ -191,7 +191,7 @@ impl Maintainer {
     }
 
     /// Like [`Maintainer::is_defragmenting`], but one that only shrinks does not count.
-    pub(crate) fn is_defragmenting_on_request(&self) -> bool {
+    pub fn is_defragmenting_on_request(&self) -> bool {
         self.erasure.is_running()
     }
 
@@ -258,7 +258,7 @@ impl Maintainer {
     }
 
     /// See [`engine::Maintainer::time_to_next_step`]. A held checkpoint needs a write of the log at once.
-    pub(crate) fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
+    pub fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
         if self.holds_checkpoint() {
             Some(Duration::ZERO)
         } else {
@@ -280,14 +280,14 @@ impl Maintainer {
     }
 
     /// See [`engine::Maintainer::memory_read_ahead`].
-    pub(crate) fn populate_memory(&mut self, store: &mut Store) {
+    pub fn populate_memory(&mut self, store: &mut Store) {
         if let Some(ahead) = self.engine.memory_read_ahead(store) {
             self.background.read_ahead(ahead, store.reader());
         }
     }
 
     /// See [`engine::Maintainer::compact_while_waiting`].
-    pub(crate) fn compact_while_waiting(&mut self, store: &mut Store) -> Result<bool, engine::Error> {
+    pub fn compact_while_waiting(&mut self, store: &mut Store) -> Result<bool, engine::Error> {
         Ok(!self.is_hashing() && self.engine.compact_while_waiting(store, &mut || (self.clock)())?)
     }
 

@@ -38,9 +38,11 @@ mod replay_size;
 mod requests;
 mod scrub;
 mod scrub_rate;
+#[cfg(test)]
+mod tests;
 
 pub use background::urgent_cpu_time;
-pub(crate) use background::{Worked, Worker};
+pub use background::{Worked, Worker};
 pub use engine::CheckpointPolicy;
 pub use erasure::ErasureFailure;
 pub use error::Error;

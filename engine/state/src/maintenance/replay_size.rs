@@ -1,6 +1,6 @@
 //! The memory that another process needs to read a shared store.
 //!
-//! Such a reader applies the entries after the last checkpoint in its own memory (`local/follower.rs`). It can neither
+//! Such a reader applies the entries after the last checkpoint in its own memory (`member/follower.rs`). It can neither
 //! store them nor ask for a checkpoint, so the writer keeps them few.
 
 use std::collections::VecDeque;

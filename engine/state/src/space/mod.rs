@@ -53,7 +53,7 @@
 //! | | reserve | what even a request that frees space leaves | code |
 //! |---|---|---|---|
 //! | server | an eighth of a segment | a 64th of a segment, for raft's own records | `replication/src/storage/space.rs` |
-//! | library | an eighth of the current segment | 4 KiB, to record the release of segments | `local/log.rs` |
+//! | library | an eighth of the current segment | 4 KiB, to record the release of segments | `member/log.rs` |
 //!
 //! Small segments reserve a larger share. A checkpoint lets the log reuse its older segments, so a deletion that finds
 //! the library's log full waits for one. If the database cannot be written for lack of space, the log removes its spare
@@ -64,10 +64,10 @@
 //!
 //! | question | answered by | the server asks in | the library asks in |
 //! |---|---|---|---|
-//! | What does a write cost? | `write_cost` | `services/kv.rs` | `local/commit/route.rs` |
-//! | Does a deletion fit? | `range_deletions`; in the library `waiting_deletion` | `services/kv.rs` | `local/commit/route.rs` |
-//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `local/commit/admission.rs`, `route.rs` |
-//! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `local/commit/admission.rs` |
+//! | What does a write cost? | `write_cost` | `services/kv.rs` | `member/commit/route.rs` |
+//! | Does a deletion fit? | `range_deletions`; in the library `waiting_deletion` | `services/kv.rs` | `member/commit/route.rs` |
+//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `member/commit/admission.rs`, `route.rs` |
+//! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `member/commit/admission.rs` |
 //! | Has a quorum room? | the followers' reports of their room | `raft_core/quorum_space.rs` | |
 //!
 //! A leader appends an entry that needs space only if a quorum has room for it, so a quorum always keeps its reserve. A
@@ -98,4 +98,4 @@ pub mod write_cost;
 
 pub(crate) use database::DatabaseSpace;
 pub use range_deletions::{DISK_TOO_FULL, Deletions};
-pub(crate) use waiting_deletion::{Decision, WaitingDeletion};
+pub use waiting_deletion::{Decision, WaitingDeletion};

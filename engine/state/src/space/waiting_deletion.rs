@@ -19,7 +19,7 @@ const MAX_CHECKPOINTS: usize = 256;
 const PINNED_FACTOR: u64 = 4;
 
 /// What to do with a write that deletes keys.
-pub(crate) enum Decision {
+pub enum Decision {
     Accept,
     /// Write a checkpoint, and ask again.
     Checkpoint,
@@ -30,7 +30,7 @@ pub(crate) enum Decision {
 }
 
 /// A write without puts, while it waits for room.
-pub(crate) struct WaitingDeletion {
+pub struct WaitingDeletion {
     cost: WriteCost,
     /// No checkpoint helps a write that exceeds it.
     bound: WriteCost,
@@ -44,12 +44,12 @@ pub(crate) struct WaitingDeletion {
 impl WaitingDeletion {
     /// The deletion room that deletions of this cost require.
     #[inline]
-    pub(crate) fn needed_room(disk_bytes: u64) -> u64 {
+    pub fn needed_room(disk_bytes: u64) -> u64 {
         ROOM_DIVISOR * disk_bytes
     }
 
     /// `cost` is counted up to `bound`.
-    pub(crate) fn new<'a>(
+    pub fn new<'a>(
         contents: Contents<'_>,
         changes: impl Iterator<Item = KeyChange<'a>>,
         cost: WriteCost,
@@ -77,7 +77,7 @@ impl WaitingDeletion {
 
     /// All earlier entries must be applied and published. If a checkpoint was not enough, this continues a compaction, so
     /// that the next one frees more.
-    pub(crate) fn decide(&mut self, store: &mut Store) -> Result<Decision, engine::Error> {
+    pub fn decide(&mut self, store: &mut Store) -> Result<Decision, engine::Error> {
         if self.cost.exceeds(self.bound) && !self.is_smallest() {
             return self.reject(store);
         }

@@ -28,7 +28,7 @@ fn failed(action: &'static str, data_dir: &DataDir) -> impl FnOnce(io::Error) ->
 }
 
 /// `None` if there is no such file.
-pub(crate) fn read(data_dir: &DataDir) -> Result<Option<Bytes>, StorageError> {
+pub fn read(data_dir: &DataDir) -> Result<Option<Bytes>, StorageError> {
     let locked = data_dir.locked(&path(data_dir))?;
     match fs::read(&locked) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -73,7 +73,7 @@ pub(super) fn remove(data_dir: &DataDir) -> Result<(), StorageError> {
 }
 
 /// Writes the file.
-pub(crate) struct UnsyncedFile {
+pub struct UnsyncedFile {
     data_dir: Arc<DataDir>,
     mode: Option<u32>,
     /// Opened by the first write, and closed while the store is idle.
@@ -84,13 +84,13 @@ pub(crate) struct UnsyncedFile {
 }
 
 impl UnsyncedFile {
-    pub(crate) fn new(data_dir: Arc<DataDir>, mode: Option<u32>) -> UnsyncedFile {
+    pub fn new(data_dir: Arc<DataDir>, mode: Option<u32>) -> UnsyncedFile {
         UnsyncedFile { data_dir, mode, file: None, copied_entries: 0, buffer: Vec::new() }
     }
 
     /// Adds those of the next append's entries that the file lacks, with one write. After an error the caller must
     /// append them all, and call [`UnsyncedFile::clear`].
-    pub(crate) fn write(&mut self, log: &wal::Wal, entries: &[wal::Entry], vote: u64) -> io::Result<()> {
+    pub fn write(&mut self, log: &wal::Wal, entries: &[wal::Entry], vote: u64) -> io::Result<()> {
         if entries.len() == self.copied_entries {
             return Ok(());
         }
@@ -121,7 +121,7 @@ impl UnsyncedFile {
     }
 
     /// Empties the file. The log must have all entries.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         if self.copied_entries == 0 {
             return;
         }
@@ -135,14 +135,14 @@ impl UnsyncedFile {
         }
     }
 
-    pub(crate) fn close_if_empty(&mut self) {
+    pub fn close_if_empty(&mut self) {
         if self.copied_entries == 0 {
             self.file = None;
         }
     }
 
     /// Removes the file. The log must have all entries. If this fails, the next opening removes it.
-    pub(crate) fn remove(self) {
+    pub fn remove(self) {
         let _ = self.data_dir.member().remove_file(&path(&self.data_dir));
     }
 }

@@ -62,12 +62,12 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
     // itself.
     let database = dir.database.clone();
     drop(dir);
-    let erased_log = has_log.then(|| state::local::erase_log(data_dir, wal_dir));
+    let erased_log = has_log.then(|| graven::member::erase_log(data_dir, wal_dir));
     for dir in [&files::member(data_dir), &log_dir].into_iter().filter(|_| has_log) {
         give_to_owner(dir, &database).map_err(|error| path_error(dir, &error))?;
     }
     if let Some(Err(error)) = &erased_log
-        && !matches!(error, state::local::Error::NoSpace { .. } | state::local::Error::Io { .. })
+        && !matches!(error, graven::member::Error::NoSpace { .. } | graven::member::Error::Io { .. })
     {
         return Err(error.to_string());
     }

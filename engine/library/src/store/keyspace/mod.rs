@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::End;
-use state::local::LocalMember;
 
 use super::Store;
+use crate::member::LocalMember;
 use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher};
 pub use batch::BatchKeyspace;
 pub use transaction::TransactionKeyspace;

@@ -10,10 +10,10 @@ mod buffer;
 
 use std::time::Duration;
 
-use state::local;
 use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
+use crate::member;
 use crate::request::check_size;
 use crate::type_record::TypeRecords;
 use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision};
@@ -63,7 +63,7 @@ pub struct Loader {
 }
 
 /// Writes wait at half of the memory limit, but a batch that has begun is applied whole. It gets a further quarter.
-pub(super) fn batch_memory_bytes(options: &local::Options) -> usize {
+pub(super) fn batch_memory_bytes(options: &member::Options) -> usize {
     let writes_wait_at = options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX));
     writes_wait_at / 2
 }

@@ -3,8 +3,7 @@
 //! Each has the condition that the records of its tables are as they were just read. So a write that has waited for a
 //! migration fails, and of two first puts with different types only one succeeds.
 
-use state::local::Response;
-
+use crate::member::Response;
 use crate::operation::Operation;
 use crate::request::ValidRequest;
 use crate::type_record::{TypeRecord, TypeRecords};

@@ -8,12 +8,12 @@
 
 use api::mvccpb::KeyValue;
 use prost::Message as _;
-use state::local;
 
 use super::cursor::Cursors;
 use super::sorted_files::SortedFiles;
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
+use crate::member;
 use crate::{Error, Result};
 
 /// The tree gets the puts in parts of this size. Another thread writes the history of one part during the next.
@@ -96,7 +96,7 @@ fn decode(change: engine::StoredChange<'_>) -> Result<KeyValue, engine::Error> {
     })
 }
 
-fn writer_of(mode: &mut Mode) -> &mut local::Exclusive {
+fn writer_of(mode: &mut Mode) -> &mut member::Exclusive {
     let Mode::Exclusive(ownership) = mode else {
         unreachable!("only an exclusive transaction changes the tree")
     };

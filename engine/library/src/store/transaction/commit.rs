@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutants::fault;
-use state::local;
 
 use super::owner::{EndsWith, OwningThread};
 use super::pending::{Outcome, Pending};
@@ -15,6 +14,7 @@ use super::phases::{InFlight, Phase, Phases};
 use super::reads::Reads;
 use super::turns::{Turn, Turns};
 use super::{Mode, State, Transaction, exclusive_commit};
+use crate::member;
 use crate::request::ValidRequest;
 use crate::store::Store;
 use crate::{Batch, Condition, Error, Result, Revision};
@@ -43,7 +43,7 @@ struct InClosure;
 /// The batch of a transaction, from its place in the queue to its outcome.
 struct Submitted<'s> {
     /// `None` once `outcome` is set.
-    queued: Option<local::Pending<'s>>,
+    queued: Option<member::Pending<'s>>,
     outcome: Outcome,
     batch: Batch,
 }

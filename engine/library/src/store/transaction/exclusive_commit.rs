@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
-use state::local::KeyWriter;
 
 use super::range_set::half_open;
 use super::sorted_files::{Change, Merge};
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
+use crate::member::KeyWriter;
 use crate::request::ValidRequest;
 use crate::{Error, Result, Revision};
 

@@ -8,9 +8,8 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use state::local;
-
 use super::Phase;
+use crate::member;
 use crate::store::Store;
 use crate::{Error, Result};
 
@@ -47,7 +46,7 @@ pub(super) enum EndsWith {
 /// The sole right to write to a store.
 pub(super) struct Ownership {
     // Declared first, so that it ends before the guard's clone of the store, which may be the last one.
-    pub(super) writer: local::Exclusive,
+    pub(super) writer: member::Exclusive,
     pub(super) guard: OwnerGuard,
 }
 
@@ -119,7 +118,7 @@ impl Ownership {
     }
 
     /// Lets the other writes continue after `commit` has returned.
-    pub(super) fn end<T>(self, commit: impl FnOnce(local::Exclusive) -> T) -> T {
+    pub(super) fn end<T>(self, commit: impl FnOnce(member::Exclusive) -> T) -> T {
         let result = commit(self.writer);
         drop(self.guard);
         result

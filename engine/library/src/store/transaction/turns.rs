@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use state::local::Parker;
+use crate::member::Parker;
 
 /// The turns that other threads may take ahead of the first waiting one.
 const MAX_OVERTAKES: u32 = 32;

@@ -5,11 +5,11 @@ use std::ops::Bound;
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, Scope};
 
+use graven::member::{Check, Request};
 use graven::{Error, LeaseId, Result, Store, Transaction};
 use harness::test_support::wait_until;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use state::local::{Check, Request};
 
 use super::naive::{Key, Range, Record, Write};
 use super::transactions::write_to;

@@ -17,11 +17,11 @@ const MAX_REVOKE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// What the library stores for a lease.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ExactCheckpoint {
-    pub(crate) id: i64,
+pub struct ExactCheckpoint {
+    pub id: i64,
     /// For a server or an earlier release. It is never 0.
-    pub(crate) remaining_ttl: i64,
-    pub(crate) deadline: Instant,
+    pub remaining_ttl: i64,
+    pub deadline: Instant,
 }
 
 impl Lease {
@@ -126,7 +126,7 @@ impl Deadlines {
         self.leases.ids(range).next_back()
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(in crate::lease) fn steps(&self) -> u64 {
         self.leases.steps()
     }

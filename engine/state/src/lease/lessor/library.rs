@@ -10,7 +10,7 @@ use crate::lease::{ExactCheckpoint, ExpiredList};
 
 /// Readers need to hide no key before this time. It is in nanoseconds, and may be too early.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FirstDeadline(pub(super) u64);
+pub struct FirstDeadline(pub(super) u64);
 
 impl FirstDeadline {
     pub(super) const NONE: FirstDeadline = FirstDeadline(u64::MAX);
@@ -21,18 +21,18 @@ impl FirstDeadline {
 impl Lessor {
     /// Takes no lock.
     #[inline]
-    pub(crate) fn first_deadline(&self) -> FirstDeadline {
+    pub fn first_deadline(&self) -> FirstDeadline {
         FirstDeadline(self.first_deadline.load(Ordering::Acquire))
     }
 
     /// Without leases it does not read the clock.
     #[inline]
-    pub(crate) fn has_passed(&self, deadline: FirstDeadline) -> bool {
+    pub fn has_passed(&self, deadline: FirstDeadline) -> bool {
         deadline != FirstDeadline::NONE && self.nanos_at(self.now()) >= deadline.0
     }
 
     /// Returns the leases that have expired by now, if any. The list does not change while `read` runs.
-    pub(crate) fn with_expired<T>(&self, read: impl FnOnce() -> T) -> (T, Option<ExpiredList>) {
+    pub fn with_expired<T>(&self, read: impl FnOnce() -> T) -> (T, Option<ExpiredList>) {
         let finish = |deadlines: &Deadlines| {
             self.update_first_deadline(deadlines);
             (read(), deadlines.expired_list().cloned())
@@ -50,7 +50,7 @@ impl Lessor {
 
     /// Call it when all applied entries are published.
     #[inline]
-    pub(crate) fn published(&self) {
+    pub fn published(&self) {
         if self.first_deadline() == FirstDeadline::PASSED {
             let mut deadlines = self.deadlines_mut();
             deadlines.forget_revoked();
@@ -79,71 +79,71 @@ impl Lessor {
 
 impl Lessor {
     /// Like [`Lessor::promote`], but adds no time: without peers, no renewal has waited for an election.
-    pub(crate) fn resume(&self, term: u64, exact: &[(i64, Duration)], now: Instant) {
+    pub fn resume(&self, term: u64, exact: &[(i64, Duration)], now: Instant) {
         let mut deadlines = self.deadlines_mut();
         deadlines.resume(term, exact, now);
         self.update_first_deadline(&deadlines);
     }
 
-    pub(crate) fn deadline(&self, id: i64) -> Option<Instant> {
+    pub fn deadline(&self, id: i64) -> Option<Instant> {
         self.deadlines().deadline(id)
     }
 
-    pub(crate) fn shorten(&self, id: i64, deadline: Instant) {
+    pub fn shorten(&self, id: i64, deadline: Instant) {
         let mut deadlines = self.deadlines_mut();
         deadlines.shorten(id, deadline);
         self.update_first_deadline(&deadlines);
     }
 
     /// Returns at most `limit` expired leases, which the caller revokes at once.
-    pub(crate) fn take_expired(&self, limit: usize) -> Vec<i64> {
+    pub fn take_expired(&self, limit: usize) -> Vec<i64> {
         let now = self.now();
         self.deadlines_mut().expired(limit, now)
     }
 
-    pub(crate) fn due_checkpoints(&self, limit: usize) -> Vec<i64> {
+    pub fn due_checkpoints(&self, limit: usize) -> Vec<i64> {
         let now = self.now();
         self.deadlines_mut().due_checkpoints(limit, now)
     }
 
-    pub(crate) fn next_checkpoint(&self, last: Instant) -> Option<Instant> {
+    pub fn next_checkpoint(&self, last: Instant) -> Option<Instant> {
         self.deadlines().next_checkpoint(last)
     }
 
-    pub(crate) fn without_exact_deadline(&self) -> Vec<i64> {
+    pub fn without_exact_deadline(&self) -> Vec<i64> {
         self.deadlines().without_exact_deadline()
     }
 
     /// Propose the checkpoints before any later renewal does, and then call [`Lessor::end_checkpoints`].
-    pub(crate) fn begin_exact_checkpoints(&self, ids: &[i64]) -> Vec<ExactCheckpoint> {
+    pub fn begin_exact_checkpoints(&self, ids: &[i64]) -> Vec<ExactCheckpoint> {
         let now = self.now();
         let mut deadlines = self.deadlines_mut();
         ids.iter().filter_map(|&id| deadlines.begin_exact_checkpoint(id, now)).collect()
     }
 
     /// Whether a lease has been waiting for its revocation for longer than `delay`.
-    pub(crate) fn is_behind(&self, delay: Duration) -> bool {
+    pub fn is_behind(&self, delay: Duration) -> bool {
         let next = self.deadlines().next_check();
         next.is_some_and(|at| at + delay < self.now())
     }
 
     /// Call it when the revocation of an expired lease has failed.
-    pub(crate) fn delay_retry(&self, id: i64, proposed_at: Instant) {
+    pub fn delay_retry(&self, id: i64, proposed_at: Instant) {
         let now = self.now();
         self.deadlines_mut().delay_retry(id, now.saturating_duration_since(proposed_at), now);
     }
 
-    pub(crate) fn ids(&self, range: RangeInclusive<i64>) -> Vec<i64> {
+    pub fn ids(&self, range: RangeInclusive<i64>) -> Vec<i64> {
         self.deadlines().ids(range)
     }
 
-    pub(crate) fn last_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
+    pub fn last_id(&self, range: RangeInclusive<i64>) -> Option<i64> {
         self.deadlines().last_id(range)
     }
 
     /// How often a lease was visited.
-    #[cfg(test)]
-    pub(crate) fn steps(&self) -> u64 {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn steps(&self) -> u64 {
         self.deadlines().steps()
     }
 }

@@ -20,7 +20,7 @@ impl Maintainer {
     }
 
     /// Whether a checkpoint waits for [`Maintainer::log_durable`].
-    pub(crate) fn holds_checkpoint(&self) -> bool {
+    pub fn holds_checkpoint(&self) -> bool {
         self.held_checkpoint.is_some()
     }
 

@@ -39,18 +39,18 @@ impl Maintainer {
     }
 
     /// The dirty bytes at which writes are rejected.
-    pub(crate) fn max_dirty_bytes(&self, store: &Store) -> usize {
+    pub fn max_dirty_bytes(&self, store: &Store) -> usize {
         self.full_bytes.min(store.max_dirty_bytes())
     }
 
     /// From now on, the limit for changes also holds for the memory that a reader in another process needs for them.
-    pub(crate) fn limit_replay(&mut self) {
+    pub fn limit_replay(&mut self) {
         self.replay_size = Some(ReplaySize::default());
     }
 
     /// Call it for each entry that is applied. See [`Maintainer::limit_replay`].
     #[inline]
-    pub(crate) fn count_entry(&mut self, index: u64, bytes: usize) {
+    pub fn count_entry(&mut self, index: u64, bytes: usize) {
         if let Some(size) = &mut self.replay_size {
             size.add_entry(index, bytes);
         }
@@ -79,12 +79,12 @@ impl Maintainer {
 
     /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
     /// compaction, which another leader would have too.
-    pub(crate) fn stops_writes(&self, store: &Store) -> bool {
+    pub fn stops_writes(&self, store: &Store) -> bool {
         self.is_full(store) || self.engine.is_compaction_behind(store) || self.is_replay_at_limit(store)
     }
 
     /// See [`engine::Maintainer::write_pause`].
-    pub(crate) fn write_pause(&self) -> Option<Duration> {
+    pub fn write_pause(&self) -> Option<Duration> {
         self.engine.write_pause()
     }
 
@@ -108,7 +108,7 @@ impl Maintainer {
     }
 
     /// Whether the last checkpoint found no space.
-    pub(crate) fn is_out_of_space(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         self.engine.is_out_of_space()
     }
 }

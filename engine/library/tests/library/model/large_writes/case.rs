@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use graven::member::MaintenanceStep;
 use graven::{Error, LeaseId, Options, Retention, Store};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use state::local::MaintenanceStep;
 
 use super::contents::{Contents, NUMBERS};
 use super::machine::{SmallDisk, with_peak_growth};

@@ -1,0 +1,165 @@
+//! Decides whether a request gets an entry in the log: its condition must be true, the database and the log must have
+//! room for it, and it must fit into the memory (`route.rs`). `space/mod.rs` explains the room and the reserves.
+
+use std::time::Instant;
+
+use api::etcdserverpb::DeleteRangeResponse;
+use bytes::Bytes;
+use entries::SpaceEffect;
+use prost::Message as _;
+use state::kv::{Operation, Proposal};
+use state::space::write_cost::WriteCost;
+
+use super::without_log::Written;
+use super::{Committer, Route, Write};
+use crate::member::key_changes::KeyChanges;
+use crate::member::leases::CHECKPOINT_HEADER_BYTES;
+use crate::member::queue::{NewEntry, Queued};
+use crate::member::request::EncodedRequest;
+use crate::member::ticket::{Outcome, Ticket};
+use crate::member::{Check, Error, Expired, Response};
+
+impl Committer {
+    /// Returns `None` if the request's entry is to be written, and otherwise the request's outcome. An error is a
+    /// failure of the storage.
+    pub(super) fn admit(&mut self, request: &mut Queued) -> Result<Option<Outcome>, Error> {
+        let Some(entry) = &mut request.entry else {
+            // The request only asks for a sync.
+            self.group.must_sync = true;
+            return Ok(Some(Outcome::Applied(Ok(Response::default()))));
+        };
+        let expired = entry.expired.take().unwrap_or_else(|| Expired::now(self.machine.state().lessor()));
+        if let Some(check) = entry.check.take()
+            && !self.passes(check, &expired)?
+        {
+            return Ok(Some(Outcome::Skipped));
+        }
+        if entry.has_leases && !self.has_live_leases(entry, &expired)? {
+            return Ok(Some(Outcome::Rejected(Error::LeaseNotFound)));
+        }
+        if !expired.is_empty() && !self.prepare_expired_keys(entry, &expired)? {
+            return Ok(Some(Outcome::Rejected(self.no_space_in_database())));
+        }
+        self.find_place(entry)
+    }
+
+    /// Adds an entry of the committer itself to the group, ahead of the request that is being admitted. Returns its
+    /// refusal, if any.
+    pub(super) fn add_own_entry(
+        &mut self,
+        request: EncodedRequest<'_>,
+        ticket: Ticket,
+    ) -> Result<Option<Error>, Error> {
+        let encoded = Proposal::wrap(self.key_leases.next_header(), request.operation, request.body);
+        let mut entry = NewEntry::new(request, encoded);
+        self.make_room_in_group(&entry)?;
+        match self.find_place(&mut entry)? {
+            Some(Outcome::Rejected(refusal)) => return Ok(Some(refusal)),
+            Some(outcome) => self.group.add_finished(ticket, outcome),
+            None => {
+                let at = self.log.push(entry.data.clone(), Instant::now());
+                self.group.add_entry(at, entry, ticket);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The committer's own entries may have filled the group.
+    pub(super) fn make_room_in_group(&mut self, entry: &NewEntry) -> Result<(), Error> {
+        if self.log.is_group_full(entry.data.len()) { self.commit_partial_group() } else { Ok(()) }
+    }
+
+    /// The result is as that of [`Committer::admit`].
+    #[inline]
+    fn find_place(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
+        let cost = match self.route_entry(entry)? {
+            Route::Log(cost) => cost,
+            Route::Exclusive(written) => return Ok(Some(Outcome::Applied(Ok(response_to(entry, written))))),
+            Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
+        };
+        if entry.has_leases
+            && let Some(refusal) = self.grant_key_leases(entry)?
+        {
+            return Ok(Some(Outcome::Rejected(refusal)));
+        }
+        if !self.find_room_in_log(entry)? {
+            return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
+        }
+        self.group.cost = self.group.cost + cost;
+        Ok(None)
+    }
+
+    fn passes(&mut self, check: Check, expired: &Expired) -> Result<bool, Error> {
+        // A condition must see all earlier requests, also those of its own group.
+        self.group.apply(&mut self.machine)?;
+        let contents = self.machine.state().store().contents();
+        check(contents, expired).map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {
+        // Closing may have cut the reserve off the file. The first write after an opening restores it. A run that only
+        // reads still stores the lease clock, which changes too few pages to need that.
+        let is_clock_reading =
+            entry.operation == Operation::LeaseCheckpoint && entry.request_bytes <= CHECKPOINT_HEADER_BYTES;
+        if !is_clock_reading {
+            self.with_reserve(engine::Store::restore_reserve)?;
+        }
+
+        let request_bytes = entry.request_bytes as u64;
+        if entry.space_effect == SpaceEffect::Needs {
+            let group_bytes = self.group.entry_bytes() + entry.data.len() as u64;
+            if let Err(error) = self.machine.check_room(wal::append_cost(group_bytes)) {
+                return Ok(Route::Refusal(error));
+            }
+        }
+        let Some(changes) = KeyChanges::of_entry(entry.operation, &entry.data) else {
+            return Ok(Route::Log(WriteCost::default()));
+        };
+        let &NewEntry { single_keys, space_effect: effect, routes, .. } = entry;
+        self.route(&Write { changes, single_keys, request_bytes, effect, routes })
+    }
+
+    /// Returns whether the log has room for the entry.
+    pub(super) fn find_room_in_log(&mut self, entry: &NewEntry) -> Result<bool, Error> {
+        // The next opening would reject a corrupt log, so no new entry is safe in it.
+        if self.is_log_corrupt {
+            return Ok(false);
+        }
+        if self.log_has_space(entry.data.len(), entry.space_effect)? {
+            return Ok(true);
+        }
+        if entry.space_effect == SpaceEffect::Needs {
+            return Ok(false);
+        }
+
+        // A request that frees space must proceed on a full disk, so it waits for a checkpoint.
+        self.checkpoint_and_recycle_log()?;
+        self.log_has_space(entry.data.len(), entry.space_effect)
+    }
+
+    pub(super) fn log_has_space(&mut self, bytes: usize, effect: SpaceEffect) -> Result<bool, Error> {
+        self.with_log(|log| log.has_space(bytes, effect))
+    }
+
+    /// Commits the group so far and writes a checkpoint, so that the log can reuse its older segments.
+    pub(super) fn checkpoint_and_recycle_log(&mut self) -> Result<(), Error> {
+        self.commit_partial_group()?;
+        self.checkpoint_now()?;
+        let checkpointed = self.machine.checkpointed_index();
+        if checkpointed > self.opened_at {
+            self.with_log(|log| log.recycle_before(checkpointed + 1))?;
+        }
+        Ok(())
+    }
+}
+
+/// It has only what the callers of a request that may bypass the log read.
+fn response_to(entry: &NewEntry, written: Written) -> Response {
+    let encoded = if entry.operation == Operation::DeleteRange {
+        let deleted = written.deleted_keys.cast_signed();
+        DeleteRangeResponse { deleted, ..DeleteRangeResponse::default() }.encode_to_vec().into()
+    } else {
+        Bytes::new()
+    };
+    Response { encoded, revision: written.revision, expired_keys: entry.expired_keys }
+}

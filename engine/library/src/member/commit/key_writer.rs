@@ -1,0 +1,248 @@
+//! Writes the keys of an exclusive transaction, while another thread writes its history to the database.
+//!
+//! Most of the bytes of a large transaction are closed extents, which never change again. Writing them and reading them
+//! back takes longer than changing the tree, and needs little of the CPU.
+
+use std::sync::mpsc;
+use std::thread::{self, Scope, ScopedJoinHandle};
+
+use base::threads;
+use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES, SystemBucket};
+use state::kv::Operation;
+use state::lease::provisional_ttl;
+use state::space::write_cost::{KeyChange, LEAF_BYTES, key_range};
+
+use super::Committer;
+use super::without_log::KeysToDelete;
+use crate::member::{Error, Expired};
+
+/// Extents are written early once they take this fraction of the memory for changes, or this many bytes. The commit
+/// waits for the last part.
+const EXTENTS_DIVISOR: usize = 4;
+const MAX_EXTENT_BYTES: usize = 16 << 20;
+/// The extents that earlier calls have left are worth a thread at this size.
+const MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20;
+
+/// The memory is checked after writes that may have taken this much. Each key may change a leaf of its own.
+const CHECK_INTERVAL_BYTES: usize = 64 << 10;
+
+type ExtentResult = Result<ExtentWriteDone, engine::Error>;
+
+/// See [`Exclusive::write_keys`](crate::member::Exclusive::write_keys). After an error, all its calls return that error.
+pub struct KeyWriter<'scope, 'env> {
+    committer: &'scope mut Committer,
+    scope: &'scope Scope<'scope, 'env>,
+    /// The thread that writes extents.
+    thread: Option<ScopedJoinHandle<'scope, ExtentResult>>,
+    /// About the most memory that the writes since the last check have taken.
+    unchecked_bytes: usize,
+    error: Option<Error>,
+}
+
+impl Committer {
+    /// No early write is in progress when this returns.
+    pub(in crate::member) fn write_keys<T>(
+        &mut self,
+        call: impl FnOnce(&mut KeyWriter<'_, '_>) -> T,
+    ) -> Result<T, Error> {
+        thread::scope(|scope| {
+            let mut writer =
+                KeyWriter { committer: self, scope, thread: None, unchecked_bytes: 0, error: None };
+            writer.begin_earlier_extents()?;
+            let result = call(&mut writer);
+            writer.finish().map(|()| result)
+        })
+    }
+}
+
+impl KeyWriter<'_, '_> {
+    /// Sets a key, and attaches it to `lease`, or to none if that is 0. A provisional lease becomes a new one.
+    pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
+        self.unless_failed(|writer| {
+            writer.check_put(key, value)?;
+            let lease = writer.find_or_grant(lease)?;
+            // The keys of a lease are stored only in the tree, so an abort has nothing to undo in the lessor.
+            writer.committer.write_exclusive(|write| write.put(key, value, lease).map(drop))?;
+            writer.after_write(key.len() + value.len())
+        })
+    }
+
+    /// Deletes a key, if it exists.
+    pub fn delete(&mut self, key: &[u8]) -> Result<(), Error> {
+        self.unless_failed(|writer| {
+            writer.committer.write_exclusive(|write| write.delete(key).map(drop))?;
+            writer.after_write(key.len())
+        })
+    }
+
+    /// Deletes the keys of a range, and returns their number.
+    pub fn delete_range(&mut self, range: &KeyRange) -> Result<u64, Error> {
+        self.unless_failed(|writer| {
+            let mut rest = range.clone();
+            let mut deleted = 0;
+            loop {
+                let committer = &mut *writer.committer;
+                let part =
+                    committer.write_exclusive(|write| KeysToDelete::first_of(&rest, write.view_current()))?;
+                deleted += committer.write_exclusive(|write| part.delete(write))?;
+                writer.make_room()?;
+                match part.last() {
+                    Some(last) if rest.end != End::Single => rest.start = [last, &[0]].concat().into(),
+                    _ => return Ok(deleted),
+                }
+            }
+        })
+    }
+
+    /// Returns the number of deleted keys.
+    pub(super) fn apply(&mut self, change: KeyChange<'_>) -> Result<u64, Error> {
+        match change {
+            KeyChange::Put { key, value, lease } => self.put(key, value, lease).map(|()| 0),
+            KeyChange::Delete { key, range_end } => self.delete_range(&key_range(key, range_end)),
+            KeyChange::EndLease(id) => self.unless_failed(|writer| writer.delete_lease(id)),
+        }
+    }
+
+    /// Deletes the keys of a lease, which also detaches them, and then its record. The lessor still has it.
+    fn delete_lease(&mut self, id: i64) -> Result<u64, Error> {
+        let mut deleted = 0;
+        loop {
+            let committer = &mut *self.committer;
+            let part =
+                committer.write_exclusive(|write| KeysToDelete::first_of_lease(id, write.view_current()))?;
+            let keys = committer.write_exclusive(|write| part.delete(write))?;
+            if keys == 0 {
+                committer.with_store(|store| store.system_delete(SystemBucket::Lease, &id.to_be_bytes()))?;
+                return Ok(deleted);
+            }
+            deleted += keys;
+            self.make_room()?;
+        }
+    }
+
+    fn unless_failed<T>(&mut self, call: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
+        call(self).inspect_err(|error| self.error = Some(error.clone()))
+    }
+
+    fn check_put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let bytes = key.len() + value.len();
+        if bytes > MAX_PUT_BYTES {
+            return Err(Error::TooLarge { bytes, limit: MAX_PUT_BYTES });
+        }
+        if key.is_empty() {
+            return Err(Error::Rejected(grpc::EMPTY_KEY.message.to_string()));
+        }
+        self.committer.machine.check_alarms(Operation::Put)
+    }
+
+    fn find_or_grant(&mut self, lease: i64) -> Result<i64, Error> {
+        if lease == 0 {
+            return Ok(0);
+        }
+        if let Some(ttl_seconds) = provisional_ttl(lease) {
+            return self.committer.grant_exclusive_lease(ttl_seconds);
+        }
+        // The state before this write counts, because the write may have taken a key lease's only key.
+        let shared = &self.committer.shared;
+        let is_live = Expired::default().is_live(shared.reader.view().contents(), lease);
+        if is_live.map_err(|error| shared.paths.of_engine(error))? {
+            Ok(lease)
+        } else {
+            Err(Error::LeaseNotFound)
+        }
+    }
+
+    fn after_write(&mut self, bytes: usize) -> Result<(), Error> {
+        self.unchecked_bytes += bytes + LEAF_BYTES as usize;
+        if self.unchecked_bytes < CHECK_INTERVAL_BYTES {
+            return Ok(());
+        }
+        self.make_room()
+    }
+
+    /// Begins to write the closed extents if they are many. Spills all changes if they have reached the limit.
+    fn make_room(&mut self) -> Result<(), Error> {
+        self.unchecked_bytes = 0;
+        // Closing waits for the call of the committer.
+        self.committer.shared.check()?;
+
+        let limit = self.committer.max_exclusive_bytes();
+        let backlog = self.committer.machine.state().store().checkpoint_backlog();
+        if backlog.dirty_bytes >= limit {
+            self.wait_for_extents()?;
+            self.committer.spill_if_needed()?;
+        } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_EXTENT_BYTES) {
+            self.wait_for_extents()?;
+            self.begin_extents()?;
+        }
+        Ok(())
+    }
+
+    /// The end of a call waits for the early write in progress. One that begins with the call has the most time.
+    fn begin_earlier_extents(&mut self) -> Result<(), Error> {
+        let backlog = self.committer.machine.state().store().checkpoint_backlog();
+        if backlog.whole_bytes < MIN_EARLIER_EXTENT_BYTES {
+            return Ok(());
+        }
+        self.begin_extents()
+    }
+
+    fn begin_extents(&mut self) -> Result<(), Error> {
+        let store = self.committer.machine.state_mut().store_for_exclusive();
+        let Some(extents) = store.begin_exclusive_extents() else { return Ok(()) };
+
+        // The thread gets its work only once it exists, because a failed start drops the closure.
+        let (sender, receiver) = mpsc::sync_channel::<ExtentWrite>(1);
+        let run = move || {
+            // All writes wait for the transaction.
+            threads::set_paced(false);
+            receiver.recv().expect("a thread that has started gets its work").run(&mut |_| ())
+        };
+        match threads::spawn_scoped(threads::Kind::Job, self.scope, run) {
+            Ok(thread) => {
+                sender.send(extents).expect("the thread waits for its work");
+                self.thread = Some(thread);
+                Ok(())
+            }
+            Err(_) => self.end_extents(extents.run(&mut |_| ())),
+        }
+    }
+
+    fn wait_for_extents(&mut self) -> Result<(), Error> {
+        match self.join() {
+            Some(result) => self.end_extents(result),
+            None => Ok(()),
+        }
+    }
+
+    fn join(&mut self) -> Option<ExtentResult> {
+        let thread = self.thread.take()?;
+        Some(thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked)))
+    }
+
+    fn end_extents(&mut self, result: ExtentResult) -> Result<(), Error> {
+        self.committer.write_database(|store| store.end_exclusive_extents(result))
+    }
+
+    /// Returns the first error, unless the early write in progress has a failure of the storage.
+    fn finish(mut self) -> Result<(), Error> {
+        let written = self.unless_failed(KeyWriter::make_room);
+        if written.as_ref().is_err_and(Error::is_storage_failure) {
+            // The store must not be changed any more. If the early write has poisoned the tree, its error names the
+            // cause.
+            return match self.join() {
+                Some(Err(cause @ (engine::Error::Io { .. } | engine::Error::Damaged { .. }))) => {
+                    Err(self.committer.shared.paths.of_engine(cause))
+                }
+                _ => written,
+            };
+        }
+        match self.wait_for_extents() {
+            Err(error) if error.is_storage_failure() => Err(error),
+            ended => written.and(ended),
+        }
+    }
+}

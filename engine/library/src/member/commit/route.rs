@@ -1,0 +1,283 @@
+//! Chooses how a write of keys reaches the database: see [`Committer::route`].
+//!
+//! The log is the fast route, but its entry is applied in memory as a whole, and cannot be taken back. So it takes only a
+//! write whose cost (`space/write_cost.rs`) fits into the memory and into the room of the database. An exclusive write
+//! (`without_log.rs`) has bounded memory, and fails without an effect. But it waits for two checkpoints, needs a new
+//! segment of the log, and may not use the reserve.
+//!
+//! | the write's memory | route | if the disk is too full for that |
+//! |---|---|---|
+//! | up to a quarter of the library's `memory_bytes` | the log | a refusal |
+//! | up to a half, or all of it for a deletion | exclusive | the log, after a checkpoint, or else a refusal |
+//! | more | exclusive | a refusal |
+
+use base::mutants::fault;
+use engine::{Contents, Store};
+use entries::SpaceEffect;
+use state::space::write_cost::{KeyChange, WriteCost};
+use state::space::{Decision, WaitingDeletion};
+
+use super::Committer;
+use super::without_log::Written;
+use crate::member::Error;
+
+/// A smaller write is not worth the checkpoints and syncs of an exclusive one, whatever the limit for memory is.
+const MIN_LOGGED_BYTES: u64 = 1 << 20;
+/// The limit for memory is this multiple of what one write may usually take in the log.
+const SHARES_OF_LIMIT: u64 = 4;
+/// A write below this fraction of such a share needs no check of the memory beyond its caller's wait.
+const UNCHECKED_MEMORY_DIVISOR: u64 = 16;
+/// A smaller request has no value that needs more consecutive pages than the reserve keeps.
+const MAX_UNCHECKED_REQUEST_BYTES: u64 = 64 << 10;
+
+/// A write whose conditions are true.
+pub(in crate::member) struct Write<C> {
+    pub(in crate::member) changes: C,
+    /// The number of changes, if it is known that each has one key.
+    pub(in crate::member) single_keys: Option<u64>,
+    pub(in crate::member) request_bytes: u64,
+    pub(in crate::member) effect: SpaceEffect,
+    pub(in crate::member) routes: Routes,
+}
+
+/// The routes that a write can take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::member) enum Routes {
+    Both,
+    /// Only the state machine can answer the request.
+    OnlyLog,
+    /// The write has no entry.
+    OnlyExclusive,
+}
+
+/// The route that a write has taken.
+pub(in crate::member) enum Route {
+    /// The database has room for it, and the caller must add its entry to the group.
+    Log(WriteCost),
+    /// It is durable and visible.
+    Exclusive(Written),
+    /// Nothing has changed.
+    Refusal(Error),
+}
+
+impl Committer {
+    /// Every write of keys comes here, except for a transaction that is too large to be read twice. An error is a
+    /// failure of the storage.
+    #[inline]
+    pub(in crate::member) fn route<'a, C>(&mut self, write: &Write<C>) -> Result<Route, Error>
+    where
+        C: Iterator<Item = KeyChange<'a>> + Clone,
+    {
+        // 1. Estimate the cost. Most writes are clearly small, and need no reading.
+        let max_bytes = (self.max_exclusive_bytes() as u64).max(MIN_LOGGED_BYTES);
+        let bound = WriteCost::memory_bound(max_bytes);
+        let mut cost = self.cost_at_most(write)?;
+        let mut is_large = write.routes == Routes::OnlyExclusive;
+        if write.routes == Routes::Both && cost.exceeds(bound) {
+            let counted = self.count_cost(write, bound)?;
+            is_large = counted.exceeds(bound);
+            if !is_large {
+                cost = counted;
+            }
+        }
+        fault!(CommitFault::LogsLargeLease, is_large &= !write.ends_lease());
+
+        // 2. A small write goes through the log, if the database has room.
+        if !is_large {
+            if cost.memory_bytes > max_bytes / UNCHECKED_MEMORY_DIVISOR {
+                self.free_memory_above(SHARES_OF_LIMIT * max_bytes)?;
+            }
+            if self.clearly_has_room(write, cost) {
+                return Ok(Route::Log(cost));
+            }
+            return self.find_room(write, u64::MAX);
+        }
+
+        // 3. A large write is exclusive.
+        let error = match self.write_if_room(write, cost) {
+            Ok(written) => return Ok(Route::Exclusive(written)),
+            Err(error) if error.is_storage_failure() => return Err(error),
+            Err(error) => error,
+        };
+        self.abort_exclusive()?;
+        if write.routes == Routes::OnlyExclusive || !matches!(error, Error::NoSpace { .. }) {
+            return Ok(Route::Refusal(error));
+        }
+
+        // 4. The disk is too full for that. A checkpoint has just freed the memory, so the log may take as much as the
+        //    limit at which such writes wait.
+        let shares = if write.effect == SpaceEffect::Needs { SHARES_OF_LIMIT / 2 } else { SHARES_OF_LIMIT };
+        self.find_room(write, shares * max_bytes)
+    }
+
+    #[inline]
+    fn cost_at_most<'a, C>(&self, write: &Write<C>) -> Result<WriteCost, Error>
+    where
+        C: Iterator<Item = KeyChange<'a>> + Clone,
+    {
+        if let Some(keys) = write.single_keys {
+            return Ok(WriteCost::of_single_keys(keys, write.request_bytes));
+        }
+        if write.effect == SpaceEffect::Needs {
+            fault!(CommitFault::IgnoresRangesBesidePuts, return Ok(WriteCost::default()));
+        }
+        self.read(|contents| WriteCost::at_most(contents, write.changes.clone()))
+    }
+
+    #[cold]
+    fn count_cost<'a, C>(&mut self, write: &Write<C>, bound: WriteCost) -> Result<WriteCost, Error>
+    where
+        C: Iterator<Item = KeyChange<'a>> + Clone,
+    {
+        // The earlier requests of the group may change the keys of a range or a lease.
+        if write.single_keys.is_none() && self.group.has_unapplied() {
+            self.commit_partial_group()?;
+        }
+        self.read(|contents| WriteCost::count(contents, write.changes.clone(), bound))
+    }
+
+    /// Callers wait for memory before they queue their requests. So the writes of many threads can all pass that wait,
+    /// and exceed the limit together.
+    fn free_memory_above(&mut self, limit_bytes: u64) -> Result<(), Error> {
+        if self.changed_bytes() + self.group.cost.memory_bytes < limit_bytes {
+            return Ok(());
+        }
+        // The group's cost is a high estimate.
+        self.commit_partial_group()?;
+        if self.changed_bytes() >= limit_bytes && !self.machine.state().maintainer().is_out_of_space() {
+            self.checkpoint_and_recycle_log()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn changed_bytes(&self) -> u64 {
+        self.machine.state().store().checkpoint_backlog().dirty_bytes as u64
+    }
+
+    /// Whether the file or its disk holds the group so far and this write. It makes at most one system call in a round.
+    #[inline]
+    fn clearly_has_room<C>(&mut self, write: &Write<C>, cost: WriteCost) -> bool {
+        let store = self.machine.state().store();
+        let mut bytes = self.group.cost.disk_bytes + cost.disk_bytes;
+        let fits_into_file = match write.effect {
+            SpaceEffect::Needs => {
+                fault!(CommitFault::AddsWithoutRoom, return true);
+                write.request_bytes <= MAX_UNCHECKED_REQUEST_BYTES && store.has_room_to_add(bytes)
+            }
+            SpaceEffect::Frees => {
+                bytes = WaitingDeletion::needed_room(bytes);
+                store.has_room_to_delete(bytes)
+            }
+        };
+        fits_into_file || bytes <= *self.group.ample_bytes.get_or_insert_with(|| store.ample_bytes())
+    }
+
+    /// For a disk that is nearly full. The write's entry may take `max_memory_bytes`.
+    #[cold]
+    fn find_room<'a, C>(&mut self, write: &Write<C>, max_memory_bytes: u64) -> Result<Route, Error>
+    where
+        C: Iterator<Item = KeyChange<'a>> + Clone,
+    {
+        // No checkpoint can free more than the whole file.
+        let store = self.machine.state().store();
+        let disk_bytes = store.sizes().file_bytes.saturating_add(store.available_bytes().unwrap_or(u64::MAX));
+        let bound = WriteCost { memory_bytes: max_memory_bytes, disk_bytes };
+        let cost = self.count_cost(write, bound)?;
+
+        let refusal = match write.effect {
+            SpaceEffect::Needs if cost.exceeds(bound) => Some(self.no_space_in_database()),
+            SpaceEffect::Needs => self.make_room_to_add(cost, write.longest_put_bytes())?,
+            SpaceEffect::Frees => {
+                let changes = write.changes.clone();
+                let deletion = self.read(|contents| WaitingDeletion::new(contents, changes, cost, bound))?;
+                self.make_room_to_delete(deletion)?
+            }
+        };
+        Ok(refusal.map_or(Route::Log(cost), Route::Refusal))
+    }
+
+    /// Grows the file before the write is accepted, so that no other file can take the space. Otherwise returns the
+    /// refusal.
+    fn make_room_to_add(&mut self, cost: WriteCost, longest_put_bytes: u64) -> Result<Option<Error>, Error> {
+        let bytes = self.group.cost.disk_bytes + cost.disk_bytes;
+        if self.with_reserve(|store| store.make_room_to_add(bytes, longest_put_bytes))? {
+            return Ok(None);
+        }
+        // A checkpoint frees the pages that earlier writes have replaced. One that has failed is repeated with backoff.
+        if !self.machine.state().maintainer().is_out_of_space() {
+            self.checkpoint_and_recycle_log()?;
+            if self.with_reserve(|store| store.make_room_to_add(cost.disk_bytes, longest_put_bytes))? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(self.no_space_in_database()))
+    }
+
+    /// Writes checkpoints until the database has room for the deletion, or returns its refusal.
+    fn make_room_to_delete(&mut self, mut deletion: WaitingDeletion) -> Result<Option<Error>, Error> {
+        // The room is known only when all earlier entries are applied.
+        if self.group.has_unapplied() {
+            self.commit_partial_group()?;
+        }
+        loop {
+            match self.with_reserve(|store| deletion.decide(store))? {
+                Decision::Accept => return Ok(None),
+                Decision::Checkpoint => self.checkpoint_and_recycle_log()?,
+                Decision::Reject(advice) => return Ok(Some(Error::Rejected(advice))),
+                Decision::NoSpace => return Ok(Some(self.no_space_in_database())),
+            }
+        }
+    }
+
+    /// An exclusive write that cannot fit is not tried, because it would first fill the disk. After an error it may be
+    /// open.
+    #[cold]
+    fn write_if_room<'a, C>(&mut self, write: &Write<C>, at_most: WriteCost) -> Result<Written, Error>
+    where
+        C: Iterator<Item = KeyChange<'a>> + Clone,
+    {
+        self.commit_partial_group()?;
+        self.begin_exclusive()?;
+
+        let store = self.machine.state().store();
+        let available_bytes = store.available_bytes().unwrap_or(u64::MAX);
+        let room_bytes = store.checkpoint_backlog().room_bytes.saturating_add(available_bytes);
+        // A deletion may take only half of its estimate, and is worth the attempt.
+        let factor = if write.effect == SpaceEffect::Needs { 1 } else { 2 };
+        let bound = WriteCost::disk_bound(room_bytes.saturating_mul(factor));
+        if at_most.exceeds(bound) && self.count_cost(write, bound)?.exceeds(bound) {
+            return Err(self.no_space_in_database());
+        }
+        self.commit_changes(write.changes.clone())
+    }
+
+    pub(super) fn read<T>(
+        &self,
+        call: impl FnOnce(Contents<'_>) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        call(self.machine.state().store().contents()).map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    /// Calls the store for its reserve, and converts its error.
+    pub(super) fn with_reserve<T>(
+        &mut self,
+        call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        let store = self.machine.state_mut().store_for_reserve();
+        call(store).map_err(|error| self.shared.paths.of_engine(error))
+    }
+}
+
+impl<'a, C: Iterator<Item = KeyChange<'a>> + Clone> Write<C> {
+    fn longest_put_bytes(&self) -> u64 {
+        let bytes_of = |change| match change {
+            KeyChange::Put { key, value, .. } => (key.len() + value.len()) as u64,
+            KeyChange::Delete { .. } | KeyChange::EndLease(_) => 0,
+        };
+        self.changes.clone().map(bytes_of).max().unwrap_or(0)
+    }
+
+    fn ends_lease(&self) -> bool {
+        matches!(self.changes.clone().next(), Some(KeyChange::EndLease(_)))
+    }
+}

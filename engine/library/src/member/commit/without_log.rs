@@ -1,0 +1,319 @@
+//! The beginning and the commit of an exclusive transaction, whose writes (`key_writer.rs`) go to the database without
+//! an entry in the log.
+//!
+//! The first write waits for a checkpoint of all earlier entries. From then on no maintenance runs. The changes spill
+//! to free pages of the database whenever they take too much memory, and [`Committer::store_exclusive`] makes them
+//! durable.
+
+use std::time::Instant;
+
+use base::mutants::fault;
+use bytes::Bytes;
+use engine::{Applied, Contents, KeyRange, Store, View, Write};
+use entries::{Position, SpaceEffect};
+use state::kv::Operation;
+use state::space::write_cost::KeyChange;
+
+use super::Committer;
+use crate::member::Error;
+use crate::member::log::Log;
+
+/// Keys are deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
+/// of its own, so the changes of a part exceed the limit for memory by at most a few MiB.
+const PART_KEYS: usize = 256;
+const PART_BYTES: usize = 1 << 20;
+
+/// The result of [`Committer::commit_changes`].
+#[derive(Clone, Copy)]
+pub(in crate::member) struct Written {
+    pub(in crate::member) revision: i64,
+    pub(super) deleted_keys: u64,
+}
+
+impl Committer {
+    /// Opens an exclusive write in the store.
+    pub(in crate::member) fn begin_exclusive(&mut self) -> Result<(), Error> {
+        if self.is_log_corrupt {
+            return Err(self.log_rejection());
+        }
+        self.machine.check_alarms(Operation::DeleteRange)?;
+        self.with_store(Store::restore_reserve)?;
+
+        // The commit releases the log, which needs a checkpoint of this process. That needs a new entry.
+        if self.machine.state().last_applied().index == self.opened_at {
+            let at = self.append_empty_entry()?;
+            self.apply_empty_entry(at)?;
+        }
+
+        // This also completes the background write in progress.
+        self.checkpoint_now()?;
+        let store = self.machine.state_mut().store_for_exclusive();
+        if !store.is_checkpointed() {
+            return Err(self.no_space_in_database());
+        }
+        store.begin_exclusive();
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn has_exclusive_write(&self) -> bool {
+        self.machine.state().store().exclusive_changes().is_some()
+    }
+
+    fn has_exclusive_changes(&self) -> bool {
+        self.machine.state().store().exclusive_changes().is_some_and(|count| count > 0)
+    }
+
+    pub(in crate::member) fn exclusive_view(&mut self) -> Result<View, Error> {
+        Ok(self.machine.state_mut().store_for_exclusive().exclusive_view())
+    }
+
+    pub(super) fn write_exclusive<T>(
+        &mut self,
+        change: impl FnOnce(&mut Write<'_>) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        self.machine.check_address_space()?;
+        self.with_store(|store| store.write_exclusive(change))
+    }
+
+    /// The memory for the changes: half of the member's limit. The other half is left to the buffers of the caller.
+    #[inline]
+    pub(super) fn max_exclusive_bytes(&self) -> usize {
+        let state = self.machine.state();
+        state.maintainer().max_dirty_bytes(state.store()) / 2
+    }
+
+    /// Spills if the changes have filled their memory.
+    pub(super) fn spill_if_needed(&mut self) -> Result<(), Error> {
+        if self.machine.state().store().checkpoint_backlog().dirty_bytes < self.max_exclusive_bytes() {
+            return Ok(());
+        }
+        self.write_database(Store::spill)
+    }
+
+    /// Makes the exclusive write durable and visible, and returns its revision. After [`Error::NoSpace`] it may still
+    /// be open.
+    pub(in crate::member) fn commit_exclusive(&mut self) -> Result<i64, Error> {
+        if !self.has_exclusive_changes() {
+            self.abort_exclusive()?;
+            return Ok(self.machine.state().store().revision());
+        }
+        let revision = self.store_exclusive()?;
+        self.publish_exclusive(revision)?;
+        Ok(revision)
+    }
+
+    /// Writes the changes in the open exclusive write, and commits it. They change no key twice, and a lease that they
+    /// end has keys. After an error the write may still be open.
+    pub(super) fn commit_changes<'a>(
+        &mut self,
+        changes: impl Iterator<Item = KeyChange<'a>>,
+    ) -> Result<Written, Error> {
+        let mut deleted_keys = 0;
+        let mut ended_leases = Vec::new();
+        self.write_keys(|keys| {
+            for change in changes {
+                deleted_keys += keys.apply(change)?;
+                if let KeyChange::EndLease(id) = change {
+                    ended_leases.push(id);
+                }
+            }
+            Ok::<_, Error>(())
+        })??;
+        if ended_leases.is_empty() {
+            return Ok(Written { revision: self.commit_exclusive()?, deleted_keys });
+        }
+
+        let revision = self.store_exclusive()?;
+        // The lessor cannot undo this, so it comes after the last step that may fail. As with an entry, it comes before
+        // the readers see the deletions.
+        for id in ended_leases {
+            self.machine.state_mut().forget_lease(id);
+        }
+        self.publish_exclusive(revision)?;
+        Ok(Written { revision, deleted_keys })
+    }
+
+    /// Makes the exclusive write durable, and returns its revision.
+    ///
+    /// | a crash after step | the next opening finds |
+    /// |---|---|
+    /// | 1 or 2 | the state from before the write |
+    /// | 3 | the same, and an empty entry, which changes nothing |
+    /// | 4 | the whole write |
+    fn store_exclusive(&mut self) -> Result<i64, Error> {
+        // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
+        self.store_exclusive_reading()?;
+        self.write_database(Store::spill)?;
+        self.check_directory(Instant::now())?;
+
+        // 2. Release all entries, which the database has. A server would send a log that begins with the first entry
+        //    to a new member, which would then lack this write. Now it must send a snapshot.
+        if !self.release_earlier_entries()? {
+            return Err(self.log_rejection());
+        }
+
+        // 3. Give the write an index of its own, so that a database without it is known to be older.
+        let at = self.append_empty_entry()?;
+
+        // 4. Write a checkpoint at that index. The write is DURABLE when this call returns.
+        let applied = Applied { index: at.index, term: at.term };
+        let revision = match self.write_database(|store| store.commit_exclusive(applied)) {
+            Err(error @ Error::NoSpace { .. }) => {
+                self.abort_exclusive()?;
+                self.apply_empty_entry(at)?;
+                return Err(error);
+            }
+            committed => committed?,
+        };
+
+        // 5. Release the empty entry. If the new meta page became corrupt, opening would otherwise apply that entry to
+        //    the previous checkpoint, and silently lose the write.
+        self.release_empty_entry()?;
+        self.start_exclusive_leases();
+        Ok(revision)
+    }
+
+    /// Shows a durable exclusive write to the readers, and then to the watchers.
+    fn publish_exclusive(&mut self, revision: i64) -> Result<(), Error> {
+        self.machine.publish()?;
+        self.shared.sink.published_in_history(revision);
+        self.last_request = Instant::now();
+        Ok(())
+    }
+
+    /// Returns false if the log cannot get a new segment.
+    fn release_earlier_entries(&mut self) -> Result<bool, Error> {
+        fault!(ExclusiveFault::KeepsEarlierEntries, return Ok(true));
+        self.with_log(Log::restart)
+    }
+
+    fn release_empty_entry(&mut self) -> Result<(), Error> {
+        fault!(ExclusiveFault::KeepsEmptyEntry, return Ok(()));
+        if self.with_log(Log::restart)? {
+            return Ok(());
+        }
+        // The log has no space for a new segment. The entry is harmless if both meta pages have the write.
+        match self.write_database(Store::repeat_checkpoint) {
+            Err(error @ Error::NoSpace { .. }) => {
+                tracing::warn!(%error, "until the next checkpoint, only one meta page has a large transaction");
+                Ok(())
+            }
+            repeated => repeated,
+        }
+    }
+
+    fn append_empty_entry(&mut self) -> Result<Position, Error> {
+        if !self.log_has_space(0, SpaceEffect::Frees)? {
+            return Err(self.log_rejection());
+        }
+        let at = self.log.push(Bytes::new(), Instant::now());
+        self.log.append_and_sync(&self.shared, None)?;
+        Ok(at)
+    }
+
+    fn apply_empty_entry(&mut self, at: Position) -> Result<(), Error> {
+        self.machine.state_mut().advance(at);
+        self.machine.publish()
+    }
+
+    /// Discards the exclusive write, if one is open.
+    pub(in crate::member) fn abort_exclusive(&mut self) -> Result<(), Error> {
+        if !self.has_exclusive_write() {
+            return Ok(());
+        }
+        self.discard_exclusive_leases();
+        self.with_store(Store::abort_exclusive)
+    }
+
+    /// Like [`Committer::abort_exclusive`], but fails if that would discard a change.
+    pub(in crate::member) fn abort_unchanged_exclusive(&mut self) -> Result<(), Error> {
+        if self.has_exclusive_changes() {
+            return Err(Error::Rejected(
+                "a transaction with unlogged writes cannot commit through the log".into(),
+            ));
+        }
+        self.abort_exclusive()
+    }
+
+    /// Calls the store, and converts its error.
+    pub(super) fn with_store<T>(
+        &mut self,
+        call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        call(self.machine.state_mut().store_for_exclusive())
+            .map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    /// Like [`Committer::with_store`], for a call that has no effect if the file cannot grow, whatever limits it.
+    pub(super) fn write_database<T>(
+        &mut self,
+        call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        match call(self.machine.state_mut().store_for_exclusive()) {
+            Err(engine::Error::Limit { .. }) => Err(self.no_space_in_database()),
+            result => result.map_err(|error| self.shared.paths.of_engine(error)),
+        }
+    }
+
+    pub(super) fn no_space_in_database(&self) -> Error {
+        Error::NoSpace { path: self.shared.paths.database.clone() }
+    }
+
+    fn log_rejection(&self) -> Error {
+        self.log.rejection(&self.shared.paths.log)
+    }
+}
+
+/// One part of the keys that a write deletes. They are collected first, because the search for them borrows the store.
+#[derive(Default)]
+pub(super) struct KeysToDelete {
+    keys: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+impl KeysToDelete {
+    pub(super) fn first_of(range: &KeyRange, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
+        let mut part = KeysToDelete::default();
+        let mut found = contents.range(range, 0).heads_only();
+        while !part.is_full()
+            && let Some(item) = found.try_next()?
+        {
+            part.push(item.key);
+        }
+        Ok(part)
+    }
+
+    pub(super) fn first_of_lease(id: i64, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
+        let mut part = KeysToDelete::default();
+        contents.visit_lease_keys(id, |key| {
+            part.push(key);
+            !part.is_full()
+        })?;
+        Ok(part)
+    }
+
+    fn push(&mut self, key: &[u8]) {
+        self.bytes += key.len();
+        self.keys.push(key.to_vec());
+    }
+
+    pub(super) fn last(&self) -> Option<&[u8]> {
+        self.keys.last().map(Vec::as_slice)
+    }
+
+    fn is_full(&self) -> bool {
+        self.keys.len() >= PART_KEYS || self.bytes >= PART_BYTES
+    }
+
+    /// Returns the number of keys that existed.
+    pub(super) fn delete(&self, write: &mut Write<'_>) -> Result<u64, engine::Error> {
+        let mut deleted = 0;
+        for key in &self.keys {
+            if write.delete(key)? {
+                deleted += 1;
+            }
+        }
+        Ok(deleted)
+    }
+}

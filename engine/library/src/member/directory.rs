@@ -1,0 +1,177 @@
+//! Locks the data directory, and rejects those that only the server can use.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::files;
+use entries::MarkerFile;
+use state::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
+
+use super::failures::{Paths, io_error};
+use super::{AccessError, Error, OpenMode, Options, check_platform, lock_wait, membership};
+
+/// The entries of `member/` that exist while the server moves files.
+const UNFINISHED: [(&str, &str); 2] = [
+    (
+        "converting",
+        "a conversion from or to etcd's format is not finished; start graven on the directory once",
+    ),
+    ("repair", SELF_REPAIR),
+];
+
+const SELF_REPAIR: &str =
+    "a self-repair is not finished; start graven on the directory, with its peers running";
+
+/// Creates the directory if the options allow that. A rejected directory is unchanged.
+pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
+    check_platform(&paths.dir, options.mode)?;
+    let wal_dir = options.wal_dir.as_deref();
+    if let Some(wal_dir) = wal_dir {
+        check_platform(wal_dir, options.mode)?;
+    }
+
+    if options.is_shared {
+        check_local(&files::member(&paths.dir))?;
+    }
+    // The plan must see which directories do not exist yet. An attempt that fails may have created some.
+    let ownership = (options.mode != OpenMode::ReadOnly).then(|| Ownership::plan(&paths.dir, wal_dir));
+    let data_dir = lock_wait::retry(&paths.dir, options, || try_lock(paths, options))?;
+    if wal_dir.is_some() {
+        reject_log_of_other_store(paths)?;
+    }
+    // The directories get their owner before the log creates a file in them.
+    if let Some(ownership) = ownership {
+        ownership.apply();
+    }
+    let data_dir = data_dir.for_library(options.file_mode).map_err(|cause| error(paths, cause))?;
+
+    let recovering = MarkerFile::Recovering.name();
+    let log_files = options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?;
+    if log_files.contains(&recovering) {
+        return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
+    }
+    Ok(data_dir)
+}
+
+fn try_lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
+    let member = files::member(&paths.dir);
+    for (name, reason) in UNFINISHED {
+        if exists(&member.join(name)) {
+            return Err(unusable(member.join(name), reason));
+        }
+    }
+    // Locking would create a file in a wrong log directory.
+    if exists(&paths.database) && !may_have_log(paths, options) {
+        return Err(no_log(paths));
+    }
+    if options.mode != OpenMode::Create && !has_member(paths, options) {
+        return Err(AccessError::NotFound.into_error(&paths.dir));
+    }
+
+    let wal_dir = options.wal_dir.as_deref();
+    let locked = match options.mode {
+        OpenMode::ReadOnly if options.is_shared => {
+            DataDir::open_read_only(&paths.dir, wal_dir, Writers::NotSharing)
+        }
+        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir, Writers::All),
+        OpenMode::Create | OpenMode::Existing => {
+            let open = if options.is_shared { DataDir::open_shared } else { DataDir::open_on };
+            open(Arc::clone(&options.disk), &paths.dir, wal_dir)
+        }
+    };
+    locked.map_err(|cause| error(paths, cause))
+}
+
+/// The library compares the ids before it waits for the lock. Another store may have created its log meanwhile.
+fn reject_log_of_other_store(paths: &Paths) -> Result<(), Error> {
+    let Ok(log_id) = std::fs::read(paths.log.join(ID_FILE)) else { return Ok(()) };
+    let is_own = match std::fs::read(files::member(&paths.dir).join(ID_FILE)) {
+        Ok(own_id) => own_id == log_id,
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    };
+    if is_own {
+        return Ok(());
+    }
+    let log = paths.log.display();
+    let reason = format!("{log} holds the log of another store; give each store its own log directory");
+    Err(unusable(paths.dir.clone(), &reason))
+}
+
+/// Only the lock on `member/` keeps out a second sharing writer. NFS and others grant the lock on a directory without
+/// asking their server, so a writer on another machine would get it too.
+fn check_local(member: &Path) -> Result<(), Error> {
+    let nearest = member.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
+    let opened = std::fs::File::open(nearest).map_err(io_error(nearest))?;
+    if engine::OsFile::is_local(&opened) {
+        return Ok(());
+    }
+    let reason = "a store can be shared only on ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs or overlayfs";
+    Err(unusable(nearest.to_owned(), reason))
+}
+
+/// A member exists once it has a log. Also true for what locking rejects with a better reason, such as etcd's data.
+fn has_member(paths: &Paths, options: &Options) -> bool {
+    if may_have_log(paths, options) {
+        return true;
+    }
+    let contents = files::Contents::of(&paths.dir, options.wal_dir.as_deref());
+    matches!(contents, Ok(files::Contents::Etcd { .. } | files::Contents::Unusable(_)))
+}
+
+/// Also true after an error, which the opening then reports.
+fn may_have_log(paths: &Paths, options: &Options) -> bool {
+    wal::exists(&paths.log, &*options.wal_io).unwrap_or(true)
+}
+
+pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
+    match error {
+        DataDirError::Locked { path, file } => Error::Locked { path, file },
+        DataDirError::NotADirectory { path } => unusable(path, "it is not a directory"),
+        DataDirError::Foreign { path, found, owner } => {
+            let remedy = "convert it by starting graven once with --adopt-etcd-data";
+            unusable(path.join(found), &format!("the directory belongs to {owner}; {remedy}"))
+        }
+        DataDirError::DamagedMarker { ref file, .. } => {
+            Error::Corrupt { path: file.clone(), cause: Arc::new(error) }
+        }
+        DataDirError::Newer { ref path, .. } => unusable(files::marker(path), &error.to_string()),
+        DataDirError::NoLog { .. } => no_log(paths),
+        DataDirError::Io { path, source, .. } if source.kind() == std::io::ErrorKind::InvalidData => {
+            unusable(path, &source.to_string())
+        }
+        DataDirError::Io { ref path, .. } => Error::Io { path: path.clone(), cause: Arc::new(error) },
+    }
+}
+
+/// Rejects a member that is joining a cluster. Such a member stores its peers before it creates its log.
+pub(super) fn reject_joiner(paths: &Paths) -> Result<(), Error> {
+    match peer_files(paths).find(|file| exists(file)) {
+        Some(file) => Err(membership::in_cluster(&paths.dir, &membership::listed_in(&file))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the member has had peers. It may have removed them since.
+pub(super) fn has_peer_file(paths: &Paths) -> bool {
+    peer_files(paths).any(|file| exists(&file))
+}
+
+pub(super) fn peer_files(paths: &Paths) -> impl Iterator<Item = PathBuf> {
+    [files::first_peers(&paths.dir), files::member(&paths.dir).join("peers")].into_iter()
+}
+
+fn no_log(paths: &Paths) -> Error {
+    let reason = format!(
+        "{} holds no log, so the state is incomplete; name the log's directory if it is elsewhere, or restore the log",
+        paths.log.display()
+    );
+    unusable(paths.database.clone(), &reason)
+}
+
+fn unusable(path: PathBuf, reason: &str) -> Error {
+    Error::Unusable { path, reason: reason.to_owned() }
+}
+
+fn exists(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}

@@ -1,0 +1,272 @@
+//! Grants, renews and expires leases.
+//!
+//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/expired.rs` hides the
+//! keys whose deletion is overdue. `commit/key_leases.rs` grants and ends the leases of puts with a TTL. Only opening,
+//! listing and snapshots visit all leases.
+
+mod checkpoints;
+mod clock;
+mod expired;
+mod ids;
+mod snapshots;
+mod stored_deadlines;
+mod wall_times;
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::LeaseRevokeRequest;
+pub(super) use checkpoints::encode_checkpoints;
+pub(super) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
+use entries::SpaceEffect;
+pub use expired::Expired;
+pub(super) use ids::LeaseIds;
+use prost::Message;
+pub use snapshots::restore_deadlines;
+use stored_deadlines::StoredClock;
+
+use super::propose::Proposals;
+use super::request::{EncodedRequest, Origin};
+use super::{Error, OpenMode, Options, Response};
+use state::apply::Caller;
+use state::kv::Operation;
+use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
+use state::status;
+
+/// The maximum number of checkpoints in one entry, as in etcd.
+pub(super) const MAX_CHECKPOINTS: usize = 1000;
+/// An upper bound of one checkpoint's encoded size, with its exact deadline.
+const CHECKPOINT_BYTES: usize = 32;
+/// An upper bound of the rest of their entry: its header, and the reading of the clock.
+pub(super) const CHECKPOINT_HEADER_BYTES: usize = 224;
+
+/// Opening queues this many revocations before it waits for them.
+const REVOCATIONS_PER_SYNC: usize = 1000;
+
+/// A lease needs neither a revocation nor a checkpoint this soon after its grant or renewal.
+pub(super) const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
+
+/// The TTL of a lease, in whole seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseTime {
+    /// The TTL after a renewal.
+    pub granted_seconds: i64,
+    /// The time until it expires, rounded toward zero. It is negative if the revocation is overdue.
+    pub remaining_seconds: i64,
+}
+
+pub(super) struct Leases {
+    pub(super) lessor: Arc<Lessor>,
+    proposals: Arc<Proposals>,
+    checkpoints_per_entry: usize,
+    /// Held while checkpoints are queued, so that the entry of a renewal comes after those with an older deadline.
+    checkpointing: Mutex<()>,
+    clock: Arc<LeaseClock>,
+    ages_while_closed: bool,
+    /// Each grant and renewal stores its deadline, for the next opening or for readers in other processes.
+    stores_deadlines: bool,
+    /// Only in a read-only member.
+    stored: Option<StoredClock>,
+    ids: Arc<LeaseIds>,
+    /// The leases whose time was up at the opening, until they are revoked.
+    expired_while_closed: Mutex<Vec<i64>>,
+    /// Whether there were any such leases.
+    pub(super) has_expired_at_opening: bool,
+}
+
+impl Leases {
+    pub(super) fn new(
+        lessor: Arc<Lessor>,
+        proposals: Arc<Proposals>,
+        resumed: Resumed,
+        options: &Options,
+    ) -> Leases {
+        let checkpoints_that_fit = (options.max_request_bytes - CHECKPOINT_HEADER_BYTES) / CHECKPOINT_BYTES;
+        Leases {
+            ids: resumed.ids,
+            stored: (options.mode == OpenMode::ReadOnly).then(|| StoredClock::new(&lessor, options)),
+            lessor,
+            proposals,
+            checkpoints_per_entry: checkpoints_that_fit.min(MAX_CHECKPOINTS),
+            checkpointing: Mutex::default(),
+            clock: resumed.clock,
+            ages_while_closed: options.ages_leases_while_closed,
+            stores_deadlines: options.ages_leases_while_closed || options.is_shared,
+            has_expired_at_opening: !resumed.expired.is_empty(),
+            expired_while_closed: Mutex::new(resumed.expired),
+        }
+    }
+
+    /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
+    pub(super) fn finish_opening(&self) -> Result<(), Error> {
+        let expired = std::mem::take(&mut *base::threads::lock(&self.expired_while_closed));
+        // A program that runs only briefly would never reach the paced expiry.
+        expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))?;
+        if !self.stores_deadlines {
+            return Ok(());
+        }
+        self.store_deadlines(&self.lessor.without_exact_deadline())
+    }
+
+    /// A lease that finds no room stays expired. Its keys are hidden, and the store's thread repeats its revocation.
+    fn revoke_together(&self, ids: &[i64]) -> Result<(), Error> {
+        let mut revocations = Vec::new();
+        for &id in ids {
+            let body = LeaseRevokeRequest { id }.encode_to_vec();
+            let request = EncodedRequest::new(Operation::LeaseRevoke, &body);
+            revocations.push(self.proposals.submit(request, Caller::None, None)?);
+        }
+        for revocation in revocations {
+            match revocation.wait() {
+                // The store's thread may have been first.
+                Ok(_) | Err(Error::LeaseNotFound) => {}
+                Err(Error::NoSpace { .. } | Error::Rejected(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the id and the TTL of the new lease.
+    pub(super) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
+        let id = self.ids.next();
+        let ttl = ttl_seconds.max(self.lessor.min_ttl());
+        let body = Grant { ttl, id, is_final: true }.encode_to_vec();
+        let request = EncodedRequest::new(Operation::LeaseGrant, &body);
+        let grant = self.proposals.submit(request, Caller::None, None)?;
+
+        let mut checkpoint = None;
+        // Apply rejects a TTL that is too large for an `Instant`.
+        if self.stores_deadlines
+            && let Some(deadline) = self.lessor.now().checked_add(Duration::from_secs(ttl.unsigned_abs()))
+        {
+            let exact = ExactCheckpoint { id, remaining_ttl: ttl, deadline };
+            checkpoint = self.submit_exact(&[exact], SpaceEffect::Needs, Origin::Task).ok();
+        }
+
+        let granted = grant.wait();
+        // A lease whose checkpoint is rejected exists, and gets another when that is due.
+        if let Some(checkpoint) = checkpoint {
+            let _ = checkpoint.wait();
+        }
+        self.wake_tasks();
+        granted.map(|_| (id, ttl))
+    }
+
+    /// The thread of the tasks may be asleep for longer than a lease can wait.
+    fn wake_tasks(&self) {
+        self.proposals.shared.timer.set_within(MAX_WAKE_DELAY);
+    }
+
+    pub(super) fn revoke(&self, id: i64) -> Result<i64, Error> {
+        let request = LeaseRevokeRequest { id }.encode_to_vec();
+        let response = self.proposals.propose(EncodedRequest::new(Operation::LeaseRevoke, &request))?;
+        Ok(response.revision())
+    }
+
+    pub(super) fn keep_alive(&self, id: i64) -> Result<i64, Error> {
+        // A read-only member renews no lease.
+        self.proposals.queue()?;
+        loop {
+            self.proposals.shared.check()?;
+            match self.lessor.renew(id) {
+                Renewal::Renewed(_) | Renewal::Checkpointed { .. } if self.stores_deadlines => {
+                    self.store_renewal(id)?;
+                    return Ok(self.time(id)?.granted_seconds);
+                }
+                Renewal::Renewed(ttl) => return Ok(ttl),
+                // The stored remaining TTL is cleared first, or a reopened member would continue from it.
+                Renewal::Checkpointed { .. } => {
+                    self.clear_checkpoint(id)?;
+                    self.wake_tasks();
+                }
+                // The lessor forgets a lease before the deletion of its keys is published. A further revocation waits
+                // for that, or fails if the disk is too full.
+                Renewal::Unknown | Renewal::Expiring if self.is_stored(id)? => {
+                    self.revoke(id)?;
+                }
+                Renewal::Unknown | Renewal::Expiring => return Err(Error::LeaseNotFound),
+                Renewal::NotPrimary => unreachable!("the lessor of an open member is primary"),
+            }
+        }
+    }
+
+    pub(super) fn time(&self, id: i64) -> Result<LeaseTime, Error> {
+        self.proposals.shared.check()?;
+        match self.lessor.remaining(id) {
+            Some(remaining) => {
+                let remaining_seconds = self.stored_seconds_left(id)?.unwrap_or(remaining.seconds);
+                Ok(LeaseTime { granted_seconds: remaining.ttl, remaining_seconds })
+            }
+            // As in `keep_alive`, the keys must be gone before the caller learns of the end.
+            None if self.is_stored(id)? => {
+                self.revoke(id)?;
+                Err(Error::LeaseNotFound)
+            }
+            None => Err(Error::LeaseNotFound),
+        }
+    }
+
+    /// The lessor of a read-only member does not count down.
+    fn stored_seconds_left(&self, id: i64) -> Result<Option<i64>, Error> {
+        let Some(stored) = &self.stored else { return Ok(None) };
+        let shared = &self.proposals.shared;
+        let left = stored.time_left(&shared.reader.view(), id).map_err(|error| shared.read_failed(error))?;
+        Ok(left.map(|left| left.as_secs().cast_signed()))
+    }
+
+    /// Whether readers still see the lease.
+    fn is_stored(&self, id: i64) -> Result<bool, Error> {
+        let shared = &self.proposals.shared;
+        let view = shared.reader.view();
+        let found = view.system_get(engine::SystemBucket::Lease, &id.to_be_bytes());
+        found.map(|record| record.is_some()).map_err(|error| shared.read_failed(error))
+    }
+
+    /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
+    pub(super) fn revoke_expired(&self, pacer: &mut RevocationPacer) -> bool {
+        // The pace is in real time, whatever the lessor's clock says.
+        let now = Instant::now();
+        while self.proposals.shared.has_memory(SpaceEffect::Frees)
+            && pacer.admits(now, self.lessor.revocations_in_flight())
+        {
+            let Some(expired) = self.lessor.next_expired() else {
+                pacer.idle();
+                return false;
+            };
+            // Apply reads the same pages, and handles an error.
+            let keys = self.proposals.shared.reader.view().contents().count_lease_keys(expired.id);
+            pacer.proposed(now, keys.unwrap_or(0) as usize);
+            if let Err(error) = self.propose_revocation(expired.id) {
+                self.lessor.revocation_ended(revocation_outcome(Err(error)));
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Queues the revocation of an expired lease, and does not wait for it.
+    fn propose_revocation(&self, id: i64) -> Result<(), Error> {
+        let body = LeaseRevokeRequest { id }.encode_to_vec();
+        let lessor = Arc::clone(&self.lessor);
+        let shared = Arc::clone(&self.proposals.shared);
+        let proposed_at = lessor.now();
+        let done = move |result: Result<Response, Error>| {
+            match &result {
+                Ok(response) => shared.add_expired(response.revision()),
+                Err(_) => lessor.delay_retry(id, proposed_at),
+            }
+            lessor.revocation_ended(revocation_outcome(result.map(drop)));
+        };
+        let request = EncodedRequest::new(Operation::LeaseRevoke, &body).with_origin(Origin::Task);
+        self.proposals.propose_then(request, done)
+    }
+}
+
+/// A lease that a caller has revoked meanwhile is no failure.
+fn revocation_outcome(result: Result<(), Error>) -> Result<(), status::Status> {
+    match result {
+        Ok(()) | Err(Error::LeaseNotFound) => Ok(()),
+        Err(error) => Err(error.to_status()),
+    }
+}

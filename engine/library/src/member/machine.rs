@@ -1,0 +1,354 @@
+//! The state machine with its maintenance, for the committer and for the replay of the log.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use entries::{
+    Apply, Identity, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason,
+    Snapshot, Snapshots,
+};
+use grpc::framing::PREFIX_BYTES;
+use state::apply::{self, ApplyResult, Caller, StateMachine};
+use state::cluster;
+use state::data_dir::DataDir;
+use state::kv::{Failure, Operation, Proposal, StoreSizes};
+use state::lease::Lessor;
+use state::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
+use state::memory::MemoryFollower;
+use state::status::Status;
+
+use super::failures::io_error;
+use super::member_state::MemberState;
+use super::progress::{LastStep, Progress};
+use super::request::rejection;
+use super::{Error, OpenMode, Options, Response, directory};
+
+/// Enough for the response to a put, or to a transaction of one put.
+const USUAL_RESPONSE_BYTES: usize = 80;
+
+/// Converts the errors of the state machine, and tells the callers and the watchers what it has done.
+pub(super) struct Machine {
+    state: Box<StateMachine>,
+    shared: Arc<MemberState>,
+    progress: Progress,
+    /// Nothing is stored, so the replay keeps all changes in memory.
+    is_read_only: bool,
+}
+
+impl Machine {
+    pub(super) fn new(
+        store: engine::Store,
+        identity: Identity,
+        lessor: Arc<Lessor>,
+        shared: Arc<MemberState>,
+        data_dir: &DataDir,
+        options: &Options,
+    ) -> Result<(Machine, Worker), Error> {
+        let paths = &shared.paths;
+        let sizes = Arc::<StoreSizes>::default();
+        let last_step = Arc::<LastStep>::default();
+        let (maintainer, worker) = new_maintainer(&store, &sizes, &last_step, &shared, options);
+
+        let parts = apply::Parts {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+            lessor,
+            members: Default::default(),
+            alarms: Default::default(),
+            // There is no peer to compare them with.
+            hashes: None,
+            sizes,
+            maintainer,
+            host: Arc::new(()),
+        };
+        let mut state = Box::new(StateMachine::new(store, parts).map_err(|error| paths.of_engine(error))?);
+        let progress = Progress::new(last_step, options, shared.status());
+
+        let is_read_only = options.mode == OpenMode::ReadOnly;
+        if !is_read_only {
+            let limits = base::files::learner_limits(&paths.dir);
+            let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
+            state.open_learner_limits(locked).map_err(io_error(&limits))?;
+        }
+        Ok((Machine { state, shared, progress, is_read_only }, worker))
+    }
+
+    pub(super) fn state(&self) -> &StateMachine {
+        &self.state
+    }
+
+    pub(super) fn state_mut(&mut self) -> &mut StateMachine {
+        &mut self.state
+    }
+
+    pub(super) fn maintainer_mut(&mut self) -> &mut Maintainer {
+        self.state.maintainer_mut()
+    }
+
+    /// The index of the last entry that the database file has.
+    pub(super) fn checkpointed_index(&self) -> u64 {
+        self.state.store().durable_applied().index
+    }
+
+    /// Applies an entry in memory. The inner error is the state machine's response.
+    pub(super) fn apply(
+        &mut self,
+        at: Position,
+        entry: &Bytes,
+        caller: Caller,
+    ) -> Result<Result<Response, Status>, Error> {
+        let paths = &self.shared.paths;
+        self.state.maintainer_mut().count_entry(at.index, entry.len());
+
+        // Most puts and small transactions take this faster path.
+        let simple = self.state.apply_simple(at, entry, caller).map_err(|error| paths.of_engine(error))?;
+        if let Some(response) = simple {
+            let encoded = if caller == Caller::None {
+                Bytes::new()
+            } else {
+                let framed = response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES));
+                framed.slice(PREFIX_BYTES..)
+            };
+            return Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }));
+        }
+
+        let unusable = |unknown: apply::ApplyError| Error::Unusable {
+            path: paths.log.clone(),
+            reason: unknown.to_string(),
+        };
+        let (_, result) = self.state.apply(at, entry.clone(), caller).map_err(unusable)?;
+        let encoded = match result {
+            Ok(ApplyResult::Done(Some(framed))) => framed.slice(PREFIX_BYTES..),
+            Ok(ApplyResult::Done(None) | ApplyResult::AfterCompaction) => Bytes::new(),
+            Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => return Ok(Err(status)),
+            Err(Failure::Storage(error)) => return Err(paths.of_engine(error)),
+        };
+        Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }))
+    }
+
+    /// Makes the applied entries visible to readers, and then passes their changes to the sink.
+    pub(super) fn publish(&mut self) -> Result<(), Error> {
+        // A failed read may have poisoned the member meanwhile.
+        if let Some(error) = self.shared.failure() {
+            return Err(error.clone());
+        }
+
+        let MemberState { paths, sink, .. } = &*self.shared;
+        let (_, changes) = self.state.publish_deferred().map_err(|error| paths.of_engine(error))?;
+        self.state.lessor().published();
+        if let Some(changes) = changes
+            && !sink.skip(changes.last_revision())
+        {
+            let mut changes = changes.read().map_err(|error| paths.of_engine(error))?;
+            sink.publish(&mut changes);
+        }
+
+        self.shared.set_memory(&self.state);
+        Ok(())
+    }
+
+    /// Runs one step of maintenance.
+    pub(super) fn step(&mut self) -> Result<Maintenance, Error> {
+        let stepped = self.progress.step(&mut self.state, &self.shared);
+        stepped.map_err(|error| self.shared.paths.of_maintenance(error))
+    }
+
+    /// Returns whether there is more to do.
+    pub(super) fn compact_while_waiting(&mut self) -> Result<bool, Error> {
+        self.state.compact_while_waiting().map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    pub(super) fn holds_checkpoint(&self) -> bool {
+        self.state.maintainer().holds_checkpoint()
+    }
+
+    /// Fails if an active alarm forbids this operation.
+    pub(super) fn check_alarms(&self, operation: Operation) -> Result<(), Error> {
+        self.state.check_alarms(operation).map_err(|status| rejection(&self.shared.paths, &status))
+    }
+
+    /// Fails if old views leave no address space for changes.
+    #[inline]
+    pub(super) fn check_address_space(&self) -> Result<(), Error> {
+        // The program's views cannot be ended, and a writer may hold them itself.
+        if self.state.store().views_fill_address_space() {
+            return Err(Error::Rejected(format!(
+                "old views of {} hold the address space for changes: drop them, or raise the limit (ulimit -v)",
+                self.shared.paths.database.display()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if the database has no room for entries of this size that add data.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<(), Error> {
+        self.check_address_space()?;
+        match self.state.maintainer().memory_left_on_full_disk(self.state.store()) {
+            Some(left) if left < bytes => Err(Error::NoSpace { path: self.shared.paths.database.clone() }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The replay has no way to return an error, so the first one poisons the member, and the later calls do nothing.
+    fn replay<T: Default>(&mut self, call: impl FnOnce(&mut Machine) -> Result<T, Error>) -> T {
+        if self.is_poisoned() {
+            return T::default();
+        }
+        call(self).unwrap_or_else(|error| {
+            self.shared.poison(error);
+            T::default()
+        })
+    }
+
+    fn is_poisoned(&self) -> bool {
+        self.shared.failure().is_some()
+    }
+
+    /// For the reads of the replay: an error poisons the member, and gives the default value.
+    fn or_poison<T: Default>(&self, read: Result<T, engine::Error>) -> T {
+        read.unwrap_or_else(|error| {
+            self.shared.read_failed(error);
+            T::default()
+        })
+    }
+}
+
+/// The maintainer's only thread is the writer, which wakes `graven-store` through the timer after each write.
+/// `graven-store` runs the returned worker.
+fn new_maintainer(
+    store: &engine::Store,
+    sizes: &Arc<StoreSizes>,
+    last_step: &Arc<LastStep>,
+    shared: &MemberState,
+    options: &Options,
+) -> (Maintainer, Worker) {
+    let scrub = options.scrub_interval.map(|interval| ScrubParts {
+        interval,
+        reader: store.reader(),
+        log: wal::Scrub::new(&shared.paths.log, Arc::clone(&options.wal_io), options.wal.watch.clone()),
+        sizes: Arc::clone(sizes),
+    });
+    let maintenance = maintenance::Options {
+        checkpoints: options.checkpoints,
+        auto_defragment: options.auto_defragment,
+        scrub,
+        long_view: LONG_VIEW_THRESHOLD,
+    };
+    let timer = Arc::clone(&shared.timer);
+    let wake = move || timer.set_now();
+    let (mut maintainer, worker) =
+        Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), wake);
+
+    if let Some(bytes) = options.max_changed_bytes {
+        maintainer.full_bytes = maintainer.full_bytes.min(bytes);
+    }
+    if options.is_shared && options.mode != OpenMode::ReadOnly {
+        maintainer.limit_replay();
+    }
+    let read_memory = Arc::clone(&options.read_memory);
+    let mut follower = MemoryFollower::new(move || read_memory());
+    if options.has_default_memory_limit() {
+        follower = follower.with_checkpoints().with_dirty_index();
+    }
+    maintainer.follow_memory(follower);
+    (maintainer, worker)
+}
+
+/// For the replay, which has no callers.
+impl Apply for Machine {
+    type Ticket = Infallible;
+
+    fn last_applied(&self) -> Position {
+        self.state.last_applied()
+    }
+
+    fn stored_conf_state(&self) -> Vec<u8> {
+        self.or_poison(cluster::conf_state(self.state.store().contents()))
+    }
+
+    fn prefetch(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+        self.state.load_leaves(proposals.map(|(proposal, _)| &proposal[..]));
+    }
+
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {
+        self.replay(|machine| machine.apply(at, &proposal, Caller::None).map(drop));
+    }
+
+    fn apply_conf_change(
+        &mut self,
+        at: Position,
+        change: MembershipChange,
+        conf_state: Vec<u8>,
+        _: Option<Infallible>,
+    ) {
+        self.replay(|machine| match machine.state.apply_conf_change(at, &change, &conf_state) {
+            Err(Failure::Storage(error)) => Err(machine.shared.paths.of_engine(error)),
+            _ => Ok(()),
+        });
+    }
+
+    fn apply_empty(&mut self, at: Position) {
+        if !self.is_poisoned() {
+            self.state.advance(at);
+        }
+    }
+
+    fn reject(&mut self, ticket: Infallible, _why: RejectReason) {
+        match ticket {}
+    }
+
+    fn leadership_changed(&mut self, leadership: Leadership) {
+        self.state.leadership_changed(leadership);
+    }
+
+    fn publish_batch(&mut self, _progress: entries::Progress) {
+        self.replay(Machine::publish);
+    }
+}
+
+impl Inspect for Machine {
+    fn request_id(&self, proposal: &[u8]) -> Option<u64> {
+        Proposal::identify(proposal)
+    }
+
+    fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
+        !self.is_poisoned() && self.or_poison(self.state.is_valid_conf_change(change))
+    }
+}
+
+/// There is no peer to send a state to, or to receive one from.
+impl Snapshots for Machine {
+    type View = ();
+    type Received = Infallible;
+
+    fn take_snapshot(&self) -> Snapshot<()> {
+        Snapshot { at: self.last_applied(), conf_state: self.stored_conf_state(), state: () }
+    }
+
+    fn install_snapshot(&mut self, snapshot: Snapshot<Infallible>) {
+        match snapshot.state {}
+    }
+}
+
+impl Maintain for Machine {
+    fn run_maintenance(&mut self) -> Maintenance {
+        if self.is_read_only {
+            return Maintenance::default();
+        }
+        self.replay(Machine::step)
+    }
+
+    fn log_durable(&mut self, index: u64) {
+        self.state.maintainer_mut().log_durable(index);
+    }
+
+    /// A replay waits while this is true, and nothing is stored after a failure.
+    fn is_memory_full(&self) -> bool {
+        !self.is_read_only && !self.is_poisoned() && self.state.maintainer().is_full(self.state.store())
+    }
+
+    fn storage_failed(&mut self, error: &entries::Error) {
+        unreachable!("only the driver reports a failure, and the replay returns it: {error}");
+    }
+}

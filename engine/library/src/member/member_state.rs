@@ -1,0 +1,307 @@
+//! What the callers share with the state machine: whether the member is usable, and the progress of maintenance.
+
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use entries::SpaceEffect;
+use state::apply::StateMachine;
+
+use super::expiry::Expiry;
+use super::failures::Paths;
+use super::timer::Timer;
+use super::{ChangeSink, DeletionPolicy, Error};
+
+/// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
+const MAX_QUEUED_BYTES: usize = 64 << 20;
+
+/// The state of maintenance, as of its last step.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct MaintenanceStatus {
+    /// The sizes of the database file.
+    pub sizes: engine::Sizes,
+    /// The checkpoints written since the member was opened.
+    pub checkpoints: u64,
+    /// The revision of the newest compaction whose records are all removed.
+    pub compacted_revision: i64,
+    /// Whether a defragmentation is running.
+    pub is_defragmenting: bool,
+    /// Whether values are being compressed in the background. For measurements.
+    pub is_compressing: bool,
+    /// The memory of the changes that wait for a checkpoint.
+    pub changed_bytes: usize,
+    /// The last attempt to grow the database has failed. The next one follows within a second.
+    pub is_disk_full: bool,
+    /// The last checkpoint found no space.
+    pub(super) is_out_of_space: bool,
+    /// The requests for a checkpoint that are served.
+    pub(super) served_checkpoints: u64,
+    pub(super) served_shrinks: u64,
+    pub(super) served_defragmentations: u64,
+    /// The last of them has left deleted data.
+    pub(super) is_erasure_incomplete: bool,
+    pub(super) steps: u64,
+}
+
+/// How much memory is left for changes that wait for a checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Memory {
+    Available,
+    /// Only requests that free space are accepted.
+    Full,
+    /// All requests wait.
+    Exhausted,
+}
+
+/// The status, and the number of threads that wait for it to change.
+struct Published {
+    status: MaintenanceStatus,
+    waiters: usize,
+}
+
+/// The part of a member that any thread may use, also while another thread has the committer.
+pub(super) struct MemberState {
+    pub(super) paths: Paths,
+    pub(super) reader: engine::Reader,
+    pub(super) expiry: Expiry,
+    pub(super) sink: Arc<dyn ChangeSink>,
+    pub(super) deletion_policy: OnceLock<Arc<dyn DeletionPolicy>>,
+    /// The revisions of expired leases, until `graven-store` takes them.
+    expired: Mutex<Vec<i64>>,
+    /// The error that has poisoned the member.
+    failure: OnceLock<Error>,
+    is_closing: AtomicBool,
+    has_ended_sink: AtomicBool,
+    /// A [`Memory`].
+    memory: AtomicU8,
+    /// Until when the writes that add data pause, in microseconds after `opened`. It is 0 while they do not.
+    pause_end_micros: AtomicU64,
+    opened: Instant,
+    queued_bytes: AtomicUsize,
+    pub(super) timer: Arc<Timer>,
+    /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
+    pub(super) requested_checkpoints: AtomicU64,
+    pub(super) requested_shrinks: AtomicU64,
+    pub(super) requested_defragmentations: AtomicU64,
+    /// The threads that wait for a compaction, a checkpoint or a defragmentation.
+    pub(super) waiting_callers: AtomicUsize,
+    pub(super) applies_early: AtomicBool,
+    log_stats: Mutex<Option<wal::Stats>>,
+    published: Mutex<Published>,
+    /// Notified after each step, and when the member is poisoned or closed.
+    changed: Condvar,
+}
+
+impl MemberState {
+    pub(super) fn new(paths: Paths, store: &engine::Store, sink: Arc<dyn ChangeSink>) -> MemberState {
+        let status = MaintenanceStatus {
+            sizes: store.sizes(),
+            checkpoints: 0,
+            compacted_revision: 0,
+            is_defragmenting: false,
+            is_compressing: store.has_compression_backlog(),
+            changed_bytes: 0,
+            is_disk_full: false,
+            is_out_of_space: false,
+            served_checkpoints: 0,
+            served_shrinks: 0,
+            served_defragmentations: 0,
+            is_erasure_incomplete: false,
+            steps: 0,
+        };
+        MemberState {
+            paths,
+            reader: store.reader(),
+            expiry: Expiry::new(),
+            sink,
+            deletion_policy: OnceLock::new(),
+            expired: Mutex::default(),
+            failure: OnceLock::new(),
+            is_closing: AtomicBool::new(false),
+            has_ended_sink: AtomicBool::new(false),
+            memory: AtomicU8::new(Memory::Available as u8),
+            pause_end_micros: AtomicU64::new(0),
+            opened: Instant::now(),
+            queued_bytes: AtomicUsize::new(0),
+            timer: Arc::default(),
+            requested_checkpoints: AtomicU64::new(0),
+            requested_shrinks: AtomicU64::new(0),
+            requested_defragmentations: AtomicU64::new(0),
+            waiting_callers: AtomicUsize::new(0),
+            applies_early: AtomicBool::new(true),
+            log_stats: Mutex::default(),
+            published: Mutex::new(Published { status, waiters: 0 }),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// Fails if the member is poisoned or closed.
+    #[inline]
+    pub(super) fn check(&self) -> Result<(), Error> {
+        match self.failure.get() {
+            Some(error) => Err(error.clone()),
+            None if self.is_closing() => Err(Error::Closed),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn failure(&self) -> Option<&Error> {
+        self.failure.get()
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::SeqCst)
+    }
+
+    /// Keeps the first error, and returns it.
+    pub(super) fn poison(&self, error: Error) -> Error {
+        let first = self.failure.get_or_init(|| self.paths.with_first_cause(error, &self.reader));
+        self.notify_end();
+        self.end_sink();
+        first.clone()
+    }
+
+    pub(super) fn poison_after_panic(&self) {
+        let cause = std::io::Error::other("a thread panicked while it worked on the store");
+        self.poison(Error::Io { path: self.paths.dir.clone(), cause: Arc::new(cause) });
+    }
+
+    pub(super) fn read_failed(&self, error: engine::Error) -> Error {
+        self.poison(self.paths.of_engine(error))
+    }
+
+    /// Rejects further calls.
+    pub(super) fn begin_closing(&self) {
+        self.is_closing.store(true, Ordering::SeqCst);
+        self.notify_end();
+    }
+
+    pub(super) fn end_sink(&self) {
+        if !self.has_ended_sink.swap(true, Ordering::AcqRel) {
+            self.sink.ended(self.failure().unwrap_or(&Error::Closed));
+        }
+    }
+
+    fn notify_end(&self) {
+        // A waiter checks for the end under this lock. So it has either seen the end, or now waits and is notified.
+        drop(self.published());
+        self.changed.notify_all();
+        self.timer.set_now();
+    }
+
+    /// Sleeps, but fails as soon as the member is poisoned or closed.
+    pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
+        let waited = self.changed.wait_timeout_while(self.published(), time, |_| self.check().is_ok());
+        drop(waited);
+        self.check()
+    }
+
+    /// Waits for the steps of maintenance that make `is_done` true. The work depends on checkpoints, so this fails while
+    /// they find no space, because their backoff may take a minute.
+    pub(super) fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
+        self.check()?;
+        let mut published = self.published();
+        // The step that is running may have begun too early to see the caller's request, or new space.
+        let stale_steps = published.status.steps + 1;
+        while !is_done(&published.status) {
+            self.check()?;
+            if published.status.steps <= stale_steps {
+                self.timer.set_now();
+            } else if published.status.is_out_of_space {
+                return Err(Error::NoSpace { path: self.paths.database.clone() });
+            }
+            published.waiters += 1;
+            published = self.changed.wait(published).unwrap_or_else(PoisonError::into_inner);
+            published.waiters -= 1;
+        }
+        Ok(())
+    }
+
+    pub(super) fn status(&self) -> MaintenanceStatus {
+        self.published().status
+    }
+
+    pub(super) fn set_status(&self, status: MaintenanceStatus) {
+        let mut published = self.published();
+        published.status = status;
+        if published.waiters > 0 {
+            self.changed.notify_all();
+        }
+    }
+
+    fn published(&self) -> MutexGuard<'_, Published> {
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add_expired(&self, revision: i64) {
+        self.expired.lock().unwrap_or_else(PoisonError::into_inner).push(revision);
+        self.timer.set_now();
+    }
+
+    /// A lease without keys has no revision of its own, and repeats the one before.
+    pub(super) fn take_expired(&self) -> Vec<i64> {
+        let mut revisions = std::mem::take(&mut *self.expired.lock().unwrap_or_else(PoisonError::into_inner));
+        revisions.dedup();
+        revisions
+    }
+
+    pub(super) fn log_stats(&self) -> Option<wal::Stats> {
+        self.log_stats.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_log_stats(&self, stats: wal::Stats) {
+        *self.log_stats.lock().unwrap_or_else(PoisonError::into_inner) = Some(stats);
+    }
+
+    /// Only changes count, not the pages that views hold: a thread with a view would wait for itself.
+    pub(super) fn set_memory(&self, state: &StateMachine) {
+        let maintainer = state.maintainer();
+        let memory = if !maintainer.stops_writes(state.store()) {
+            Memory::Available
+        } else if maintainer.is_exhausted(state.store()) {
+            Memory::Exhausted
+        } else {
+            Memory::Full
+        };
+        // Every caller reads it, so avoid needless writes.
+        if self.memory.load(Ordering::Relaxed) != memory as u8 {
+            self.memory.store(memory as u8, Ordering::Relaxed);
+        }
+    }
+
+    /// Call it after each step: see [`engine::Maintainer::write_pause`].
+    pub(super) fn set_write_pause(&self, pause: Option<Duration>) {
+        let end = pause.map_or(0, |pause| (self.opened.elapsed() + pause).as_micros() as u64);
+        if self.pause_end_micros.load(Ordering::Relaxed) != end {
+            self.pause_end_micros.store(end, Ordering::Relaxed);
+        }
+    }
+
+    /// Each caller sleeps by itself, because `graven-store` may be too busy to wake it in time.
+    #[inline]
+    pub(super) fn sleep_for_write_pause(&self) -> Result<(), Error> {
+        match self.pause_end_micros.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            end => self.sleep(Duration::from_micros(end).saturating_sub(self.opened.elapsed())),
+        }
+    }
+
+    pub(super) fn add_queued(&self, bytes: usize) {
+        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn remove_queued(&self, bytes: usize) {
+        self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether a request with this effect may be queued now.
+    pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {
+        let limit = match effect {
+            SpaceEffect::Needs => Memory::Full,
+            SpaceEffect::Frees => Memory::Exhausted,
+        };
+        self.memory.load(Ordering::Relaxed) < limit as u8
+            && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
+    }
+}

@@ -1,0 +1,127 @@
+//! Erases the log of a stopped member, which may have peers. `gravenutl defrag` does this before it erases the
+//! database.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use entries::Identity;
+use state::cluster::{ClusterOptions, json};
+use state::data_dir::DataDir;
+use state::lease::Lessor;
+use state::maintenance::ErasureFailure;
+use state::storage::{self, DatabaseFile, StorageError, Stored};
+
+use super::failures::Paths;
+use super::machine::Machine;
+use super::member_state::MemberState;
+use super::open::log_config;
+use super::options::BLOCK_BYTES;
+use super::{Error, Options, directory};
+
+/// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
+/// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory
+/// must have a log.
+pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
+    let paths = Paths::new(dir, wal_dir);
+    let data_dir = DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?;
+    let options = Options { auto_defragment: false, scrub_interval: None, ..Options::default() };
+
+    let failed = |error| paths.of_storage(error);
+    let file = DatabaseFile::InDirectory(std::convert::identity);
+    let stored = Stored::find(&data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
+    let config = offline_config(&paths, &data_dir, &options);
+    stored.recover_unsynced(&config.wal).map_err(failed)?;
+    let opener = stored.begin_log(&config).map_err(failed)?;
+    reject_foreign_log(&paths, opener.identity())?;
+    let (store, mut opener) = stored.open_database(opener).map_err(failed)?;
+    if !directory::has_peer_file(&paths) {
+        opener = storage::reject_foreign_database(&store, opener, &data_dir).map_err(failed)?;
+    }
+
+    let identity = opener.identity();
+    let has_state = store.applied().index > 0;
+    let shared = Arc::new(MemberState::new(paths, &store, Arc::new(())));
+    let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
+    let (mut machine, _worker) =
+        Machine::new(store, identity, lessor, Arc::clone(&shared), &data_dir, &options)?;
+
+    let paths = &shared.paths;
+    let failed = |error| paths.of_storage(StorageError::of_log(error, &data_dir));
+    let log = opener.replay(&mut machine);
+    shared.check()?;
+    let log = log.map_err(failed)?;
+    if !has_state && !log.has_later_term() {
+        return Ok(0);
+    }
+    data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
+    let applied = log.apply_committed(&config, &mut machine);
+    shared.check()?;
+    applied.map_err(failed)?;
+
+    let checkpointed = checkpoint_all(&mut machine, paths)?;
+    let (erasure, remaining) = log.erase(checkpointed).map_err(failed)?;
+    if let wal::Erasure::Failed(reason) = erasure {
+        return Err(Error::Io { path: paths.log.clone(), cause: Arc::new(ErasureFailure::Log(reason)) });
+    }
+    Ok(remaining)
+}
+
+fn offline_config(paths: &Paths, data_dir: &DataDir, options: &Options) -> entries::Config {
+    // An existing log has its own identity.
+    let unused_identity = Identity { cluster_id: 1, member_id: 1 };
+    let mut config = log_config(paths, data_dir, options, unused_identity);
+    config.bootstrap = entries::Bootstrap::Join;
+    config.wal.segment_bytes = segment_bytes(&paths.log);
+    config.wal.upkeep = wal::Maintenance::Inline;
+    config.wal.fill = wal::Fill::Allocate;
+    config
+}
+
+/// Writes all applied entries to the database, and returns the index of the last one.
+fn checkpoint_all(machine: &mut Machine, paths: &Paths) -> Result<u64, Error> {
+    let state = machine.state_mut();
+    // Every applied entry was read from the log.
+    state.maintainer_mut().log_durable(u64::MAX);
+    state.checkpoint_before_stop().map_err(|error| paths.of_maintenance(error))?;
+
+    // That call also succeeds on a full disk.
+    let checkpointed = state.store().durable_applied();
+    if checkpointed != state.store().applied() {
+        return Err(Error::NoSpace { path: paths.database.clone() });
+    }
+    Ok(checkpointed.index)
+}
+
+/// The log of a peer continues this database too, and that peer still needs its entries.
+fn reject_foreign_log(paths: &Paths, of_log: Identity) -> Result<(), Error> {
+    let identity_in = |file: &Path| {
+        let text = std::fs::read(file).ok()?;
+        Some(Identity {
+            cluster_id: json::field(&text, "cluster_id")?,
+            member_id: json::field(&text, "member_id")?,
+        })
+    };
+    for path in directory::peer_files(paths) {
+        if let Some(own) = identity_in(&path)
+            && own != of_log
+        {
+            let reason = format!(
+                "it is of member {:x}, and the log in {} of member {:x}; give this member's own --wal-dir",
+                own.member_id,
+                paths.log.display(),
+                of_log.member_id
+            );
+            return Err(Error::Unusable { path, reason });
+        }
+    }
+    Ok(())
+}
+
+/// The length of the log's segments, so that the member finds its next one preallocated. A single one may be longer.
+fn segment_bytes(log: &Path) -> u64 {
+    let lengths =
+        base::files::log_files(log).into_iter().filter_map(|file| Some(file.metadata().ok()?.len()));
+    let valid =
+        lengths.filter(|bytes| *bytes >= wal::SMALL_SEGMENT_BYTES && bytes.is_multiple_of(BLOCK_BYTES));
+    valid.min().unwrap_or(wal::SMALL_SEGMENT_BYTES)
+}

@@ -1,0 +1,467 @@
+//! Opens or creates a member, and applies the log's entries that the last checkpoint lacks. No checkpoint is written
+//! before the whole log is verified and the member is known to have no peers.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+use api::graven::MemberRecord;
+use base::files::OptionalCall;
+use base::text::since_epoch;
+use base::threads;
+use engine::{ForkDetector, OsFile, ReaderLocks, Store};
+use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
+use state::auth::{AuthPolicy, ROOT};
+use state::cluster::{self, ClusterOptions, Membership};
+use state::compression::Compression;
+use state::data_dir::DataDir;
+use state::kv::{Header, RequestIds, entry_filter};
+use state::lease::Lessor;
+use state::storage::unsynced::UnsyncedFile;
+use state::storage::{self, DatabaseFile, StorageError, Stored};
+use state::wal_method;
+
+use super::commit::{Committer, KeyLeases};
+use super::failures::{Paths, io_error};
+use super::follower::{self, Follower, Replica, Sharing, Source};
+use super::leases::{self, Leases};
+use super::log::Log;
+use super::machine::Machine;
+use super::member_state::MemberState;
+use super::options::WriteMode;
+use super::propose::Proposals;
+use super::queue::Queue;
+use super::tasks::Tasks;
+use super::{ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only};
+
+// The defaults of the server's flags.
+const NAME: &str = "default";
+const PEER_URL: &str = "http://localhost:2380";
+const CLUSTER_TOKEN: &str = "etcd-cluster";
+
+/// The memory of a process as a multiple of [`Options::max_changed_bytes`], for the limits of a replay.
+const MEMORY_PER_CHANGED_BYTE: u64 = 8;
+
+/// A small database grows by this much at a time, instead of a server's 1 MiB.
+const SMALL_GROWTH_BYTES: u64 = 16 << 10;
+
+/// What opening a member had to do.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The time until the database was open.
+    pub database: Duration,
+    /// The requests and membership changes that were applied from the log.
+    pub entries: u64,
+}
+
+/// The database and the log, before the replay.
+struct OpenedFiles {
+    config: entries::Config,
+    store: Store,
+    opener: LogOpener,
+}
+
+/// Opening moves the store and the log through several frames, so it needs a stack of its own. It runs on the thread
+/// `graven-store`, which then runs the member's tasks.
+pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
+    let (sender, receiver) = mpsc::channel();
+    let path = dir.to_owned();
+    let run = move || {
+        // The log and the writer that are created below have their threads started by this one.
+        threads::Starter::make_current_thread_owner();
+        let (opened, tasks) = match open_here(&path, &options, sink) {
+            Ok((member, tasks)) => (Ok(member), tasks),
+            Err(error) => (Err(error), None),
+        };
+        drop(options);
+        sender.send(opened).expect("the caller waits");
+        tasks?.run_until_closed()
+    };
+    let thread = threads::spawn(threads::Kind::Store, run).map_err(io_error(dir))?;
+
+    match receiver.recv() {
+        Ok(Ok(mut member)) if member.proposals.queue.is_some() => {
+            member.tasks = Mutex::new(Some(thread));
+            member.leases.finish_opening()?;
+            Ok(member)
+        }
+        // The opening has failed or the member is read-only, so the thread has no tasks.
+        opened => {
+            if let Err(panicked) = thread.join() {
+                std::panic::resume_unwind(panicked);
+            }
+            opened.expect("the thread has not panicked")
+        }
+    }
+}
+
+/// A read-only member has no tasks.
+fn open_here(
+    dir: &Path,
+    options: &Options,
+    sink: Arc<dyn ChangeSink>,
+) -> Result<(LocalMember, Option<Tasks>), Error> {
+    let started = Instant::now();
+    options.check()?;
+
+    // Lock the directory, and open its files.
+    let paths = Paths::new(dir, options.wal_dir.as_deref());
+    let data_dir = Arc::new(directory::lock(&paths, options)?);
+    // Each log needs a monitor of its own, and options may be cloned for another member.
+    let options = &Options {
+        wal_io: data_dir.log_io(Arc::clone(&options.wal_io)),
+        wal: wal::Options { watch: options.log_monitor.clone().unwrap_or_default(), ..options.wal.clone() },
+        ..options.clone()
+    };
+    let is_read_only = options.mode == OpenMode::ReadOnly;
+    if is_read_only && options.is_shared {
+        return Ok((open_follower(paths, data_dir, options, sink, started)?, None));
+    }
+    let OpenedFiles { config, mut store, opener } = open_files(&paths, &data_dir, options)?;
+    // The replay may write a checkpoint, so the pins of the readers are found first.
+    let sharing = share_with_readers(&mut store, &paths, &data_dir, options)?;
+    // The file stays as short as closing has left it, until the first write.
+    store.defer_reserve();
+    let database = started.elapsed();
+    let identity = opener.identity();
+
+    // Build the state machine on the last checkpoint.
+    let shared = Arc::new(MemberState::new(paths, &store, sink));
+    let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
+    let (mut machine, worker) =
+        Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
+
+    let resume_leases = |term| {
+        let resumed = leases::resume(&lessor, &shared.reader.view(), term, identity.member_id, options);
+        resumed.map_err(|error| shared.read_failed(error))
+    };
+    let mut resumed;
+    let ids = RequestIds::new(identity.member_id, since_epoch());
+
+    // Apply the entries that the checkpoint lacks.
+    let (queue, entries) = if is_read_only {
+        let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
+        resumed = resume_leases(0)?;
+        (None, entries)
+    } else {
+        let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
+        let entries = log.replayed;
+        // Processes that take turns usually replay a few entries: see `commit/closing.rs`.
+        let saves_empty_entry = options.takes_turns() && log.is_committed;
+        let log = log_for_writing(log, identity, &data_dir, options);
+        // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
+        let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
+        machine.state_mut().leadership_changed(leadership);
+        resumed = resume_leases(leadership.term)?;
+        let key_leases = KeyLeases::new(&mut resumed, ids.clone(), own_user(&shared)?);
+        let mut committer =
+            Committer::new(machine, log, key_leases, Arc::clone(&shared), Arc::clone(&data_dir), options);
+        // Otherwise a reading of the lease clock takes the place of the empty entry.
+        if !resumed.has_exact_deadlines && !saves_empty_entry {
+            committer.commit_replayed()?;
+        }
+        (Some(Queue::new(Arc::clone(&shared), committer)), entries)
+    };
+
+    // The users and the alarms are known only after the replay.
+    let proposals = Arc::new(Proposals {
+        shared: Arc::clone(&shared),
+        ids,
+        queue,
+        user: own_user(&shared)?,
+        max_request_bytes: options.max_request_bytes,
+    });
+    alarms::reject_corrupt(&shared)?;
+    data_dir.check().map_err(io_error(dir))?;
+    if options.is_shared {
+        data_dir.admit_readers().map_err(|error| directory::error(&shared.paths, error))?;
+    }
+    data_dir.tolerate_lost_permissions();
+    let has_exact_deadlines = resumed.has_exact_deadlines;
+    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
+    let mut tasks = None;
+    if !is_read_only {
+        if has_exact_deadlines {
+            leases.continue_clock()?;
+        }
+        alarms::disarm_no_space(&proposals)?;
+        tasks = Some(Tasks::new(&proposals, &leases, worker, options));
+    }
+
+    let member = LocalMember {
+        shared,
+        proposals,
+        leases,
+        identity,
+        recovery: Recovery { database, entries },
+        tasks: Mutex::default(),
+        data_dir,
+        fork: Arc::new(ForkDetector::default()),
+        sharing,
+        file_mode: options.file_mode,
+    };
+    Ok((member, tasks))
+}
+
+fn share_with_readers(
+    store: &mut Store,
+    paths: &Paths,
+    data_dir: &DataDir,
+    options: &Options,
+) -> Result<Sharing, Error> {
+    if !options.is_shared {
+        return Ok(Sharing::Off);
+    }
+    let locks = Arc::new(ReaderLocks::new(follower::open_database(paths, data_dir)?));
+    store.share_with_readers(Arc::clone(&locks)).map_err(|error| paths.of_engine(error))?;
+    Ok(Sharing::Writer(locks))
+}
+
+/// Opens a read-only member beside a writer in another process.
+fn open_follower(
+    paths: Paths,
+    data_dir: Arc<DataDir>,
+    options: &Options,
+    sink: Arc<dyn ChangeSink>,
+    started: Instant,
+) -> Result<LocalMember, Error> {
+    let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
+    let source = Source {
+        // The replay uses only the limits of this configuration, not its identity.
+        config: log_config(&paths, &data_dir, options, default_identity()),
+        paths: paths.clone(),
+        data_dir: Arc::clone(&data_dir),
+        options: options.clone(),
+        lessor: Arc::clone(&lessor),
+    };
+    let replica = Replica::start(&source)?;
+
+    let mut shared = MemberState::new(paths, replica.store(), sink);
+    shared.reader = shared.reader.detached();
+    let shared = Arc::new(shared);
+    alarms::reject_corrupt(&shared)?;
+    let resumed = leases::resume(&lessor, &shared.reader.view(), 0, replica.identity.member_id, options);
+    let resumed = resumed.map_err(|error| shared.read_failed(error))?;
+    let proposals = Arc::new(Proposals {
+        shared: Arc::clone(&shared),
+        ids: RequestIds::new(replica.identity.member_id, since_epoch()),
+        queue: None,
+        user: Header::default(),
+        max_request_bytes: options.max_request_bytes,
+    });
+    data_dir.tolerate_lost_permissions();
+    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
+    Ok(LocalMember {
+        shared,
+        proposals,
+        leases,
+        identity: replica.identity,
+        recovery: Recovery { database: started.elapsed(), entries: replica.replayed },
+        tasks: Mutex::default(),
+        data_dir,
+        fork: Arc::new(ForkDetector::default()),
+        sharing: Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica)))),
+        file_mode: options.file_mode,
+    })
+}
+
+fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Options) -> Log {
+    log.wal.grow_segments(options.wal.segment_bytes);
+    let unsynced = match options.write_mode() {
+        WriteMode::Unsynced => Some(UnsyncedFile::new(Arc::clone(data_dir), options.file_mode)),
+        WriteMode::Synced | WriteMode::Buffered => None,
+    };
+    Log::new(log, identity.member_id, unsynced)
+}
+
+/// Opens or creates the log and the database. It rejects a member with peers as early as the files show them.
+fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<OpenedFiles, Error> {
+    let failed = |error| paths.of_storage(error);
+    let is_read_only = options.mode == OpenMode::ReadOnly;
+    let stored = find_files(paths, data_dir, options)?;
+    if !stored.has_log {
+        directory::reject_joiner(paths)?;
+    }
+    let (config, opener) = begin_log(&stored, paths, data_dir, options)?;
+
+    // Opening the log preallocates its next segment. So where peers are likely, the log is first read without that.
+    let read_changes =
+        |opener: &LogOpener| opener.read_membership_changes().map_err(|error| paths.of_log(error));
+    let id = opener.identity().member_id;
+    let has_state = stored.applied.index > 0;
+    if !has_state {
+        let changes = read_changes(&opener)?;
+        if changes.is_empty() {
+            // The log was only just created.
+            directory::reject_joiner(paths)?;
+        } else {
+            membership::check_sole(paths, Membership::default(), &changes, id)?;
+        }
+    }
+
+    let (mut store, mut opener) = if is_read_only {
+        (stored.open_database_unverified().map_err(failed)?, opener)
+    } else {
+        stored.open_database(opener).map_err(failed)?
+    };
+    store.set_grow_bytes(SMALL_GROWTH_BYTES);
+    store.set_cores(options.cores);
+    store.set_process_memory((options.read_memory)());
+    let settings = store.write_settings_mut();
+    settings.reads_back = options.reads_back;
+    settings.has_long_chunks = true;
+    settings.syncs_light_chunks = false;
+
+    let has_peer_file = directory::has_peer_file(paths);
+    // A read-only member finds a foreign database after its replay, because that database does not list the member.
+    if !has_peer_file && !is_read_only {
+        opener = storage::reject_foreign_database(&store, opener, data_dir).map_err(failed)?;
+    }
+    let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+    let may_have_peers = has_peer_file || !membership::is_sole(&members, id);
+    // The replay of a long log writes checkpoints, so a later check would come too late.
+    if has_state && (may_have_peers || opener.is_long()) {
+        membership::check_sole(paths, members, &read_changes(&opener)?, id)?;
+    }
+    Ok(OpenedFiles { config, store, opener })
+}
+
+/// Writes nothing.
+fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Options) -> Result<Stored<'d>, Error> {
+    let file = if options.mode == OpenMode::ReadOnly {
+        DatabaseFile::Given(read_only::database(paths, data_dir, options)?)
+    } else if let Some(given) = &options.database {
+        DatabaseFile::Given(Arc::clone(given))
+    } else {
+        DatabaseFile::InDirectory(configure_file)
+    };
+    let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file);
+    let stored = stored.map_err(|error| paths.of_storage(error))?;
+    let log_access = if options.mode == OpenMode::ReadOnly { wal::Access::Read } else { wal::Access::Write };
+    Ok(stored.with_compression(&options.compression).with_log_access(log_access).without_repeated_syncs())
+}
+
+/// Appends the unsynced writes of an earlier process to the log, and reads its headers or creates it.
+fn begin_log(
+    stored: &Stored<'_>,
+    paths: &Paths,
+    data_dir: &DataDir,
+    options: &Options,
+) -> Result<(entries::Config, LogOpener), Error> {
+    let failed = |error| paths.of_storage(error);
+    let mut config = log_config(paths, data_dir, options, default_identity());
+    if options.mode != OpenMode::ReadOnly {
+        stored.recover_unsynced(&config.wal).map_err(failed)?;
+    }
+    let mut opener = stored.begin_log(&config).map_err(failed)?;
+
+    // A server that was killed right after it created its log has left its own identity, and no first entry.
+    if opener.identity() != config.identity {
+        config = log_config(paths, data_dir, options, opener.identity());
+        opener = opener.with_config(&config).map_err(|error| paths.of_log(error))?;
+    }
+    Ok((config, opener))
+}
+
+/// For a database file that is written or only read.
+pub(super) fn configure_file(mut file: OsFile) -> OsFile {
+    let [has_mincore, has_io_uring] = OptionalCall::are_safe([OptionalCall::Mincore, OptionalCall::IoUring]);
+    if has_mincore {
+        file = file.with_cache_checks_beyond_memory();
+    }
+    if has_io_uring {
+        file = file.with_io_uring();
+    }
+    file.with_buffered_writes().without_signal_handler().with_one_descriptor()
+}
+
+/// The ids of a server with the default flags.
+fn default_identity() -> Identity {
+    let member_id = cluster::member_id(&[PEER_URL.to_owned()], CLUSTER_TOKEN, None);
+    Identity { cluster_id: cluster::cluster_id(&[member_id]), member_id }
+}
+
+/// The settings with which the log is opened, or created with this member as the only one.
+pub(super) fn log_config(
+    paths: &Paths,
+    data_dir: &DataDir,
+    options: &Options,
+    identity: Identity,
+) -> entries::Config {
+    let peer_urls = vec![PEER_URL.to_owned()];
+    let own =
+        MemberRecord { id: identity.member_id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
+    let bootstrap = Bootstrap::New(vec![InitialMember { id: own.id, context: cluster::encode_member(&own) }]);
+    let seed = since_epoch().as_nanos() as u64;
+    let mut config = entries::Config::new(identity, bootstrap, paths.log.clone(), seed, Arc::new(|_| {}));
+
+    // The segments grow from this length once the log is open.
+    config.wal = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, spares: 0, ..options.wal.clone() };
+    // A measurement would take a quarter of a second. `Method::Ring` aborts the process if io_uring is denied later.
+    let measured = wal_method::cached(&data_dir.wal_method_file(), &paths.log);
+    if config.wal.method == wal::Method::Auto
+        && let Some(measured) = measured
+        && measured != wal::Method::Ring
+    {
+        config.wal.method = wal_method::automatic(measured);
+    }
+
+    // A log that exceeds the limits for this memory is replayed in parts.
+    let memory = match options.max_changed_bytes {
+        Some(bytes) => (bytes as u64).saturating_mul(MEMORY_PER_CHANGED_BYTE),
+        None => options.process_memory,
+    };
+    // No follower needs applied entries, and `Log` makes the batches.
+    config.limits = Limits { batch_bytes: 1, catch_up_entries: 0, ..Limits::for_memory(memory) };
+    config
+}
+
+/// Applies the log's entries that the database lacks.
+fn replay(
+    config: &entries::Config,
+    mut opener: LogOpener,
+    machine: &mut Machine,
+    shared: &MemberState,
+    data_dir: &DataDir,
+    compression: &Compression,
+) -> Result<SoleLog, Error> {
+    let paths = &shared.paths;
+    let id = opener.identity().member_id;
+    let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
+
+    // The replay of a long log writes checkpoints, so the log is verified and the format is raised first.
+    if opener.is_long() {
+        opener = opener.verify().map_err(failed)?;
+        data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
+    }
+    let log = opener.replay(machine);
+    // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
+    shared.check()?;
+    let mut log = log.map_err(failed)?;
+
+    let store = machine.state().store();
+    let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+    let changes = log.membership_changes(store.applied().index).map_err(failed)?;
+    membership::check_sole(paths, members, &changes, id)?;
+    alarms::reject_corrupt(shared)?;
+
+    // The rest of the replay may write a checkpoint.
+    data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
+    if let Some(filter) = entry_filter(compression) {
+        log.compress(filter);
+    }
+    let log = log.apply_as_sole_member(config, machine);
+    shared.check()?;
+    log.map_err(failed)
+}
+
+/// With authentication on, the member's own entries name root, as those of the server do.
+fn own_user(shared: &MemberState) -> Result<Header<'static>, Error> {
+    let policy =
+        AuthPolicy::load(shared.reader.view().contents()).map_err(|error| shared.read_failed(error))?;
+    if !policy.enabled {
+        return Ok(Header::default());
+    }
+    Ok(Header { id: 0, username: ROOT, auth_revision: policy.revision })
+}

@@ -1,0 +1,165 @@
+//! Runs maintenance, passes it the requests of waiting callers, and publishes how far it has got.
+
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
+use entries::Maintenance;
+use state::apply::StateMachine;
+use state::maintenance;
+
+use super::member_state::MemberState;
+use super::{MaintenanceStatus, MaintenanceStep, Observer, Options};
+
+/// What the last step did.
+#[derive(Default)]
+struct Step {
+    finished_checkpoint: bool,
+    found_no_space: bool,
+    /// This may follow the other two.
+    began_checkpoint: bool,
+    slices: Vec<TimedSlice>,
+    removed_records: usize,
+}
+
+#[derive(Default)]
+pub(super) struct LastStep(Mutex<Step>);
+
+impl LastStep {
+    fn get(&self) -> MutexGuard<'_, Step> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl maintenance::Observer for LastStep {
+    fn stepped(&self, output: &MaintenanceOutput) {
+        *self.get() = Step {
+            finished_checkpoint: matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. })),
+            found_no_space: matches!(output.taken, Some(BackgroundWriteOutcome::NoSpace { .. })),
+            began_checkpoint: matches!(output.write, Some(BackgroundWrite::Checkpoint(_))),
+            slices: output.slices.clone(),
+            removed_records: output.compacted.map_or(0, |slice| slice.removed),
+        };
+    }
+}
+
+/// A request is served only by work that starts after it.
+pub(super) struct Progress {
+    last_step: Arc<LastStep>,
+    observer: Option<Observer>,
+    /// The changes in memory at which a checkpoint begins at once.
+    urgent_bytes: usize,
+    status: MaintenanceStatus,
+    /// The requests that the running work serves.
+    started_checkpoints: u64,
+    started_shrinks: u64,
+    started_defragmentations: u64,
+}
+
+impl Progress {
+    pub(super) fn new(last_step: Arc<LastStep>, options: &Options, status: MaintenanceStatus) -> Progress {
+        Progress {
+            last_step,
+            observer: options.observer.clone(),
+            urgent_bytes: options.max_changed_bytes.map_or(usize::MAX, |bytes| bytes / 2),
+            status,
+            started_checkpoints: 0,
+            started_shrinks: 0,
+            started_defragmentations: 0,
+        }
+    }
+
+    pub(super) fn step(
+        &mut self,
+        state: &mut StateMachine,
+        shared: &MemberState,
+    ) -> Result<Maintenance, maintenance::Error> {
+        let began = self.observer.is_some().then(Instant::now);
+
+        // Requests that arrive after these loads are left to a later step.
+        let requested_checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
+        let requested_defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
+        let requested_shrinks = shared.requested_shrinks.load(Ordering::Acquire);
+        if requested_shrinks > self.started_shrinks {
+            self.started_shrinks = requested_shrinks;
+            state.maintainer_mut().shrink();
+        }
+        // A request takes over an automatic defragmentation, which has a rate limit.
+        if requested_defragmentations > self.started_defragmentations
+            && !state.maintainer().is_defragmenting_on_request()
+        {
+            self.started_defragmentations = requested_defragmentations;
+            state.maintainer_mut().defragment();
+        }
+        state.maintainer_mut().has_waiting_caller = shared.waiting_callers.load(Ordering::Relaxed) > 0;
+
+        let maintenance = state.run_maintenance(|store| {
+            let is_requested = requested_checkpoints > self.started_checkpoints;
+            is_requested || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
+        })?;
+        state.populate_memory();
+
+        let step = mem::take(&mut *self.last_step.get());
+        self.count_checkpoints(&step, requested_checkpoints, state.store());
+        self.update_status(state);
+        if let Some(observer) = &self.observer
+            && let Some(began) = began
+        {
+            observer(&MaintenanceStep {
+                took: began.elapsed(),
+                slices: &step.slices,
+                removed_records: step.removed_records,
+                compression_threads: state.store().compression_threads(),
+                changed_bytes: self.status.changed_bytes,
+            });
+        }
+
+        // The status wakes the callers that wait for memory, so the memory is set first.
+        shared.set_memory(state);
+        shared.set_write_pause(state.maintainer().write_pause());
+        shared.set_status(self.status);
+        Ok(maintenance)
+    }
+
+    fn update_status(&mut self, state: &StateMachine) {
+        let maintainer = state.maintainer();
+        let status = &mut self.status;
+        status.steps += 1;
+        status.sizes = state.store().sizes();
+        status.changed_bytes = state.store().checkpoint_backlog().dirty_bytes;
+        status.is_disk_full = state.store().room_on_full_disk().is_some();
+        status.is_compressing = state.store().has_compression_backlog();
+        status.is_out_of_space = maintainer.is_out_of_space();
+        status.is_defragmenting = maintainer.is_defragmenting();
+        if !status.is_defragmenting {
+            status.served_shrinks = self.started_shrinks;
+            status.served_defragmentations = self.started_defragmentations;
+            status.is_erasure_incomplete = maintainer.erasure_failure().is_some();
+        }
+        if !state.is_compacting() {
+            status.compacted_revision = state.store().compact_revision();
+        }
+    }
+
+    fn count_checkpoints(&mut self, step: &Step, requested: u64, store: &engine::Store) {
+        let is_checkpointed = store.is_checkpointed();
+        let status = &mut self.status;
+        if step.finished_checkpoint {
+            status.checkpoints += 1;
+            status.served_checkpoints = self.started_checkpoints;
+        }
+        if step.found_no_space {
+            // The requests of the failed checkpoint need another one.
+            self.started_checkpoints = status.served_checkpoints;
+        }
+        if step.began_checkpoint || is_checkpointed {
+            self.started_checkpoints = requested;
+        }
+        if is_checkpointed {
+            // The file has every change, so no request needs to wait.
+            status.served_checkpoints = requested;
+        }
+    }
+}

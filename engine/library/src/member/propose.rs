@@ -1,0 +1,178 @@
+//! The callers' side of a write: backpressure, the entry, and the wait for its result.
+
+use std::sync::Arc;
+
+use bytes::Buf as _;
+use entries::SpaceEffect;
+use state::apply::Caller;
+use state::kv::{Header, Proposal, RequestIds};
+
+use super::member_state::MemberState;
+use super::queue::{NewEntry, Queue, Queued};
+use super::request::{EncodedRequest, Origin, rejection};
+use super::ticket::{Outcome, ResultCell, Ticket};
+use super::{AccessError, Check, Error, Expired, Response};
+
+/// Proposes for the callers and for the member's own tasks.
+pub(super) struct Proposals {
+    pub(super) shared: Arc<MemberState>,
+    pub(super) ids: RequestIds,
+    /// `None` if the member is read-only.
+    pub(super) queue: Option<Queue>,
+    /// The user and the auth revision of all entries. No request of this member changes the policy.
+    pub(super) user: Header<'static>,
+    pub(super) max_request_bytes: usize,
+}
+
+/// A request that has its place in the order of writes. If it is dropped, it is written with a later one.
+#[must_use]
+pub struct Pending<'a> {
+    queue: &'a Queue,
+    shared: &'a MemberState,
+    result: Arc<ResultCell>,
+}
+
+impl Pending<'_> {
+    /// Returns when the request and all that its check has seen are visible. `None`: the check returned false.
+    pub fn wait(self) -> Result<Option<Response>, Error> {
+        let outcome = self.queue.wait(&self.result);
+        to_response(self.shared, outcome)
+    }
+}
+
+impl Proposals {
+    /// Returns when the request is durable and published.
+    pub(super) fn propose(&self, request: EncodedRequest<'_>) -> Result<Response, Error> {
+        let pending = self.submit(request, Caller::Request, None)?;
+        let response = pending.wait()?;
+        Ok(response.expect("a request without a check is never skipped"))
+    }
+
+    /// Queues the request. [`Pending::wait`] commits it, unless the round of another thread has done so.
+    pub(super) fn submit(
+        &self,
+        request: EncodedRequest<'_>,
+        caller: Caller,
+        check: Option<Check>,
+    ) -> Result<Pending<'_>, Error> {
+        let queue = self.queue()?;
+        let entry = Some(self.new_entry(request, caller, check)?);
+        let (ticket, result) = Ticket::with_result_cell();
+        queue.push(Queued::new(entry, ticket), request.origin)?;
+        Ok(Pending { queue, shared: &self.shared, result })
+    }
+
+    /// Returns when the request is queued. `done` runs only if this succeeds.
+    pub(super) fn propose_then(
+        &self,
+        request: EncodedRequest<'_>,
+        done: impl FnOnce(Result<Response, Error>) + Send + 'static,
+    ) -> Result<(), Error> {
+        let queue = self.queue()?;
+        let entry = Some(self.new_entry(request, Caller::Request, None)?);
+        let shared = Arc::clone(&self.shared);
+        let ticket = Ticket::with_callback(move |outcome| {
+            let response = to_response(&shared, outcome);
+            done(response.map(Option::unwrap_or_default));
+        });
+        queue.push(Queued { is_detached: true, ..Queued::new(entry, ticket) }, request.origin)?;
+        // No caller waits, so `graven-store` must run the round.
+        self.shared.timer.set_now();
+        Ok(())
+    }
+
+    /// Returns when an exclusive transaction has begun.
+    pub(super) fn begin_exclusive(&self) -> Result<(), Error> {
+        let queue = self.queue()?;
+        // The transaction's entry cannot wait for memory later, because the thread that frees it may be queued by then.
+        match self.wait_for_memory(SpaceEffect::Needs) {
+            // On a full disk it may still delete.
+            Err(Error::NoSpace { .. }) => self.wait_for_memory(SpaceEffect::Frees)?,
+            waited => waited?,
+        }
+        queue.begin_exclusive()
+    }
+
+    #[inline]
+    fn wait_for_memory(&self, effect: SpaceEffect) -> Result<(), Error> {
+        if effect == SpaceEffect::Needs {
+            self.shared.sleep_for_write_pause()?;
+        }
+        if self.shared.has_memory(effect) {
+            return Ok(());
+        }
+        match self.shared.wait_until(|_| self.shared.has_memory(effect)) {
+            // No checkpoint fits, so only deletions and a compaction can free the memory. Their room limits them.
+            Err(Error::NoSpace { .. }) if effect == SpaceEffect::Frees => Ok(()),
+            waited => waited,
+        }
+    }
+
+    /// Ends the exclusive transaction by queuing this request before all others. After an error it is still open.
+    pub(super) fn end_exclusive_with(
+        &self,
+        request: EncodedRequest<'_>,
+        expired: Expired,
+    ) -> Result<Pending<'_>, Error> {
+        let queue = self.queue()?;
+        // A caller's request would wait for a full queue, which waits for this transaction.
+        let entry = self.new_entry(request.with_origin(Origin::Task), Caller::None, None)?;
+        let entry = Some(NewEntry { expired: Some(expired), ..entry });
+        let (ticket, result) = Ticket::with_result_cell();
+        queue.end_exclusive_with(Queued::new(entry, ticket))?;
+        Ok(Pending { queue, shared: &self.shared, result })
+    }
+
+    /// Returns when all earlier requests are durable.
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        let Some(queue) = &self.queue else { return self.shared.check() };
+        let (request, result) = Queued::sync();
+        queue.push(request, Origin::Caller)?;
+        let outcome = queue.wait(&result);
+        to_response(&self.shared, outcome).map(drop)
+    }
+
+    /// Fails if the member is read-only.
+    pub(super) fn queue(&self) -> Result<&Queue, Error> {
+        if let Some(queue) = &self.queue {
+            return Ok(queue);
+        }
+        self.shared.check()?;
+        Err(AccessError::ReadOnly.into_error(&self.shared.paths.dir))
+    }
+
+    /// Encodes the request as an entry of the log. Waits while memory or the queue is full.
+    fn new_entry(
+        &self,
+        request: EncodedRequest<'_>,
+        caller: Caller,
+        check: Option<Check>,
+    ) -> Result<NewEntry, Error> {
+        let EncodedRequest { operation, body, space_effect, origin, .. } = request;
+        let header = Header { id: self.ids.next(), ..self.user };
+        let encoded = Proposal::wrap(header, operation, body);
+        let bytes = encoded.remaining();
+        if bytes > self.max_request_bytes {
+            // The error of a poisoned or closed member takes precedence.
+            self.shared.check()?;
+            return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
+        }
+
+        // The wait comes before the copy, so that a waiting request takes no further memory.
+        if origin == Origin::Caller {
+            self.wait_for_memory(space_effect)?;
+        }
+        Ok(NewEntry { caller, check, ..NewEntry::new(request, encoded) })
+    }
+}
+
+/// `None` if the request's check returned false.
+fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
+    match outcome {
+        Outcome::Applied(Ok(response)) => Ok(Some(response)),
+        Outcome::Applied(Err(status)) => Err(rejection(&shared.paths, &status)),
+        Outcome::Skipped => Ok(None),
+        Outcome::Rejected(error) => Err(error),
+        Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),
+    }
+}

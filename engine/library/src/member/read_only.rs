@@ -1,0 +1,129 @@
+//! Opens a member without changing a file: the entries that its database lacks are applied in memory.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use engine::{File, Map, OsFile};
+use entries::{Apply as _, LogOpener, Position};
+use state::apply::Caller;
+use state::cluster::Membership;
+use state::data_dir::DataDir;
+use state::storage::{StorageError, unsynced};
+
+use super::failures::{Paths, io_error};
+use super::machine::Machine;
+use super::member_state::MemberState;
+use super::platform::is_unsupported;
+use super::{Error, Options, directory, membership};
+
+/// Rejects writes, whatever the file below allows.
+struct ReadOnlyFile(Arc<dyn File>);
+
+impl File for ReadOnlyFile {
+    fn write_at(&self, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Err(unfinished())
+    }
+
+    /// Opening syncs the state that it reads. A file system that is never written may not know the call.
+    fn sync(&self) -> io::Result<()> {
+        use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
+        match self.0.sync() {
+            Err(error) if matches!(error.kind(), InvalidInput | ReadOnlyFilesystem) => Ok(()),
+            Err(error) if is_unsupported(&error) => Ok(()),
+            synced => synced,
+        }
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn set_len(&self, _bytes: u64) -> io::Result<()> {
+        Err(unfinished())
+    }
+
+    fn map(&self, reserve: u64) -> io::Result<Map> {
+        self.0.map(reserve)
+    }
+
+    fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.0.read_device_at(offset, bytes)
+    }
+
+    fn load_together(&self, ranges: &[Range<u64>]) -> bool {
+        self.0.load_together(ranges)
+    }
+
+    fn evict(&self, offset: u64, bytes: u64) {
+        self.0.evict(offset, bytes);
+    }
+
+    fn cache_unit_bytes(&self) -> u64 {
+        self.0.cache_unit_bytes()
+    }
+
+    fn describe(&self) -> String {
+        self.0.describe()
+    }
+}
+
+const UNFINISHED: &str = "the database is missing or was never completed; open the store once for writing";
+
+/// Opening writes only to a file that has no state yet.
+fn unfinished() -> io::Error {
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, UNFINISHED)
+}
+
+pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Arc<dyn File>, Error> {
+    if let Some(given) = &options.database {
+        return Ok(Arc::new(ReadOnlyFile(Arc::clone(given))));
+    }
+    let locked = data_dir.locked(&paths.database).map_err(|error| directory::error(paths, error))?;
+    let file = OsFile::open_read_only(&locked).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => {
+            Error::Unusable { path: paths.database.clone(), reason: UNFINISHED.to_owned() }
+        }
+        _ => io_error(&paths.database)(error),
+    })?;
+    let file = super::open::configure_file(file).named(&paths.database);
+    Ok(Arc::new(ReadOnlyFile(Arc::new(file))))
+}
+
+/// Returns the number of requests and membership changes. The member's reader keeps the state.
+pub(super) fn replay(
+    opener: LogOpener,
+    machine: &mut Machine,
+    shared: &MemberState,
+    data_dir: &DataDir,
+) -> Result<u64, Error> {
+    let paths = &shared.paths;
+    let id = opener.identity().member_id;
+    let replayed = opener.apply_without_writing(machine);
+    // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
+    shared.check()?;
+    let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
+    let from_unsynced_file = apply_unsynced(machine, paths, data_dir)?;
+
+    let store = machine.state().store();
+    // A crash right after the log was created has left no entry, and no member.
+    if store.applied().index > 0 {
+        let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+        membership::check_sole(paths, members, &[], id)?;
+    }
+    Ok(from_log + from_unsynced_file)
+}
+
+/// Applies the entries of `member/unsynced`, and returns their number. The whole log must be applied.
+fn apply_unsynced(machine: &mut Machine, paths: &Paths, data_dir: &DataDir) -> Result<u64, Error> {
+    let file = unsynced::read(data_dir).map_err(|error| paths.of_storage(error))?;
+    let Some(file) = file else { return Ok(0) };
+    let Position { index, term } = machine.last_applied();
+    let entries = wal::UnsyncedEntries::decode(file, wal::Position { index, term }).entries;
+    for entry in &entries {
+        let at = Position { index: entry.index, term: entry.term };
+        machine.apply(at, &entry.data, Caller::None).map(drop)?;
+    }
+    machine.publish()?;
+    Ok(entries.len() as u64)
+}

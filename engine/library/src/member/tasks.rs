@@ -1,0 +1,198 @@
+//! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller, lease
+//! expiry, lease checkpoints, auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::CompactionRequest;
+use base::threads;
+use entries::SpaceEffect;
+use prost::Message;
+use state::compaction::Compactor;
+use state::kv::Operation;
+use state::lease::RevocationPacer;
+use state::maintenance::{Worked, Worker};
+
+use super::leases::Leases;
+use super::propose::Proposals;
+use super::queue::Queue;
+use super::request::{EncodedRequest, Origin};
+use super::{Error, Options};
+
+/// The interval between two groups of revocations while more leases wait.
+const PACE_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The least time between two entries of lease checkpoints, which leaves most of the time to other writes.
+const LEASE_CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
+
+/// The first step starts scrubbing, which a program that closes the member at once would only wait for.
+const FIRST_STEP_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) struct Tasks {
+    proposals: Arc<Proposals>,
+    leases: Arc<Leases>,
+    worker: Worker,
+    pacer: RevocationPacer,
+    last_lease_checkpoint: Instant,
+    lease_checkpoint_pause_end: Instant,
+    compactor: Option<Compactor>,
+    /// Set if the member polls.
+    tick: Option<Duration>,
+}
+
+impl Tasks {
+    pub(super) fn new(
+        proposals: &Arc<Proposals>,
+        leases: &Arc<Leases>,
+        worker: Worker,
+        options: &Options,
+    ) -> Tasks {
+        let now = leases.lessor.now();
+        proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
+        let timer = Arc::clone(&proposals.shared.timer);
+        threads::Starter::current().wake_with(move || timer.set_now());
+        let revision = proposals.shared.reader.view().revision();
+        Tasks {
+            proposals: Arc::clone(proposals),
+            leases: Arc::clone(leases),
+            worker,
+            pacer: RevocationPacer::default(),
+            last_lease_checkpoint: now,
+            lease_checkpoint_pause_end: Instant::now(),
+            compactor: Compactor::new(options.auto_compaction, now, revision),
+            tick: options.polls.then_some(options.tick),
+        }
+    }
+
+    /// Returns when the member is closed or poisoned. It closes the member, because the last checkpoint needs
+    /// more stack than a caller may have. After a failure it leaves that to the caller.
+    pub(super) fn run_until_closed(mut self) -> Option<Box<Tasks>> {
+        let proposals = Arc::clone(&self.proposals);
+        let queue = proposals.queue.as_ref().expect("a read-only member has no tasks");
+        let run = std::panic::AssertUnwindSafe(|| self.run(queue));
+        if std::panic::catch_unwind(run).is_err() {
+            proposals.shared.poison_after_panic();
+        }
+        // Fails the requests that no thread waits for.
+        queue.step();
+        if proposals.shared.failure().is_some() {
+            return Some(Box::new(self));
+        }
+        self.close();
+        None
+    }
+
+    /// Closes the member. This is a method of the tasks, because their worker must outlive the last step.
+    pub(super) fn close(&self) {
+        // A storage error has poisoned the member. On a full disk the leases keep their older times.
+        if let Err(error) = self.leases.checkpoint_before_close() {
+            tracing::debug!(%error, "failed to checkpoint leases");
+        }
+        let Some(queue) = &self.proposals.queue else { return };
+        let committer = queue.close();
+        if let Err(error) = committer.close() {
+            self.proposals.shared.poison(error);
+        }
+    }
+
+    fn run(&mut self, queue: &Queue) {
+        let shared = Arc::clone(&self.proposals.shared);
+        let starter = threads::Starter::current();
+        let mut sleep = None;
+        // Closing sets the timer, which another wait may have cleared.
+        while shared.check().is_ok() {
+            let is_step_due = shared.timer.wait(sleep);
+            starter.serve();
+            if shared.check().is_err() {
+                return;
+            }
+
+            if is_step_due || self.tick.is_some() {
+                queue.step();
+            }
+            // The next step takes the worker's result, or gives it the next job.
+            if self.worker.run_one(Duration::ZERO) == Worked::Progress {
+                shared.timer.set_now();
+            }
+
+            let has_more_revocations = self.leases.revoke_expired(&mut self.pacer);
+            let now = self.leases.lessor.now();
+            self.checkpoint_leases(now);
+            self.auto_compact(now);
+            let time_to_deletions = self.compact_deletions();
+
+            let time_to_task = self.time_to_next_task(has_more_revocations);
+            sleep = [time_to_task, time_to_deletions].into_iter().flatten().min();
+        }
+    }
+
+    fn time_to_next_task(&self, has_more_revocations: bool) -> Option<Duration> {
+        let lessor = &self.leases.lessor;
+        let now = lessor.now();
+        let min_delay = if has_more_revocations { PACE_INTERVAL } else { Duration::ZERO };
+        let expiry = lessor.time_to_next_expiry().map(|left| left.max(min_delay));
+
+        let time_to_checkpoint = self.next_lease_checkpoint().map(|at| at.saturating_duration_since(now));
+        // A checkpoint that is due waits for the pause, or for memory.
+        let checkpoint = time_to_checkpoint.map(|left| left.max(LEASE_CHECKPOINT_PAUSE));
+
+        let compaction = self.compactor.as_ref().and_then(|compactor| compactor.time_to_next_check(now));
+        let scrub = self.worker.time_to_next_scrub();
+        [expiry, checkpoint, compaction, scrub, self.tick].into_iter().flatten().min()
+    }
+
+    fn next_lease_checkpoint(&self) -> Option<Instant> {
+        self.leases.next_checkpoint(self.last_lease_checkpoint)
+    }
+
+    fn checkpoint_leases(&mut self, now: Instant) {
+        let is_due = self.next_lease_checkpoint().is_some_and(|at| at <= now);
+        // The pause is in real time, whatever the lessor's clock says.
+        if !is_due || Instant::now() < self.lease_checkpoint_pause_end {
+            return;
+        }
+        if !self.proposals.shared.has_memory(SpaceEffect::Needs) {
+            return;
+        }
+        self.last_lease_checkpoint = now;
+        if let Err(error) = self.leases.checkpoint() {
+            tracing::debug!(%error, "failed to checkpoint leases");
+        }
+        self.lease_checkpoint_pause_end = Instant::now() + LEASE_CHECKPOINT_PAUSE;
+    }
+
+    /// Returns the time until the next call is needed. A compaction that fails is repeated after later deletions.
+    fn compact_deletions(&self) -> Option<Duration> {
+        let shared = &self.proposals.shared;
+        let expired = shared.take_expired();
+        let policy = shared.deletion_policy.get()?;
+        let compact = |revision| {
+            let _ = compact(&self.proposals, revision, Origin::Task);
+        };
+        match policy.run(&shared.reader, &expired, &compact) {
+            Ok(time_to_next_call) => time_to_next_call,
+            Err(error) => {
+                shared.read_failed(error);
+                None
+            }
+        }
+    }
+
+    fn auto_compact(&mut self, now: Instant) {
+        let Some(compactor) = &mut self.compactor else { return };
+        let revision = || self.proposals.shared.reader.view().revision();
+        // Only a leader compacts, and a sole member has that role.
+        let is_leader = true;
+        let Some(at) = compactor.check(now, revision(), is_leader) else { return };
+        let outcome = match compact(&self.proposals, at, Origin::Task) {
+            Ok(()) | Err(Error::Compacted) => Ok(()),
+            Err(error) => Err(error.to_status()),
+        };
+        compactor.ended(self.leases.lessor.now(), revision(), &outcome);
+    }
+}
+
+pub(super) fn compact(proposals: &Proposals, revision: i64, origin: Origin) -> Result<(), Error> {
+    let request = CompactionRequest { revision, physical: false }.encode_to_vec();
+    proposals.propose(EncodedRequest::new(Operation::Compaction, &request).with_origin(origin)).map(drop)
+}

@@ -1,0 +1,174 @@
+//! Checkpoints, compaction and defragmentation, by call and by themselves.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use api::etcdserverpb::DeleteRangeRequest;
+use harness::fake_disk::{Hooked, Operation};
+
+use super::*;
+use crate::member::AutoCompaction;
+
+/// `None` if a checkpoint grows the file between the reads of its length and of its meta pages.
+fn durable_index(dir: &Path) -> Option<u64> {
+    Some(engine::applied(&engine::OsFile::open_read_only(&base::files::database(dir)).unwrap()).ok()?.index)
+}
+
+/// Writes 16 MiB of history, and returns the revision.
+fn overwrite(member: &LocalMember) -> i64 {
+    (0..256).map(|_| put(member, "key", &incompressible(64 << 10)).unwrap()).last().unwrap()
+}
+
+#[test]
+fn calls_wait_for_their_work_without_a_tick() {
+    let dir = tempfile::tempdir().unwrap();
+    let removed = Arc::new(AtomicUsize::new(0));
+    let mut options = Options { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
+    let observed = Arc::clone(&removed);
+    options.observer =
+        Some(Arc::new(move |step| _ = observed.fetch_add(step.removed_records, Ordering::SeqCst)));
+    let member = try_open(dir.path(), options).unwrap();
+    let revision = overwrite(&member);
+    member.checkpoint().unwrap();
+    assert_eq!(durable_index(dir.path()), Some(member.reader().view().applied().index));
+
+    assert!(matches!(member.compact(revision + 1), Err(Error::FutureRevision)));
+    member.compact(revision).unwrap();
+    assert!(matches!(member.compact(revision), Err(Error::Compacted)));
+    member.wait_for_compaction().unwrap();
+    assert_eq!(removed.load(Ordering::SeqCst), 255);
+
+    let length = || std::fs::metadata(base::files::database(dir.path())).unwrap().len();
+    let before = length();
+    member.defragment().unwrap();
+    assert!(before > 16 << 20 && length() < before / 4, "{before} {}", length());
+    assert_eq!(member.sizes().file_bytes, length());
+}
+
+#[test]
+fn a_call_does_not_wait_for_an_automatic_defragmentation() {
+    take_over_automatic_defragmentation(LocalMember::defragment);
+    take_over_automatic_defragmentation(LocalMember::shrink);
+}
+
+fn take_over_automatic_defragmentation(request: fn(&LocalMember) -> Result<(), Error>) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
+    let advance = manual_clock(&mut options);
+    let member = try_open(dir.path(), options).unwrap();
+    overwrite(&member);
+    member.checkpoint().unwrap();
+    member.compact(overwrite(&member)).unwrap();
+    member.wait_for_compaction().unwrap();
+    wait_until("an automatic defragmentation", || {
+        advance(1);
+        member.maintenance().is_defragmenting
+    });
+
+    // The clock stands still, so the automatic one would never end.
+    let member = Arc::new(member);
+    let caller = Arc::clone(&member);
+    let call = std::thread::spawn(move || request(&caller));
+    wait_until("the call returns", || call.is_finished());
+    call.join().unwrap().unwrap();
+    assert!(member.sizes().file_bytes < 8 << 20, "{:?}", member.sizes());
+}
+
+#[test]
+fn an_idle_member_checkpoints_and_compacts_by_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options { auto_compaction: AutoCompaction::Revisions(3), ..options() };
+    let advance = manual_clock(&mut options);
+    let member = try_open(dir.path(), options).unwrap();
+    let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
+    let applied = member.reader().view().applied().index;
+    advance(300);
+    wait_until("a compaction", || member.reader().view().compact_revision() == revision - 3);
+    advance(300);
+    wait_until("a checkpoint", || durable_index(dir.path()) >= Some(applied));
+}
+
+#[test]
+fn closing_releases_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
+    // No checkpoint becomes due.
+    drop(manual_clock(&mut options));
+    let member = try_open(dir.path(), options).unwrap();
+    (0..40).for_each(|_| _ = put(&member, "key", &incompressible(64 << 10)).unwrap());
+    drop(member);
+    let log = wal::inspect(&base::files::wal(dir.path()), Arc::new(wal::OsIo::new()))
+        .unwrap()
+        .rest
+        .verdict
+        .unwrap();
+    assert!(log.last_index - log.start.index <= 4, "one segment is left: {log:?}");
+}
+
+#[test]
+fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options { polls: false, ..options() };
+    options.checkpoints.spacing = Duration::ZERO;
+    let member = try_open(dir.path(), options).unwrap();
+    let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
+    member.compact(revision).unwrap();
+    let applied = member.reader().view().applied().index;
+    wait_until("a checkpoint", || durable_index(dir.path()) == Some(applied));
+    wait_until("the thread sleeps without a timer", || member.shared.timer.is_asleep());
+    assert_eq!(member.maintenance().compacted_revision, revision);
+}
+
+mod timed {
+    use super::*;
+
+    /// The overlap depends on when the kernel runs the background threads.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn compaction_runs_during_a_write_and_does_not_publish_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let reader = Arc::new(OnceLock::<engine::Reader>::new());
+        // The time and the visible revision, just before the last write became durable.
+        let write_end = Arc::new(Mutex::new((Instant::now(), 0)));
+        let recorded = Arc::clone(&write_end);
+        let visible = Arc::clone(&reader);
+        let mut io = Hooked::new(move |operation| {
+            if matches!(operation, Operation::FinishWrite)
+                && let Some(reader) = visible.get()
+            {
+                let end = (Instant::now(), reader.view().revision());
+                *recorded.lock().unwrap() = end;
+            }
+            Ok(())
+        });
+        io.async_writes = true;
+        let mut options = options();
+        let has_overlapped = Arc::new(AtomicBool::new(false));
+        let observed = Arc::clone(&has_overlapped);
+        let last_write = Arc::clone(&write_end);
+        options.wal_io = Arc::new(io);
+        options.observer = Some(Arc::new(move |step| {
+            let ended = last_write.lock().unwrap().0;
+            let is_earlier = step.slices.iter().any(|slice| slice.began < ended);
+            observed.fetch_or(is_earlier && step.removed_records > 0, Ordering::SeqCst);
+        }));
+        let member = try_open(dir.path(), options).unwrap();
+        reader.get_or_init(|| member.reader().clone());
+        let value = incompressible(8 << 10);
+        // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a compaction.
+        let deletion =
+            DeleteRangeRequest { key: "key".to_owned().into(), ..Default::default() }.encode_to_vec();
+        // The thread of the tasks may finish a compaction before the next write.
+        wait_until("records are removed during a write", || {
+            // Not last: it would end in the pause between two polls.
+            member.compact(member.reader().view().revision()).unwrap();
+            for _ in 0..500 {
+                member.propose(Request::DeleteRange(&deletion)).unwrap();
+                let revision = put(&member, "key", &value).unwrap();
+                assert_eq!(write_end.lock().unwrap().1, revision - 1);
+            }
+            has_overlapped.load(Ordering::SeqCst)
+        });
+        assert_eq!(get(&member, "key").unwrap(), value);
+    }
+}

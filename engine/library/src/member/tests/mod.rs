@@ -1,0 +1,113 @@
+//! The member on real files. `tests/library` has the kills, the power cuts and the model test.
+
+mod directories;
+mod erasure;
+mod exclusive;
+mod faults;
+mod full_disk;
+mod leases;
+mod maintenance;
+mod writes;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::PutRequest;
+use harness::test_support::{TIMEOUT, incompressible, wait_until};
+use prost::Message;
+
+use super::{ChangeSink, Error, LocalMember, Options, Request};
+
+fn options() -> Options {
+    let mut options = Options { tick: Duration::from_millis(5), ..Options::default() };
+    options.wal.segment_bytes = 256 << 10;
+    options.wal.fill = wal::Fill::Allocate;
+    options
+}
+
+fn try_open(dir: &Path, options: Options) -> Result<LocalMember, Error> {
+    LocalMember::open(dir, options, Arc::new(()))
+}
+
+fn open(dir: &Path) -> LocalMember {
+    try_open(dir, options()).unwrap()
+}
+
+/// Stops the member without a last checkpoint.
+fn kill(member: LocalMember) {
+    member.read_failed(engine::Error::Poisoned);
+}
+
+/// The requests that wait for the next round.
+fn queued(member: &LocalMember) -> usize {
+    member.proposals.queue().unwrap().len()
+}
+
+fn put_request(key: &str, value: &[u8], lease: i64) -> PutRequest {
+    PutRequest { key: key.to_owned().into(), value: value.to_vec().into(), lease, ..PutRequest::default() }
+}
+
+fn put_with_lease(member: &LocalMember, key: &str, value: &[u8], lease: i64) -> Result<i64, Error> {
+    Ok(member.propose(Request::Put(&put_request(key, value, lease).encode_to_vec()))?.revision())
+}
+
+fn put(member: &LocalMember, key: &str, value: &[u8]) -> Result<i64, Error> {
+    put_with_lease(member, key, value, 0)
+}
+
+fn get(member: &LocalMember, key: &str) -> Option<Vec<u8>> {
+    let view = member.reader().view();
+    view.get(key.as_bytes(), 0).unwrap().map(|item| item.copy_value().unwrap().to_vec())
+}
+
+/// Gives `options` a clock that stands still, and returns the function that advances it by some seconds.
+fn manual_clock(options: &mut Options) -> impl Fn(u64) + use<> {
+    let start = Instant::now();
+    let seconds = Arc::new(AtomicU64::new(0));
+    let read = Arc::clone(&seconds);
+    options.clock = Arc::new(move || start + Duration::from_secs(read.load(Ordering::SeqCst)));
+    let read = Arc::clone(&seconds);
+    options.boot_clock = Arc::new(move || Duration::from_secs(read.load(Ordering::SeqCst)));
+    options.boot_id = 0;
+    move |step| _ = seconds.fetch_add(step, Ordering::SeqCst)
+}
+
+/// Records the size and the thread of each batch, and the end.
+#[derive(Default)]
+struct RecordingSink {
+    batches: Mutex<Vec<(usize, std::thread::ThreadId)>>,
+    ends: Mutex<Vec<String>>,
+}
+
+impl ChangeSink for RecordingSink {
+    fn publish(&self, changes: &mut Vec<engine::Change>) {
+        self.batches.lock().unwrap().push((changes.len(), std::thread::current().id()));
+    }
+
+    fn ended(&self, error: &Error) {
+        self.ends.lock().unwrap().push(error.to_string());
+    }
+}
+
+/// Blocks the threads that call `pass` while it is closed.
+#[derive(Default)]
+struct Gate {
+    is_closed: Mutex<bool>,
+    opened: std::sync::Condvar,
+    arrived: AtomicU64,
+}
+
+impl Gate {
+    fn set_closed(&self, is_closed: bool) {
+        *self.is_closed.lock().unwrap() = is_closed;
+        self.opened.notify_all();
+    }
+
+    fn pass(&self) {
+        let is_closed = self.is_closed.lock().unwrap();
+        self.arrived.fetch_add(u64::from(*is_closed), Ordering::SeqCst);
+        drop(self.opened.wait_timeout_while(is_closed, TIMEOUT, |is_closed| *is_closed));
+    }
+}
