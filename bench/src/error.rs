@@ -31,7 +31,7 @@ pub(crate) enum Error {
     #[error("the engine failed: {0}")]
     Engine(#[from] engine::Error),
     #[error("the member failed: {0}")]
-    Member(#[from] graven::member::Error),
+    Member(#[from] graven::Error),
     /// The system under test misbehaved or a system call failed, so the results would be meaningless.
     #[error("{0}")]
     Runtime(String),

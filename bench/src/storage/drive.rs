@@ -49,7 +49,7 @@ struct InFlight<'m> {
 }
 
 /// The start of a request, and its result.
-type Completion = (Instant, std::result::Result<(), member::Error>);
+type Completion = (Instant, std::result::Result<(), graven::Error>);
 
 impl InFlight<'_> {
     fn send(&mut self, request: &RequestBuffer, since: Instant) -> Result<()> {

@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use base::files;
 use state::data_dir::ID_FILE;
+use wal::Unavailable;
 
-use crate::member::Unavailable;
 use crate::{Error, Result};
 
 const ID_FILE_MODE: u32 = 0o600;

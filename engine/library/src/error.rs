@@ -1,4 +1,4 @@
-//! The error type, and its conversion from the errors of the member.
+//! The error type. `member/failures.rs` makes it from the errors of the log and the database.
 
 use std::fmt;
 use std::io;
@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::Revision;
-use crate::member::{self, AccessError};
 
 /// What to do about a write that exceeds a limit.
 const ANY_SIZE: &str =
@@ -300,47 +299,21 @@ impl From<Error> for io::Error {
     }
 }
 
-// These are not `From` implementations, which would make the internal types part of the API.
 impl Error {
-    #[cold]
-    pub(crate) fn from_member(error: member::Error) -> Error {
-        match error {
-            member::Error::InvalidOption(reason) => Error::InvalidArgument { reason },
-            member::Error::Locked { path, .. } => Error::Locked { path, timeout: Duration::ZERO },
-            member::Error::InCluster { path, members } => Error::InCluster { path, members },
-            member::Error::Unusable { path, reason } => Error::Unusable { path, reason },
-            member::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
-            member::Error::Io { path, cause } => match cause.downcast_ref() {
-                Some(AccessError::NotFound) => Error::NotFound { path },
-                Some(AccessError::ReadOnly) => Error::ReadOnly { path },
-                Some(AccessError::Forked) => Error::Forked { path },
-                None => match cause.downcast_ref::<member::Unavailable>() {
-                    Some(cause) => Error::Unavailable { path, kind: cause.kind(), reason: cause.to_string() },
-                    None => Error::io(path, &*cause),
-                },
-            },
-            member::Error::NoSpace { path } => Error::NoSpace { path },
-            member::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
-            member::Error::LeaseNotFound => Error::LeaseNotFound,
-            member::Error::Rejected(reason) => Error::rejected(&reason),
-            member::Error::Closed => Error::Closed,
-            // Only a compaction returns these, and `Store::compact` handles them.
-            member::Error::Compacted | member::Error::FutureRevision => {
-                Error::Rejected { reason: error.to_string() }
-            }
-        }
+    /// Whether it must poison the store. The other errors only reject a request.
+    pub(crate) fn is_storage_failure(&self) -> bool {
+        matches!(self, Error::Io { .. } | Error::Corrupt { .. } | Error::Unusable { .. })
+    }
+
+    /// For the log lines of the member's own proposals.
+    pub(crate) fn to_status(&self) -> grpc::Status {
+        grpc::Status::new(grpc::Code::Unavailable, self.to_string())
     }
 
     /// The state machine's messages have a prefix for the clients of a server.
     pub(crate) fn rejected(message: &str) -> Error {
         let reason = message.strip_prefix("etcdserver: ").unwrap_or(message);
         Error::Rejected { reason: reason.to_owned() }
-    }
-
-    /// Poisons the store with the error of a read.
-    #[cold]
-    pub(crate) fn from_read(member: &member::LocalMember, error: engine::Error) -> Error {
-        Error::from_member(member.read_failed(error))
     }
 
     pub(crate) fn io(path: PathBuf, cause: &(dyn std::error::Error + 'static)) -> Error {

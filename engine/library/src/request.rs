@@ -123,12 +123,12 @@ impl<'b> ValidRequest<'b> {
         let request = kind.request(&encoded);
         let pending =
             if has_lease { member.submit_with_leases(request, check) } else { member.submit(request, check) };
-        pending.map_err(Error::from_member)
+        pending
     }
 
     /// Ends an exclusive transaction with this request, which must have no conditions.
     pub(crate) fn commit_logged(self, writer: Exclusive) -> Result<Revision> {
-        let response = writer.commit_logged(self.kind.request(&self.encoded)).map_err(Error::from_member)?;
+        let response = writer.commit_logged(self.kind.request(&self.encoded))?;
         Ok(response.revision())
     }
 

@@ -24,7 +24,7 @@ pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
         // The first error is the one to report.
         let _ = fs::remove_file(&temporary);
         match error {
-            snapshot::Error::Store(error) => Error::from_read(member, error),
+            snapshot::Error::Store(error) => member.read_failed(error),
             snapshot::Error::Write(error) => Error::io(path.to_owned(), &error),
             error => Error::io(path.to_owned(), &error),
         }

@@ -1,8 +1,5 @@
 //! Handles the alarms that a server has left. Only a server's clients could disarm them.
 
-use std::fmt;
-use std::sync::Arc;
-
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use prost::Message;
@@ -14,22 +11,6 @@ use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
 
-#[derive(Debug)]
-struct CorruptAlarm(u64);
-
-impl fmt::Display for CorruptAlarm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let CorruptAlarm(member) = self;
-        write!(
-            f,
-            "a corruption check has raised the alarm CORRUPT for member {member:x}; restore a snapshot, or start graven on the \
-             directory and run `gravenctl alarm disarm`"
-        )
-    }
-}
-
-impl std::error::Error for CorruptAlarm {}
-
 fn active(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
     let active =
         ActiveAlarms::load(shared.reader.view().contents()).map_err(|error| shared.read_failed(error))?;
@@ -38,10 +19,12 @@ fn active(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Er
 
 pub(super) fn reject_corrupt(shared: &MemberState) -> Result<(), Error> {
     let Some(alarm) = active(shared, AlarmType::Corrupt)?.pop() else { return Ok(()) };
-    Err(Error::Corrupt {
-        path: shared.paths.database.clone(),
-        cause: Arc::new(CorruptAlarm(alarm.member_id)),
-    })
+    let reason = format!(
+        "a corruption check has raised the alarm CORRUPT for member {:x}; restore a snapshot, or start graven on the \
+         directory and run `gravenctl alarm disarm`",
+        alarm.member_id
+    );
+    Err(Error::Corrupt { path: shared.paths.database.clone(), reason })
 }
 
 /// This member has no quota. A server raises the alarm again if the store exceeds its own.

@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::files;
 use entries::MarkerFile;
 use state::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
 
 use super::failures::{Paths, io_error};
-use super::{AccessError, Error, OpenMode, Options, check_platform, lock_wait, membership};
+use super::{Error, OpenMode, Options, check_platform, lock_wait, membership};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -65,7 +66,7 @@ fn try_lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         return Err(no_log(paths));
     }
     if options.mode != OpenMode::Create && !has_member(paths, options) {
-        return Err(AccessError::NotFound.into_error(&paths.dir));
+        return Err(Error::NotFound { path: paths.dir.clone() });
     }
 
     let wal_dir = options.wal_dir.as_deref();
@@ -125,21 +126,21 @@ fn may_have_log(paths: &Paths, options: &Options) -> bool {
 
 pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
     match error {
-        DataDirError::Locked { path, file } => Error::Locked { path, file },
+        DataDirError::Locked { path, .. } => Error::Locked { path, timeout: Duration::ZERO },
         DataDirError::NotADirectory { path } => unusable(path, "it is not a directory"),
         DataDirError::Foreign { path, found, owner } => {
             let remedy = "convert it by starting graven once with --adopt-etcd-data";
             unusable(path.join(found), &format!("the directory belongs to {owner}; {remedy}"))
         }
         DataDirError::DamagedMarker { ref file, .. } => {
-            Error::Corrupt { path: file.clone(), cause: Arc::new(error) }
+            Error::Corrupt { path: file.clone(), reason: error.to_string() }
         }
         DataDirError::Newer { ref path, .. } => unusable(files::marker(path), &error.to_string()),
         DataDirError::NoLog { .. } => no_log(paths),
         DataDirError::Io { path, source, .. } if source.kind() == std::io::ErrorKind::InvalidData => {
             unusable(path, &source.to_string())
         }
-        DataDirError::Io { ref path, .. } => Error::Io { path: path.clone(), cause: Arc::new(error) },
+        DataDirError::Io { ref path, .. } => Error::io(path.clone(), &error),
     }
 }
 

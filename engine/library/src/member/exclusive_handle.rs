@@ -14,7 +14,7 @@ use super::commit::{Committer, KeyWriter, Route, Routes, Write};
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::request::EncodedRequest;
-use super::{AccessError, Error, Expired, LocalMember, Request, Response};
+use super::{Error, Expired, LocalMember, Request, Response};
 
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
 /// After an error, all its calls return that error. Closing the member discards it too, and it then returns
@@ -163,7 +163,7 @@ impl Exclusive {
     fn check(&self) -> Result<(), Error> {
         let shared = &self.proposals.shared;
         if self.fork.is_child() {
-            return Err(AccessError::Forked.into_error(&shared.paths.dir));
+            return Err(Error::Forked { path: shared.paths.dir.clone() });
         }
         match &self.error {
             Some(error) => Err(error.clone()),

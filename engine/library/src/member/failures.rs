@@ -2,13 +2,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use base::files;
 use state::maintenance;
 use state::storage::StorageError;
 
-use super::{Cause, Error, directory};
+use super::{Error, directory};
 
 /// The files that errors name.
 #[derive(Clone)]
@@ -25,23 +24,22 @@ impl Paths {
     }
 
     pub(super) fn of_engine(&self, error: engine::Error) -> Error {
-        self.of_engine_cause(&error).with(Arc::new(error))
+        self.of_engine_cause(&error).with(&error)
     }
 
     /// Replaces the error that only says that the database has stopped by the failure that has stopped it. A writer can
     /// meet the former before a checkpoint has reported the latter.
     pub(super) fn with_first_cause(&self, error: Error, reader: &engine::Reader) -> Error {
-        if let Error::Io { cause, .. } = &error
-            && matches!(cause.downcast_ref(), Some(engine::Error::Poisoned))
+        if error == self.of_engine(engine::Error::Poisoned)
             && let Some(first) = reader.write_failure()
         {
-            return self.of_engine_cause(&first).with(first);
+            return self.of_engine_cause(&first).with(&*first);
         }
         error
     }
 
     pub(super) fn of_log(&self, error: entries::Error) -> Error {
-        self.of_log_cause(&error).with(Arc::new(error))
+        self.of_log_cause(&error).with(&error)
     }
 
     pub(super) fn of_wal(&self, error: wal::Error) -> Error {
@@ -61,9 +59,9 @@ impl Paths {
             StorageError::Database { source, .. } => self.of_engine(source),
             StorageError::Log(source) | StorageError::Mismatch { source, .. } => self.of_log(source),
             StorageError::DataDir(error) => directory::error(self, error),
-            StorageError::DataLost { .. } => Kind::Corrupt(self.database.clone()).with(Arc::new(error)),
+            StorageError::DataLost { .. } => Kind::Corrupt(self.database.clone()).with(&error),
             StorageError::LogBeforeRestore { .. } | StorageError::ForeignDatabase { .. } => {
-                Kind::Unusable(self.dir.clone()).with(Arc::new(error))
+                Kind::Unusable(self.dir.clone()).with(&error)
             }
         }
     }
@@ -118,11 +116,11 @@ enum Kind {
 }
 
 impl Kind {
-    fn with(self, cause: Cause) -> Error {
+    fn with(self, cause: &(dyn std::error::Error + 'static)) -> Error {
         match self {
             Kind::Unusable(path) => Error::Unusable { path, reason: cause.to_string() },
-            Kind::Corrupt(path) => Error::Corrupt { path, cause },
-            Kind::Io(path) => Error::Io { path, cause },
+            Kind::Corrupt(path) => Error::Corrupt { path, reason: cause.to_string() },
+            Kind::Io(path) => Error::io(path, cause),
             Kind::NoSpace(path) => Error::NoSpace { path },
         }
     }
@@ -130,10 +128,10 @@ impl Kind {
 
 /// For `map_err`.
 pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> Error {
-    move |error| Error::Io { path: path.to_owned(), cause: Arc::new(error) }
+    move |error| Error::io(path.to_owned(), &error)
 }
 
-/// The error for a file that the process cannot open now. The caller must not poison the member with it.
+/// The error for a file that the process cannot open now.
 pub(super) fn unavailable(path: &Path, cause: wal::Unavailable) -> Error {
-    Error::Io { path: path.to_owned(), cause: Arc::new(cause) }
+    Error::Unavailable { path: path.to_owned(), kind: cause.kind(), reason: cause.to_string() }
 }

@@ -20,8 +20,8 @@ use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
 use super::tasks::Tasks;
 use super::{
-    AccessError, ChangeSink, Check, DeletionPolicy, Error, LeaseTime, MaintenanceStatus, Options, Pending,
-    Recovery, Request, Response, open, tasks,
+    ChangeSink, Check, DeletionPolicy, Error, LeaseTime, MaintenanceStatus, Options, Pending, Recovery,
+    Request, Response, open, tasks,
 };
 
 /// A sole member without a network. Any thread may call it. Dropping it closes it and unlocks its directory.
@@ -73,11 +73,7 @@ impl LocalMember {
     /// Fails in the child of a `fork`, where no view may be read. Takes no lock.
     #[inline]
     pub fn check_process(&self) -> Result<(), Error> {
-        if self.fork.is_child() {
-            Err(AccessError::Forked.into_error(&self.shared.paths.dir))
-        } else {
-            Ok(())
-        }
+        if self.fork.is_child() { Err(Error::Forked { path: self.shared.paths.dir.clone() }) } else { Ok(()) }
     }
 
     /// Poisons the member with the error of a read, and returns the error that all calls get from now on.

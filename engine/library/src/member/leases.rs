@@ -120,7 +120,7 @@ impl Leases {
             match revocation.wait() {
                 // The store's thread may have been first.
                 Ok(_) | Err(Error::LeaseNotFound) => {}
-                Err(Error::NoSpace { .. } | Error::Rejected(_)) => {}
+                Err(Error::NoSpace { .. } | Error::Rejected { .. }) => {}
                 Err(error) => return Err(error),
             }
         }

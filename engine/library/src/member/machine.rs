@@ -165,7 +165,7 @@ impl Machine {
 
     /// Fails if an active alarm forbids this operation.
     pub(super) fn check_alarms(&self, operation: Operation) -> Result<(), Error> {
-        self.state.check_alarms(operation).map_err(|status| rejection(&self.shared.paths, &status))
+        self.state.check_alarms(operation).map_err(|status| rejection(&self.shared, &status))
     }
 
     /// Fails if old views leave no address space for changes.
@@ -173,10 +173,12 @@ impl Machine {
     pub(super) fn check_address_space(&self) -> Result<(), Error> {
         // The program's views cannot be ended, and a writer may hold them itself.
         if self.state.store().views_fill_address_space() {
-            return Err(Error::Rejected(format!(
-                "old views of {} hold the address space for changes: drop them, or raise the limit (ulimit -v)",
-                self.shared.paths.database.display()
-            )));
+            return Err(Error::Rejected {
+                reason: format!(
+                    "old views of {} hold the address space for changes: drop them, or raise the limit (ulimit -v)",
+                    self.shared.paths.database.display()
+                ),
+            });
         }
         Ok(())
     }

@@ -164,7 +164,7 @@ impl MemberState {
 
     pub(super) fn poison_after_panic(&self) {
         let cause = std::io::Error::other("a thread panicked while it worked on the store");
-        self.poison(Error::Io { path: self.paths.dir.clone(), cause: Arc::new(cause) });
+        self.poison(Error::io(self.paths.dir.clone(), &cause));
     }
 
     pub(super) fn read_failed(&self, error: engine::Error) -> Error {

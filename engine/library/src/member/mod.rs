@@ -41,7 +41,6 @@
 mod alarms;
 mod commit;
 mod directory;
-mod error;
 mod exclusive_handle;
 mod expiry;
 mod failures;
@@ -73,7 +72,6 @@ mod ticket;
 mod timer;
 
 pub use commit::KeyWriter;
-pub use error::{AccessError, Cause, Error};
 pub use exclusive_handle::Exclusive;
 pub use handle::LocalMember;
 pub use leases::LeaseTime;
@@ -88,7 +86,8 @@ pub use propose::Pending;
 pub use request::{Check, Request, Response};
 pub use stack::on_own_stack;
 pub use state::compaction::AutoCompaction;
-pub use wal::Unavailable;
+
+pub use crate::Error;
 
 /// Receives the applied changes, on whichever thread applies. It must not block, or call the member.
 pub trait ChangeSink: Send + Sync {

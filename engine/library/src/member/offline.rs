@@ -61,7 +61,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let checkpointed = checkpoint_all(&mut machine, paths)?;
     let (erasure, remaining) = log.erase(checkpointed).map_err(failed)?;
     if let wal::Erasure::Failed(reason) = erasure {
-        return Err(Error::Io { path: paths.log.clone(), cause: Arc::new(ErasureFailure::Log(reason)) });
+        return Err(Error::io(paths.log.clone(), &ErasureFailure::Log(reason)));
     }
     Ok(remaining)
 }

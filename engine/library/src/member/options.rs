@@ -202,30 +202,33 @@ impl Options {
     pub(super) fn check(&self) -> Result<(), Error> {
         let request = self.max_request_bytes;
         if !(MIN_REQUEST_BYTES..=MAX_REQUEST_BYTES).contains(&request) {
-            return Err(Error::InvalidOption(format!(
-                "the size limit of a request must be from {MIN_REQUEST_BYTES} to {MAX_REQUEST_BYTES}, not {request}"
-            )));
+            return Err(Error::InvalidArgument {
+                reason: format!(
+                    "the size limit of a request must be from {MIN_REQUEST_BYTES} to {MAX_REQUEST_BYTES}, not {request}"
+                ),
+            });
         }
 
         let segment = self.wal.segment_bytes;
         let min_segment = min_segment_bytes(0);
         if !(min_segment..=MAX_SEGMENT_BYTES).contains(&segment) || !segment.is_multiple_of(BLOCK_BYTES) {
-            return Err(Error::InvalidOption(format!(
-                "the segment size must be a multiple of {BLOCK_BYTES} from {min_segment} to {MAX_SEGMENT_BYTES}, not {segment}"
-            )));
+            return Err(Error::InvalidArgument {
+                reason: format!(
+                    "the segment size must be a multiple of {BLOCK_BYTES} from {min_segment} to {MAX_SEGMENT_BYTES}, not {segment}"
+                ),
+            });
         }
 
         if self.is_shared && !engine::ReaderLocks::IS_SUPPORTED {
             let reason =
                 "a store can be shared with other processes only on Linux, without the feature `portable`";
-            return Err(Error::InvalidOption(reason.to_owned()));
+            return Err(Error::InvalidArgument { reason: reason.to_owned() });
         }
 
         if self.tick < MIN_TICK {
-            return Err(Error::InvalidOption(format!(
-                "the tick must be at least {MIN_TICK:?}, not {:?}",
-                self.tick
-            )));
+            return Err(Error::InvalidArgument {
+                reason: format!("the tick must be at least {MIN_TICK:?}, not {:?}", self.tick),
+            });
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::member_state::MemberState;
 use super::queue::{NewEntry, Queue, Queued};
 use super::request::{EncodedRequest, Origin, rejection};
 use super::ticket::{Outcome, ResultCell, Ticket};
-use super::{AccessError, Check, Error, Expired, Response};
+use super::{Check, Error, Expired, Response};
 
 /// Proposes for the callers and for the member's own tasks.
 pub(super) struct Proposals {
@@ -138,7 +138,7 @@ impl Proposals {
             return Ok(queue);
         }
         self.shared.check()?;
-        Err(AccessError::ReadOnly.into_error(&self.shared.paths.dir))
+        Err(Error::ReadOnly { path: self.shared.paths.dir.clone() })
     }
 
     /// Encodes the request as an entry of the log. Waits while memory or the queue is full.
@@ -170,7 +170,7 @@ impl Proposals {
 fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
         Outcome::Applied(Ok(response)) => Ok(Some(response)),
-        Outcome::Applied(Err(status)) => Err(rejection(&shared.paths, &status)),
+        Outcome::Applied(Err(status)) => Err(rejection(shared, &status)),
         Outcome::Skipped => Ok(None),
         Outcome::Rejected(error) => Err(error),
         Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),

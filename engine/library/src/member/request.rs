@@ -6,8 +6,9 @@ use state::kv::Operation;
 use state::status::{self, Status};
 
 use super::commit::Routes;
-use super::failures::Paths;
+use super::member_state::MemberState;
 use super::{Error, Expired};
+use crate::view::oldest_revision;
 
 /// An encoded request of etcd's API. The caller has validated it.
 #[derive(Clone, Copy, Debug)]
@@ -122,13 +123,17 @@ pub struct Response {
 }
 
 /// The error for a request that the state machine has rejected.
-pub(super) fn rejection(paths: &Paths, status: &Status) -> Error {
+pub(super) fn rejection(shared: &MemberState, status: &Status) -> Error {
     match status {
         _ if *status == status::LEASE_NOT_FOUND => Error::LeaseNotFound,
-        _ if *status == status::COMPACTED => Error::Compacted,
-        _ if *status == status::FUTURE_REV => Error::FutureRevision,
-        _ if *status == status::NO_SPACE => Error::NoSpace { path: paths.dir.clone() },
-        _ => Error::Rejected(status.message.to_string()),
+        _ if *status == status::COMPACTED => {
+            Error::Compacted { oldest: oldest_revision(&shared.reader.view()) }
+        }
+        _ if *status == status::FUTURE_REV => {
+            Error::FutureRevision { current: shared.reader.view().revision() }
+        }
+        _ if *status == status::NO_SPACE => Error::NoSpace { path: shared.paths.dir.clone() },
+        _ => Error::rejected(&status.message),
     }
 }
 

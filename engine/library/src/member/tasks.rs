@@ -185,7 +185,7 @@ impl Tasks {
         let is_leader = true;
         let Some(at) = compactor.check(now, revision(), is_leader) else { return };
         let outcome = match compact(&self.proposals, at, Origin::Task) {
-            Ok(()) | Err(Error::Compacted) => Ok(()),
+            Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
             Err(error) => Err(error.to_status()),
         };
         compactor.ended(self.leases.lessor.now(), revision(), &outcome);

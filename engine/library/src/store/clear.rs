@@ -10,7 +10,6 @@ use state::space::write_cost::{FirstKeys, WriteCost};
 use super::Store;
 use crate::key_range::successor;
 use crate::limits::MAX_QUEUED_CHANGES;
-use crate::member;
 use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, Result, View, reserved};
 
@@ -98,7 +97,7 @@ impl Store {
         let view = self.newest()?;
         let first =
             WriteCost::first_keys_within(view.contents(), std::slice::from_ref(range), bound, max_keys);
-        match first.map_err(|error| Error::from_read(&self.shared.member, error))? {
+        match first.map_err(|error| self.shared.member.read_failed(error))? {
             // A very long key is a piece of its own.
             FirstKeys { count: 0, next: Some(key) } => {
                 Ok((1, Some(successor(&key)).filter(|end| range.contains(end))))
@@ -117,8 +116,8 @@ impl Store {
         }
         match waited {
             // Deletions continue on a full disk. The next piece is rejected if there is no room for it.
-            Ok(()) | Err(member::Error::NoSpace { .. }) => Ok(()),
-            Err(error) => Err(Error::from_member(error)),
+            Ok(()) | Err(Error::NoSpace { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 }

@@ -27,8 +27,8 @@ impl Store {
             return Ok(());
         }
         match self.shared.member.compact(revision) {
-            Ok(()) | Err(member::Error::Compacted) => Ok(()),
-            Err(error) => Err(Error::from_member(error)),
+            Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
@@ -43,13 +43,13 @@ impl Store {
     pub fn defragment(&self) -> Result<()> {
         self.check_may_wait()?;
         let member = &self.shared.member;
-        member.wait_for_compaction().map_err(Error::from_member)?;
-        member.defragment().map_err(Error::from_member)
+        member.wait_for_compaction()?;
+        member.defragment()
     }
 
     /// The size of the database file. It does not include the log, or writes since the last checkpoint.
     pub fn database_bytes(&self) -> Result<u64> {
-        self.shared.member.check().map_err(Error::from_member)?;
+        self.shared.member.check()?;
         Ok(self.shared.member.sizes().file_bytes)
     }
 
@@ -64,7 +64,7 @@ impl Store {
     /// snapshot.
     pub fn snapshot(&self, path: impl AsRef<Path>) -> Result<Revision> {
         let path = path.as_ref();
-        self.shared.member.check().map_err(Error::from_member)?;
+        self.shared.member.check()?;
         if is_inside(path, &self.shared.member) {
             let reason = format!("a snapshot at {} could replace a file of the store", path.display());
             return Err(Error::InvalidArgument { reason });

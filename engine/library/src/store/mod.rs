@@ -15,7 +15,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::member::{self, LocalMember, OpenMode, Response};
+use crate::member::{LocalMember, OpenMode, Response};
 use api::etcdserverpb::DeleteRangeResponse;
 use base::files;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
@@ -67,7 +67,7 @@ struct StoreState {
 impl StoreState {
     fn close(&self) -> Result<()> {
         self.compactor.before_close(&self.member);
-        self.member.close().map_err(Error::from_member)
+        self.member.close()
     }
 }
 
@@ -102,8 +102,8 @@ impl Options {
         let hub = Arc::new(Hub::default());
         let timeout = options.lock_timeout;
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(|error| match error {
-            member::Error::Locked { path, .. } => Error::Locked { path, timeout },
-            error => Error::from_member(error),
+            Error::Locked { path, .. } => Error::Locked { path, timeout },
+            error => error,
         })?;
         if may_write && let Some(wal_dir) = &wal_dir {
             directories::record_log_owner(&dir, wal_dir);
@@ -164,9 +164,9 @@ impl Store {
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref();
         let member = &self.shared.member;
-        member.check().map_err(Error::from_member)?;
+        member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
-        let failed = |error| Error::from_read(member, error);
+        let failed = |error| member.read_failed(error);
         let Some(item) = view.get(key, 0).map_err(failed)? else { return Ok(None) };
         if item.head.lease != 0 && may_have_expired(&view) {
             return self.get_unless_expired(key);
@@ -186,9 +186,9 @@ impl Store {
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let key = key.as_ref();
         let member = &self.shared.member;
-        member.check().map_err(Error::from_member)?;
+        member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
-        match view.get(key, 0).map_err(|error| Error::from_read(member, error))? {
+        match view.get(key, 0).map_err(|error| member.read_failed(error))? {
             Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }
@@ -222,8 +222,8 @@ impl Store {
     #[inline]
     pub fn view(&self) -> Result<View> {
         let member = &self.shared.member;
-        member.check().map_err(Error::from_member)?;
-        let (view, expired) = member.current_view().map_err(Error::from_member)?;
+        member.check()?;
+        let (view, expired) = member.current_view()?;
         Ok(View::current(view, Arc::clone(member), expired))
     }
 
@@ -250,7 +250,7 @@ impl Store {
     /// It also has the expired keys that are not deleted yet.
     #[inline]
     fn newest(&self) -> Result<engine::View> {
-        self.shared.member.check().map_err(Error::from_member)?;
+        self.shared.member.check()?;
         Ok(self.shared.member.reader().view())
     }
 }
@@ -356,7 +356,7 @@ impl Store {
     /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.
     pub fn sync(&self) -> Result<()> {
         self.check_may_wait()?;
-        self.shared.member.sync().map_err(Error::from_member)
+        self.shared.member.sync()
     }
 
     /// Returns the number of deleted keys. `range_end` is as in etcd's requests. For the keys of a checked table,
@@ -389,7 +389,7 @@ impl Store {
         // This thread now commits all queued requests, or waits for the thread that does. The steps are in
         // `Committer::commit` (`engine/library/src/member/commit.rs`), and `Committer::route` decides whether the
         // request needs too much memory or disk space.
-        pending.wait().map_err(Error::from_member)
+        pending.wait()
     }
 
     fn after_operation(&self, revision: Revision, operation: Operation<'_>, bytes: usize) {
@@ -415,7 +415,7 @@ impl Store {
 impl Store {
     /// Watches the changes of a range from now on.
     pub fn watch(&self, range: impl Into<KeyRange>) -> Result<Watcher> {
-        self.shared.member.check().map_err(Error::from_member)?;
+        self.shared.member.check()?;
         Watcher::new(&self.shared.member, &self.shared.hub, range.into().validated()?.0, None)
     }
 

@@ -25,9 +25,9 @@ impl Options {
         let ownership = Ownership::plan(&dir, wal_dir);
         directories::check_new(&dir, wal_dir)?;
         if let Some(wal_dir) = wal_dir {
-            check_platform(wal_dir, member.mode).map_err(Error::from_member)?;
+            check_platform(wal_dir, member.mode)?;
         }
-        check_platform(&dir, member.mode).map_err(Error::from_member)?;
+        check_platform(&dir, member.mode)?;
 
         let file = File::open(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
         if let Some(wal_dir) = wal_dir {

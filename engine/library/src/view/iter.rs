@@ -61,7 +61,7 @@ impl<'a> Iter<'a> {
         }
         if let Err(error) = self.view.member().check_process() {
             self.is_finished = true;
-            return Some(Err(Error::from_member(error)));
+            return Some(Err(error));
         }
 
         let other_last_key = if BACKWARD { self.front.last_key } else { self.back.last_key };

@@ -82,7 +82,7 @@ impl View {
     }
 
     pub(crate) fn read_failed(&self, error: engine::Error) -> Error {
-        Error::from_read(&self.member, error)
+        self.member.read_failed(error)
     }
 
     pub(crate) fn member(&self) -> &Arc<LocalMember> {
@@ -103,7 +103,7 @@ impl View {
     /// The value of a key, with its revisions and its lease.
     #[inline]
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
-        self.member.check_process().map_err(Error::from_member)?;
+        self.member.check_process()?;
         self.member.expire_verifications();
         match self.view.get_key_value(key.as_ref(), self.revision) {
             Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
@@ -130,7 +130,7 @@ impl View {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<&[u8]>>> {
-        self.member.check_process().map_err(Error::from_member)?;
+        self.member.check_process()?;
         self.member.expire_verifications();
         let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
         let found =
@@ -147,7 +147,7 @@ impl View {
     /// The revisions and the lease of a key, without its value.
     #[inline]
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<engine::Head>> {
-        self.member.check_process().map_err(Error::from_member)?;
+        self.member.check_process()?;
         self.member.expire_verifications();
         let failed = |error| self.read_failed(error);
         let Some(item) = self.view.get(key, self.revision).map_err(failed)? else { return Ok(None) };
@@ -183,7 +183,7 @@ impl View {
         let mut keys = self.view.range(&range.into().validated()?.0, self.revision);
         let mut buffer = Vec::new();
         loop {
-            self.member.check_process().map_err(Error::from_member)?;
+            self.member.check_process()?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
             if reserved::contains(item.key) || self.hides(item.head.lease).map_err(failed)? {
                 continue;
@@ -211,7 +211,7 @@ impl View {
     }
 
     pub(crate) fn count_with_reserved(&self, range: &engine::KeyRange) -> Result<u64> {
-        self.member.check_process().map_err(Error::from_member)?;
+        self.member.check_process()?;
         self.member.expire_verifications();
         let failed = |error| self.read_failed(error);
         let stored = self.view.count(range, self.revision).map_err(failed)?;

@@ -163,7 +163,7 @@ impl OwnedIter {
     fn fill(&mut self, side: Side) -> Result<()> {
         let is_finished = self.unread.is_none() && self.copies.iter().all(Group::is_empty);
         if !is_finished {
-            self.view.member().check_process().map_err(Error::from_member)?;
+            self.view.member().check_process()?;
         }
         if self.copies[side as usize].is_empty()
             && let Some(unread) = self.unread.take()

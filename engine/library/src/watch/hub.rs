@@ -9,7 +9,7 @@ use engine::{Change, ChangeKind, KeyRange};
 use state::watch_index::{Index, Registration};
 
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
-use crate::member::{self, ChangeSink};
+use crate::member::ChangeSink;
 use crate::{Error, Revision};
 
 /// A waker runs the program's code, so none is woken or dropped under this lock.
@@ -259,9 +259,9 @@ impl ChangeSink for Hub {
         }
     }
 
-    fn ended(&self, error: &member::Error) {
+    fn ended(&self, error: &Error) {
         let mut state = self.lock();
-        state.end = Some(Error::from_member(error.clone()));
+        state.end = Some(error.clone());
         let wakers: Vec<_> = state.watchers.iter_mut().filter_map(|watcher| watcher.waker.take()).collect();
         drop(state);
         for waker in wakers {

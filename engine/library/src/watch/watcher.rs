@@ -184,7 +184,7 @@ impl Watcher {
     }
 
     fn try_step(&mut self, waker: Option<&Waker>) -> Result<Step> {
-        self.member.check_process().map_err(Error::from_member)?;
+        self.member.check_process()?;
         if self.buffer.is_empty() {
             match self.hub.next(self.id, waker.cloned()) {
                 Next::Queued(changes) => self.buffer = changes,
@@ -280,7 +280,7 @@ impl Watcher {
     }
 
     fn read_failed(&self, error: engine::Error) -> Error {
-        Error::from_read(&self.member, error)
+        self.member.read_failed(error)
     }
 }
 

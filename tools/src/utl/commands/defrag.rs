@@ -67,7 +67,7 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
         give_to_owner(dir, &database).map_err(|error| path_error(dir, &error))?;
     }
     if let Some(Err(error)) = &erased_log
-        && !matches!(error, graven::member::Error::NoSpace { .. } | graven::member::Error::Io { .. })
+        && !matches!(error, graven::Error::NoSpace { .. } | graven::Error::Io { .. })
     {
         return Err(error.to_string());
     }

@@ -133,7 +133,7 @@ impl KeyWriter<'_, '_> {
             return Err(Error::TooLarge { bytes, limit: MAX_PUT_BYTES });
         }
         if key.is_empty() {
-            return Err(Error::Rejected(grpc::EMPTY_KEY.message.to_string()));
+            return Err(Error::EmptyKey);
         }
         self.committer.machine.check_alarms(Operation::Put)
     }

@@ -223,7 +223,7 @@ impl Committer {
             match self.with_reserve(|store| deletion.decide(store))? {
                 Decision::Accept => return Ok(None),
                 Decision::Checkpoint => self.checkpoint_and_recycle_log()?,
-                Decision::Reject(advice) => return Ok(Some(Error::Rejected(advice))),
+                Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
                 Decision::NoSpace => return Ok(Some(self.no_space_in_database())),
             }
         }

@@ -229,9 +229,9 @@ impl Committer {
     /// Like [`Committer::abort_exclusive`], but fails if that would discard a change.
     pub(in crate::member) fn abort_unchanged_exclusive(&mut self) -> Result<(), Error> {
         if self.has_exclusive_changes() {
-            return Err(Error::Rejected(
-                "a transaction with unlogged writes cannot commit through the log".into(),
-            ));
+            return Err(Error::Rejected {
+                reason: "a transaction with unlogged writes cannot commit through the log".into(),
+            });
         }
         self.abort_exclusive()
     }

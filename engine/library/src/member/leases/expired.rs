@@ -11,7 +11,7 @@ use state::kv::succeeds_among;
 use state::lease::{ExpiredList, KEY_LEASE_IDS, Lessor};
 
 use super::stored_deadlines::StoredDeadlines;
-use crate::member::{self, LocalMember};
+use crate::member::LocalMember;
 
 /// The leases that had expired at one moment. By default there are none. Its methods take the contents of that moment.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ enum Source {
 impl LocalMember {
     /// The newest view, and its leases that have expired by now.
     #[inline]
-    pub fn current_view(&self) -> Result<(engine::View, Expired), member::Error> {
+    pub fn current_view(&self) -> Result<(engine::View, Expired), crate::Error> {
         let (view, may_have_expired) = self.view_with_deadline_check();
         if may_have_expired(&view) { self.view_with_expired() } else { Ok((view, Expired::default())) }
     }
@@ -45,7 +45,7 @@ impl LocalMember {
         (self.reader().view(), may_have_expired)
     }
 
-    fn view_with_expired(&self) -> Result<(engine::View, Expired), member::Error> {
+    fn view_with_expired(&self) -> Result<(engine::View, Expired), crate::Error> {
         let Some(stored) = &self.leases.stored else {
             let (view, list) = self.leases.lessor.with_expired(|| self.shared.reader.view());
             return Ok((view, Expired(list.map(Source::Listed))));

@@ -115,9 +115,7 @@ fn a_directory_is_locked_until_the_member_is_dropped() {
     put(&member, "key", b"value").unwrap();
     assert!(matches!(try_open(dir.path(), options()), Err(Error::Locked { .. })));
     member.close().unwrap();
-    assert!(
-        matches!(rejected(dir.path(), options()), Error::Locked { file, .. } if file.ends_with("member/GRAVEN"))
-    );
+    assert!(matches!(rejected(dir.path(), options()), Error::Locked { path, .. } if path == dir.path()));
     drop(member);
     let member = open(dir.path());
     assert_eq!(
@@ -269,7 +267,7 @@ fn invalid_options_create_nothing() {
     for change in changes {
         let mut options = options();
         change(&mut options);
-        assert!(matches!(rejected(dir.path(), options), Error::InvalidOption(_)));
+        assert!(matches!(rejected(dir.path(), options), Error::InvalidArgument { .. }));
     }
 }
 

@@ -32,9 +32,9 @@ fn calls_wait_for_their_work_without_a_tick() {
     member.checkpoint().unwrap();
     assert_eq!(durable_index(dir.path()), Some(member.reader().view().applied().index));
 
-    assert!(matches!(member.compact(revision + 1), Err(Error::FutureRevision)));
+    assert!(matches!(member.compact(revision + 1), Err(Error::FutureRevision { .. })));
     member.compact(revision).unwrap();
-    assert!(matches!(member.compact(revision), Err(Error::Compacted)));
+    assert!(matches!(member.compact(revision), Err(Error::Compacted { .. })));
     member.wait_for_compaction().unwrap();
     assert_eq!(removed.load(Ordering::SeqCst), 255);
 

@@ -57,7 +57,7 @@ fn entries_are_etcds_and_name_root_if_authentication_is_on() {
     ] {
         member.proposals.propose(EncodedRequest::new(operation, &body)).unwrap();
     }
-    assert!(matches!(put(&member, "key", b"anonymous"), Err(Error::Rejected(_))), "authentication is on");
+    assert!(matches!(put(&member, "key", b"anonymous"), Err(Error::Rejected { .. })), "authentication is on");
     kill(member);
     assert_eq!(put_and_decode(), (root(), 4));
 }

@@ -57,14 +57,14 @@ impl Store {
                 format!("the name of a keyspace must not be empty or contain {SEPARATOR}, but is {name:?}");
             return Err(Error::InvalidArgument { reason });
         }
-        self.shared.member.check().map_err(Error::from_member)?;
+        self.shared.member.check()?;
         Ok(Keyspace { store: self.clone(), prefix: format!("{name}{SEPARATOR}") })
     }
 
     /// The names of the keyspaces that have keys, in order. It takes one lookup for each keyspace, and a step for each key
     /// without a `/`.
     pub fn keyspaces(&self) -> Result<Vec<String>> {
-        names(&self.view()?).map_err(|error| Error::from_read(&self.shared.member, error))
+        names(&self.view()?).map_err(|error| self.shared.member.read_failed(error))
     }
 }
 

@@ -154,7 +154,7 @@ impl Loader {
         }
 
         let index_bytes = index_bytes_between(self.store.newest()?.contents(), lowest, highest);
-        let index_bytes = index_bytes.map_err(|error| Error::from_read(&self.store.shared.member, error))?;
+        let index_bytes = index_bytes.map_err(|error| self.store.shared.member.read_failed(error))?;
         // A checkpoint is due at half of `load_bytes`.
         Ok(index_bytes > self.store.shared.load_bytes as u64 / 2)
     }
@@ -165,13 +165,13 @@ impl Loader {
         let puts = self.buffer.in_key_order();
 
         let in_flight = self.store.begin_write(Phase::Direct)?;
-        let writer = self.store.shared.member.begin_exclusive().map_err(Error::from_member)?;
+        let writer = self.store.shared.member.begin_exclusive()?;
         if !self.records.is_empty() && !self.store.has_records(&self.records)? {
             // Only a batch adds the record of a table's types.
             drop((puts, writer, in_flight));
             return self.write_batches();
         }
-        let revision = writer.commit_puts(puts).map_err(Error::from_member)?;
+        let revision = writer.commit_puts(puts)?;
         drop(in_flight);
 
         self.store.after_write(revision, self.buffer.batch_bytes());

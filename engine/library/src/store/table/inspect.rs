@@ -57,7 +57,7 @@ impl Store {
             ControlFlow::Continue(())
         })?;
 
-        let failed = |error| Error::from_read(view.member(), error);
+        let failed = |error| view.member().read_failed(error);
         let mut records = view.stored().range(&reserved::all(), view.revision()).heads_only();
         while let Some(record) = records.try_next().map_err(failed)? {
             let name = String::from_utf8_lossy(reserved::table_of(record.key).unwrap_or_default());

@@ -13,8 +13,8 @@ use super::cursor::Cursors;
 use super::sorted_files::SortedFiles;
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
+use crate::Result;
 use crate::member;
-use crate::{Error, Result};
 
 /// The tree gets the puts in parts of this size. Another thread writes the history of one part during the next.
 const PART_BYTES: usize = 8 << 20;
@@ -53,7 +53,7 @@ impl Transaction {
         }
         let written = writer_of(mode)
             .write_keys(|keys| writes.puts().try_for_each(|(key, value)| keys.put(key, value, 0)));
-        written.flatten().map_err(Error::from_member)?;
+        written.flatten()?;
         ascending.applied_bytes += writes.bytes;
         if writes.memory_bytes() > 2 * PART_BYTES {
             // The first part, or one with a large value, may fill the whole buffer. The next ones need less memory.
@@ -71,8 +71,8 @@ impl Transaction {
             return Ok(());
         }
         let writer = writer_of(&mut state.mode);
-        self.copy_last_revision(&writer.view().map_err(Error::from_member)?, &mut state.sorted_files)?;
-        writer.discard().map_err(Error::from_member)?;
+        self.copy_last_revision(&writer.view()?, &mut state.sorted_files)?;
+        writer.discard()?;
         state.ascending.applied_bytes = 0;
         state.cursors = Cursors::default();
         Ok(())

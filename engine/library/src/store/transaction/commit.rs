@@ -74,7 +74,7 @@ impl Store {
 
     pub(super) fn check_may_write(&self) -> Result<()> {
         // In the child of a `fork`, the locks may be held forever.
-        self.shared.member.check().map_err(Error::from_member)?;
+        self.shared.member.check()?;
         // In a second attempt this write would wait for itself. It fails in the first too, so that a test finds it.
         if self.shared.sequencer.is_in_closure() {
             let reason =
@@ -389,10 +389,7 @@ impl Submitted<'_> {
     /// Commits the batch on this thread, or waits for the thread that does.
     fn finish(&mut self) {
         let Some(queued) = self.queued.take() else { return };
-        let outcome = match queued.wait() {
-            Ok(response) => Ok(response.map(|response| response.revision())),
-            Err(error) => Err(Error::from_member(error)),
-        };
+        let outcome = queued.wait().map(|response| response.map(|response| response.revision()));
         self.outcome.get_or_init(|| outcome);
     }
 

@@ -11,7 +11,7 @@ use super::{Mode, State, Transaction};
 use crate::key_range::successor;
 use crate::member::KeyWriter;
 use crate::request::ValidRequest;
-use crate::{Error, Result, Revision};
+use crate::{Result, Revision};
 
 /// What a commit has passed to the tree, for the retention.
 struct Applied {
@@ -61,10 +61,10 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
             applied.delete_ranges(keys, &writes)?;
             applied.write_keys(keys, &writes, &mut sorted_files)
         });
-        written.map_err(Error::from_member)??;
+        written??;
         // The rest of the commit may need their memory and their disk space.
         drop((writes, sorted_files));
-        writer.commit().map_err(Error::from_member)
+        writer.commit()
     })?;
     // These may compact, which would wait for the transaction.
     if applied.has_deletion {
@@ -96,7 +96,7 @@ impl Applied {
 
     fn delete_range(&mut self, writer: &mut KeyWriter<'_, '_>, range: KeyRange) -> Result<()> {
         let Some(range) = half_open(range) else { return Ok(()) };
-        let keys = writer.delete_range(&range).map_err(Error::from_member)?;
+        let keys = writer.delete_range(&range)?;
         self.has_deletion |= keys > 0;
         Ok(())
     }
@@ -139,6 +139,6 @@ impl Applied {
                 writer.delete(key)
             }
         };
-        written.map_err(Error::from_member)
+        written
     }
 }

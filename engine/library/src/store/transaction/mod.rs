@@ -333,7 +333,7 @@ impl Transaction {
     }
 
     fn read_failed(&self, error: engine::Error) -> Error {
-        Error::from_read(&self.store.shared.member, error)
+        self.store.shared.member.read_failed(error)
     }
 
     /// The value of a key after the pending writes. The outer `None` means that they do not change the key.
@@ -344,7 +344,7 @@ impl Transaction {
 
     /// Fails if the store is unusable, or if a write has failed.
     fn checked_state(&self) -> Result<MutexGuard<'_, State>> {
-        self.store.shared.member.check().map_err(Error::from_member)?;
+        self.store.shared.member.check()?;
         let mut state = self.state();
         if let Mode::Exclusive(ownership) = &mut state.mode {
             ownership.guard.move_to_this_thread();

@@ -87,7 +87,7 @@ impl Store {
         let mut time_left = if is_in_own_closure || has_timed_out { Duration::ZERO } else { owner.timeout };
 
         while owner.is_this_thread() {
-            self.shared.member.check().map_err(Error::from_member)?;
+            self.shared.member.check()?;
             if time_left.is_zero() {
                 owner.timed_out.store(thread_number(), Ordering::Relaxed);
                 return Err(Error::WouldDeadlock);
@@ -107,7 +107,7 @@ impl Ownership {
         store.check_may_wait()?;
         // The member makes the other writes of this phase wait, and checks their conditions only afterward.
         let in_flight = store.shared.sequencer.phases.enter(Phase::Direct);
-        let writer = store.shared.member.begin_exclusive().map_err(Error::from_member)?;
+        let writer = store.shared.member.begin_exclusive()?;
         // The guard leaves the phase.
         std::mem::forget(in_flight);
         let owner = &store.shared.sequencer.owner;

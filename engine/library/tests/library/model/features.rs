@@ -149,10 +149,7 @@ impl Test<'_> {
             if !self.try_commit(store, &[Write::Put(b"filler".into(), noise[..].into(), None)]) {
                 break;
             }
-            assert!(matches!(
-                store.member().checkpoint(),
-                Ok(()) | Err(graven::member::Error::NoSpace { .. })
-            ));
+            assert!(matches!(store.member().checkpoint(), Ok(()) | Err(Error::NoSpace { .. })));
         }
         for _ in 0..20 {
             let writes = [(); 2].map(|()| self.inputs.write(&self.model));

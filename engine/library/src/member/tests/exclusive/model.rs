@@ -208,7 +208,7 @@ fn an_error_ends_the_transaction_and_leaves_nothing() {
     type IsExpected = fn(&Error) -> bool;
     let cases: [(&[u8], &[u8], i64, IsExpected); 3] = [
         (b"key", b"", lease + 1, |error| matches!(error, Error::LeaseNotFound)),
-        (b"", b"", 0, |error| matches!(error, Error::Rejected(_))),
+        (b"", b"", 0, |error| matches!(error, Error::EmptyKey)),
         (b"key", &too_large, 0, |error| matches!(error, Error::TooLarge { .. })),
     ];
     for (key, value, bad_lease, is_expected) in cases {
@@ -261,7 +261,7 @@ fn a_transaction_without_changes_has_no_revision() {
     assert_eq!(delete_nothing().commit().unwrap(), revision);
     let mut changed = delete_nothing();
     changed.delete(b"key").unwrap();
-    assert!(matches!(changed.commit_logged(Request::Put(&request)), Err(Error::Rejected(_))));
+    assert!(matches!(changed.commit_logged(Request::Put(&request)), Err(Error::Rejected { .. })));
     let response = delete_nothing().commit_logged(Request::Put(&request)).unwrap();
     assert_eq!((response.revision(), response.into_bytes().len()), (revision + 1, 0));
     assert_eq!(count(&member), 2);

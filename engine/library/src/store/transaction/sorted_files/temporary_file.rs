@@ -32,7 +32,7 @@ pub(super) struct Location {
 
 impl TemporaryFile {
     pub(super) fn create(store: &Store) -> Result<TemporaryFile> {
-        let file = store.shared.member.create_unlinked_file().map_err(Error::from_member)?;
+        let file = store.shared.member.create_unlinked_file()?;
         let path = base::files::member(&store.shared.dir);
         Ok(TemporaryFile { file: Arc::new(file), path, written_bytes: 0, unwritten: Vec::new() })
     }
