@@ -30,7 +30,7 @@ pub(crate) enum Error {
     Wal(#[from] wal::Error),
     #[error("the engine failed: {0}")]
     Engine(#[from] engine::Error),
-    #[error("the member failed: {0}")]
+    #[error("the store failed: {0}")]
     Member(#[from] graven::Error),
     /// The system under test misbehaved or a system call failed, so the results would be meaningless.
     #[error("{0}")]

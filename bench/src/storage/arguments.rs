@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use engine::CheckpointPolicy;
-use graven::member;
+use graven::{Options, Retention};
 
 use crate::measure::WalMethod;
 
@@ -144,13 +144,14 @@ impl Sizes {
         }
     }
 
-    /// The options of a member with these sizes. It defragments only when it is asked to.
-    pub(crate) fn member(&self, method: wal::Method) -> member::Options {
-        let mut options = member::Options::default();
-        options.wal = self.wal(method);
-        options.checkpoints.dirty_bytes = self.dirty_bytes;
-        options.auto_defragment = false;
-        options
+    /// The options of a store with these sizes. It compresses as a server does, and compacts and defragments only when it
+    /// is asked to.
+    pub(crate) fn options(&self, method: wal::Method) -> Options {
+        Options::new().retention(Retention::All).compression(true).member_options(|member| {
+            member.wal = self.wal(method);
+            member.checkpoints.dirty_bytes = self.dirty_bytes;
+            member.auto_defragment = false;
+        })
     }
 
     /// The options of a WAL with these sizes.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use engine::{CheckpointPolicy, KeyRange};
-use graven::member::LocalMember;
+use graven::Store;
 use serde::{Deserialize, Serialize};
 
 use super::arguments::Sizes;
@@ -75,19 +75,19 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
     // Exit with the parent, because no other process would kill this one.
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let sizes = Sizes::plain(arguments.quick);
-    let mut options = sizes.member(arguments.wal_method.method());
+    let options = sizes.options(arguments.wal_method.method());
     match arguments.task {
         Task::Work => {
             let stop = Stop::default();
-            let member = LocalMember::open(&arguments.dir, options, Arc::new(()))?;
-            fill(&stop, &member, 0, arguments.keys, VALUE)?;
+            let store = options.open(&arguments.dir)?;
+            fill(&stop, &store, 0, arguments.keys, VALUE)?;
             print_line("loaded");
             let next = random_puts(arguments.keys, VALUE, 31);
             let mut reported = 0;
-            drive(&member, Pace::Callers(64), &stop, next, |progress| {
+            drive(&store, Pace::Callers(64), &stop, next, |progress| {
                 if progress.requests >= reported + REPORT_EVERY {
                     reported = progress.requests;
-                    print_line(member.reader().view().revision());
+                    print_line(store.member().reader().view().revision());
                 }
                 false
             })?;
@@ -95,13 +95,13 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
         }
         Task::Look => {
             // Without a checkpoint, the next round has the same tail.
-            options.checkpoints = NO_CHECKPOINTS;
+            let options = options.member_options(|member| member.checkpoints = NO_CHECKPOINTS);
             let (begun, cpu) = (Instant::now(), cpu::of_thread());
-            let member = LocalMember::open(&arguments.dir, options, Arc::new(()))?;
+            let store = options.open(&arguments.dir)?;
             let (opened, applying) = (begun.elapsed(), cpu::of_thread() - cpu);
-            let (engine, changes) = (member.recovery().database, member.recovery().entries);
+            let (engine, changes) = (store.member().recovery().database, store.member().recovery().entries);
             let tail = opened - engine;
-            let view = member.reader().view();
+            let view = store.member().reader().view();
             let keys = view.count(&KeyRange::prefix(load::PREFIX), 0)?;
             let count = begun.elapsed() - opened;
             let recovery = RecoveryStats {
@@ -114,7 +114,7 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
             };
             print_line(serde_json::to_string(&recovery).expect("numbers always serialize"));
             // Closing would write a last checkpoint.
-            std::mem::forget(member);
+            std::mem::forget(store);
             Ok(())
         }
     }

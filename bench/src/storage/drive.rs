@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use graven::member::{self, LocalMember};
+use graven::Store;
 
 use super::load::Arrivals;
 use super::request::RequestBuffer;
@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The requests without a response.
 struct InFlight<'m> {
-    member: &'m LocalMember,
+    store: &'m Store,
     count: usize,
     sender: Sender<Completion>,
     completions: Receiver<Completion>,
@@ -55,7 +55,9 @@ impl InFlight<'_> {
     fn send(&mut self, request: &RequestBuffer, since: Instant) -> Result<()> {
         let sender = self.sender.clone();
         // The receiver is gone if the load has failed.
-        self.member.propose_then(request.get(), move |result| _ = sender.send((since, result.map(drop))))?;
+        self.store
+            .member()
+            .propose_then(request.get(), move |result| _ = sender.send((since, result.map(drop))))?;
         self.count += 1;
         Ok(())
     }
@@ -75,14 +77,14 @@ impl InFlight<'_> {
 
 /// Makes requests until `is_done` returns true, and waits for their responses. `next` encodes one request.
 pub(crate) fn drive(
-    member: &LocalMember,
+    store: &Store,
     pace: Pace,
     stop: &Stop,
     mut next: impl FnMut(&mut RequestBuffer),
     mut is_done: impl FnMut(Progress) -> bool,
 ) -> Result<LoadResult> {
     let (sender, completions) = channel();
-    let mut in_flight = InFlight { member, count: 0, sender, completions, latencies: Latencies::new() };
+    let mut in_flight = InFlight { store, count: 0, sender, completions, latencies: Latencies::new() };
     let (mut request, mut requests) = (RequestBuffer::default(), 0);
     let (cpu, cpu_of_all, begun) = (cpu::of_thread(), cpu::of_process(), Instant::now());
     let mut arrivals = None;
@@ -111,7 +113,7 @@ pub(crate) fn drive(
             }
             Pace::Blocking => {
                 next(&mut request);
-                member.propose(request.get())?;
+                store.member().propose(request.get())?;
                 in_flight.latencies.record(now.elapsed());
                 requests += 1;
             }
@@ -148,9 +150,9 @@ pub(crate) fn for_requests(count: u64) -> impl FnMut(Progress) -> bool {
 }
 
 /// Finishes the compaction and writes everything to disk.
-pub(crate) fn flush(member: &LocalMember) -> Result<()> {
-    member.wait_for_compaction()?;
+pub(crate) fn flush(store: &Store) -> Result<()> {
+    store.member().wait_for_compaction()?;
     // The first checkpoint writes the state, and the second records the space that the first one freed.
-    member.checkpoint()?;
-    Ok(member.checkpoint()?)
+    store.member().checkpoint()?;
+    Ok(store.member().checkpoint()?)
 }

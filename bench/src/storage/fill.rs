@@ -1,6 +1,6 @@
 //! Generates puts, and fills a store with its initial keys.
 
-use graven::member::LocalMember;
+use graven::Store;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -16,7 +16,7 @@ const CALLERS: usize = 256;
 /// Puts `count` keys, starting at number `from`. A few of the first keys may be put twice.
 pub(crate) fn fill(
     stop: &Stop,
-    member: &LocalMember,
+    store: &Store,
     from: u64,
     count: u64,
     value_bytes: usize,
@@ -26,7 +26,7 @@ pub(crate) fn fill(
         written += 1;
         from + (written - 1) % count
     });
-    drive(member, Pace::Callers(CALLERS), stop, next, for_requests(count))
+    drive(store, Pace::Callers(CALLERS), stop, next, for_requests(count))
 }
 
 /// For [`drive`]: puts to random keys among the first `keys`.

@@ -1,5 +1,5 @@
 //! `graven-bench storage`: measures the WAL and the engine against their goals. Except for the rows of the WAL alone,
-//! it uses the server's own state machine and maintenance, in a member without a network (`graven::member`).
+//! it uses the server's own state machine and maintenance, through the library.
 //!
 //! Each row of the goals is one file in `rows/`. A row is measured in rounds, and the variants that it compares are
 //! interleaved within a round. The disk is probed between rounds (`measure::DiskBaseline`). If its speed changes by
@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub(crate) use arguments::Arguments;
 use arguments::Sizes;
 pub(crate) use child::{ChildArguments, run_child};
-use graven::member::LocalMember;
+use graven::Store;
 use report::FORMAT;
 pub(crate) use report::Report;
 use rows::RowKind;
@@ -56,15 +56,14 @@ impl Bench {
         Ok(self.baseline.probe(self.sizes.probe, &self.stop)?)
     }
 
-    fn open_member(&self, dir: &Path) -> Result<LocalMember> {
-        Ok(LocalMember::open(dir, self.sizes.member(self.method), Arc::new(()))?)
+    fn open_store(&self, dir: &Path) -> Result<Store> {
+        Ok(self.sizes.options(self.method).open(dir)?)
     }
 
     /// Also records the member's longest pauses, which costs a system call for each reading of its clock.
-    fn open_timed_member(&self, dir: &Path) -> Result<(LocalMember, Recorder)> {
-        let mut options = self.sizes.member(self.method);
-        let recorder = Recorder::attach(&mut options);
-        Ok((LocalMember::open(dir, options, Arc::new(()))?, recorder))
+    fn open_timed_store(&self, dir: &Path) -> Result<(Store, Recorder)> {
+        let (options, recorder) = Recorder::attach(self.sizes.options(self.method));
+        Ok((options.open(dir)?, recorder))
     }
 }
 

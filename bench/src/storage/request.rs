@@ -1,6 +1,6 @@
 //! Encodes requests of etcd's API into one reused buffer.
 
-use graven::member::Request;
+use graven::Request;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 // Fields of PutRequest and DeleteRangeRequest.

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use engine::SliceKind;
-use graven::member::{MaintenanceStep, Options};
+use engine::{SliceKind, TimedSlice};
+use graven::Options;
 
 use crate::measure::cpu;
 
@@ -45,13 +45,18 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Observes the member that is opened with these options.
-    pub(crate) fn attach(options: &mut Options) -> Recorder {
-        let timings = Arc::<Mutex<Timings>>::default();
-        let observed = Arc::clone(&timings);
-        options.clock = Arc::new(read_clocks);
-        options.observer = Some(Arc::new(move |step| lock(&observed).record(step)));
-        Recorder { timings, writes: options.log_monitor.get_or_insert_default().clone() }
+    /// Observes the store that is opened with the returned options.
+    pub(crate) fn attach(options: Options) -> (Options, Recorder) {
+        let recorder = Recorder { timings: Arc::default(), writes: wal::SyncMonitor::default() };
+        let timings = Arc::clone(&recorder.timings);
+        let options = options.member_options(|member| {
+            member.clock = Arc::new(read_clocks);
+            member.observer = Some(Arc::new(move |step| {
+                lock(&timings).record(step.took, step.removed_records, step.slices)
+            }));
+            member.log_monitor = Some(recorder.writes.clone());
+        });
+        (options, recorder)
     }
 
     pub(crate) fn take(&self) -> Timings {
@@ -60,10 +65,10 @@ impl Recorder {
 }
 
 impl Timings {
-    fn record(&mut self, step: &MaintenanceStep<'_>) {
-        self.step = self.step.max(step.took);
-        self.dropped += step.removed_records as u64;
-        for slice in step.slices {
+    fn record(&mut self, took: Duration, removed_records: usize, slices: &[TimedSlice]) {
+        self.step = self.step.max(took);
+        self.dropped += removed_records as u64;
+        for slice in slices {
             let longest = match slice.work {
                 SliceKind::Swap => &mut self.swap,
                 SliceKind::Compact => &mut self.compact,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use base::files;
 use state::data_dir::ID_FILE;
 
-use crate::member::{self, OpenMode};
+use crate::options::Settings;
 use crate::{Error, Result};
 
 const PERMISSION_BITS: u32 = 0o777;
@@ -44,9 +44,9 @@ struct Plan {
 
 impl FileModes {
     /// Call it before any directory is created.
-    pub(crate) fn plan(dir: &Path, options: &member::Options) -> FileModes {
+    pub(crate) fn plan(dir: &Path, options: &Settings) -> FileModes {
         let Some(mode) = options.file_mode else { return FileModes(None) };
-        if options.mode == OpenMode::ReadOnly {
+        if options.is_read_only {
             return FileModes(None);
         }
         let member_dir = files::member(dir);

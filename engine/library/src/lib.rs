@@ -31,8 +31,7 @@ mod key_range;
 mod last_write;
 mod lease;
 mod limits;
-#[doc(hidden)]
-pub mod member;
+mod member;
 mod operation;
 mod options;
 mod request;
@@ -55,6 +54,8 @@ pub use error::{Error, Result};
 pub use key_range::KeyRange;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
+#[doc(hidden)]
+pub use member::{Check, Request, erase_log};
 pub use options::Options;
 pub use retention::Retention;
 pub use store::ReaderProcess;

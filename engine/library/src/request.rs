@@ -13,7 +13,7 @@ use state::status::{self, Status};
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
-use crate::member::{Check, Exclusive, Expired, LocalMember, Pending, Request};
+use crate::member::{Check, Exclusive, Expired, Member, Pending, Request};
 use crate::operation::{COMPARE, Operation};
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 
@@ -113,7 +113,7 @@ impl<'b> ValidRequest<'b> {
     }
 
     /// Requests are applied in the order of these calls. A false condition makes the response `None`.
-    pub(crate) fn submit(self, member: &LocalMember) -> Result<Pending<'_>> {
+    pub(crate) fn submit(self, member: &Member) -> Result<Pending<'_>> {
         let ValidRequest { encoded, kind, has_lease, conditions, counts } = self;
         let check: Option<Check> = if conditions.is_empty() && counts.is_empty() {
             None

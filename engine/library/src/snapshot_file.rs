@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use state::snapshot;
 use state::snapshot::SnapshotWriter;
 
-use crate::member::LocalMember;
+use crate::member::Member;
 use crate::{Error, Result, Revision};
 
 const WRITE_BYTES: usize = 1 << 20;
 
-pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
+pub(crate) fn save(member: &Member, path: &Path) -> Result<Revision> {
     let temporary = temporary_path(path);
     let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
     let file = file.map_err(|error| Error::io(path.to_owned(), &error))?;
@@ -33,7 +33,7 @@ pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
 
 /// The file is synced before it gets its name, so after a crash `path` has its old contents or the whole snapshot.
 fn write_and_rename(
-    member: &LocalMember,
+    member: &Member,
     file: File,
     temporary: &Path,
     path: &Path,
@@ -43,13 +43,13 @@ fn write_and_rename(
     Ok(revision)
 }
 
-fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> {
-    if let Some(mode) = member.file_mode() {
+fn write(member: &Member, file: File) -> Result<Revision, snapshot::Error> {
+    if let Some(mode) = member.file_mode {
         file.set_permissions(fs::Permissions::from_mode(mode))?;
     }
     // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
     let view = member.reader().view();
-    let deadlines = member.save_deadlines(&view)?;
+    let deadlines = member.leases.save_deadlines(&view)?;
     let writer = SnapshotWriter::without_compacted(view, deadlines)?;
     let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
     out.write_all(&hash)?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use graven::member::LocalMember;
+use graven::Store;
 
 use super::{RowKind, Space};
 use crate::error::Result;
@@ -81,10 +81,10 @@ struct Written {
 }
 
 /// For [`drive`]: stops at the first checkpoint that completes after `min_duration`.
-fn until_checkpoint(member: &LocalMember, min_duration: Duration) -> impl FnMut(Progress) -> bool {
+fn until_checkpoint(store: &Store, min_duration: Duration) -> impl FnMut(Progress) -> bool {
     let mut at_least = None;
     move |progress| {
-        let checkpoints = member.maintenance().checkpoints;
+        let checkpoints = store.member().maintenance().checkpoints;
         progress.elapsed >= min_duration && checkpoints > *at_least.get_or_insert(checkpoints)
     }
 }
@@ -92,26 +92,26 @@ fn until_checkpoint(member: &LocalMember, min_duration: Duration) -> impl FnMut(
 fn written(bench: &Bench, dir: &Path, value_bytes: usize) -> Result<Written> {
     let dir = crate::measure::ScratchDir::create(dir.join("member"))?;
     let keys = bench.sizes.million;
-    let member = bench.open_member(dir.path())?;
-    fill(&bench.stop, &member, 0, keys, value_bytes)?;
-    flush(&member)?;
+    let store = bench.open_store(dir.path())?;
+    fill(&bench.stop, &store, 0, keys, value_bytes)?;
+    flush(&store)?;
     // Warm up until the WAL has its steady length, because each new segment is first filled with zeros. Then measure
     // from the end of one checkpoint to the end of another, so that each put pays only its share of a checkpoint.
     let part = Duration::from_secs_f64(bench.sizes.round.as_secs_f64() * PART_ROUNDS);
     let next = random_puts(keys, value_bytes, 8);
-    drive(&member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(&member, part))?;
+    drive(&store, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(&store, part))?;
     let count = || {
         let device = bench.device.as_ref().and_then(|device| device.written_bytes());
         [device, own_written_bytes()].map(|bytes| bytes.map_or(f64::NAN, |bytes| bytes as f64))
     };
-    let log_bytes = || member.log_stats().map_or(0, |stats| stats.bytes);
-    let (before, log_before, checkpoints) = (count(), log_bytes(), member.maintenance().checkpoints);
+    let log_bytes = || store.member().log_stats().map_or(0, |stats| stats.bytes);
+    let (before, log_before, checkpoints) = (count(), log_bytes(), store.member().maintenance().checkpoints);
     let next = random_puts(keys, value_bytes, 9);
     let load_result =
-        drive(&member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(&member, part))?;
+        drive(&store, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(&store, part))?;
     let (after, log) = (count(), log_bytes() - log_before);
-    let checkpoints = member.maintenance().checkpoints - checkpoints;
-    member.close()?;
+    let checkpoints = store.member().maintenance().checkpoints - checkpoints;
+    store.close()?;
     let each = |position: usize| (after[position] - before[position]) / load_result.requests as f64;
     let requests = load_result.requests as f64;
     Ok(Written {

@@ -50,26 +50,26 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let mut slices = Timings::default();
     rows.measure(rounds, Repeat::No, |bench| {
         let scratch = bench.dir.scratch_dir(kind.name)?;
-        let (member, timings) = bench.open_timed_member(scratch.path())?;
+        let (store, timings) = bench.open_timed_store(scratch.path())?;
         let (stop, round) = (&bench.stop, bench.sizes.round);
         // Write each key twice, so that the compaction has one obsolete record per key.
-        fill(stop, &member, 0, keys, VALUE)?;
-        fill(stop, &member, 0, keys, VALUE)?;
-        let compact_to = member.reader().view().revision();
-        flush(&member)?;
+        fill(stop, &store, 0, keys, VALUE)?;
+        fill(stop, &store, 0, keys, VALUE)?;
+        let compact_to = store.revision()?;
+        flush(&store)?;
         seed += 1;
         let mut next = random_puts(keys, VALUE, seed);
-        let peak = drive(&member, Pace::Callers(64), stop, &mut next, for_duration(round))?;
+        let peak = drive(&store, Pace::Callers(64), stop, &mut next, for_duration(round))?;
         let load = Pace::PerSecond(peak.per_second() / 2.0);
         timings.take();
-        let before = drive(&member, load, stop, &mut next, for_duration(minute))?;
+        let before = drive(&store, load, stop, &mut next, for_duration(minute))?;
         let longest_before = timings.take();
-        member.compact(compact_to)?;
-        let is_compacted = |_| member.maintenance().compacted_revision >= compact_to;
-        let during = drive(&member, load, stop, &mut next, is_compacted)?;
+        store.compact(compact_to)?;
+        let is_compacted = |_| store.member().maintenance().compacted_revision >= compact_to;
+        let during = drive(&store, load, stop, &mut next, is_compacted)?;
         let longest = timings.take();
         slices = longest;
-        member.close()?;
+        store.close()?;
         let micros = |time: Duration| time.as_nanos() as f64 / 1e3;
         let p99 = |latencies: &Latencies| latencies.micros(0.99);
         Ok([

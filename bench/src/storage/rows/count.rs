@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use engine::{End, KeyRange, View};
-use graven::member::LocalMember;
+use graven::Store;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -44,12 +44,12 @@ const SPECS: [Spec; 4] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let member = bench.open_member(scratch.path())?;
-    fill(&bench.stop, &member, 0, keys, VALUE)?;
-    flush(&member)?;
-    let then = member.reader().view().revision();
-    change(bench, &member, keys)?;
-    let view = member.reader().view();
+    let store = bench.open_store(scratch.path())?;
+    fill(&bench.stop, &store, 0, keys, VALUE)?;
+    flush(&store)?;
+    let then = store.revision()?;
+    change(bench, &store, keys)?;
+    let view = store.member().reader().view();
     let back = view.revision() - BACK;
     assert!(back >= then && back < view.revision(), "the changes cover the past revision");
     warm(&view)?;
@@ -65,7 +65,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         Ok([latest, page_latest, older, page_older])
     })?;
     drop(view);
-    member.close()?;
+    store.close()?;
     Ok(rows.end(
         kind,
         format!(
@@ -75,7 +75,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 /// Updates, creates and deletes keys, as a live cluster does.
-fn change(bench: &Bench, member: &LocalMember, keys: u64) -> Result<()> {
+fn change(bench: &Bench, store: &Store, keys: u64) -> Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut values = Values::new(8);
     let (mut key, mut number) = (Vec::new(), 0);
@@ -97,7 +97,7 @@ fn change(bench: &Bench, member: &LocalMember, keys: u64) -> Result<()> {
             }
         }
     };
-    drive(member, Pace::Callers(64), &bench.stop, next, for_requests(BACK as u64 + 1)).map(drop)
+    drive(store, Pace::Callers(64), &bench.stop, next, for_requests(BACK as u64 + 1)).map(drop)
 }
 
 fn counted(view: &View, range: &KeyRange, at: i64) -> Result<u64> {

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use graven::member::LocalMember;
+use graven::Store;
 
 use super::{RowKind, Space};
 use crate::error::Result;
@@ -69,37 +69,37 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
         let stop = &bench.stop;
-        let (member, timings) = bench.open_timed_member(scratch.path())?;
-        fill(stop, &member, 0, keys, LARGE_VALUE)?;
-        delete_most(bench, &member, keys)?;
-        member.compact(member.reader().view().revision())?;
-        flush(&member)?;
+        let (store, timings) = bench.open_timed_store(scratch.path())?;
+        fill(stop, &store, 0, keys, LARGE_VALUE)?;
+        delete_most(bench, &store, keys)?;
+        store.compact(store.revision()?)?;
+        flush(&store)?;
 
         let mut next = random_puts(keys / KEEP_EVERY, VALUE, 61);
-        let peak = drive(&member, Pace::Callers(64), stop, &mut next, for_duration(bench.sizes.round))?;
+        let peak = drive(&store, Pace::Callers(64), stop, &mut next, for_duration(bench.sizes.round))?;
         let load = Pace::PerSecond(peak.per_second() / 2.0);
         timings.take();
-        let before = drive(&member, load, stop, &mut next, for_duration(minute))?;
-        let (at_first, longest_before) = (member.sizes(), timings.take());
-        let written = Written::by(&member);
+        let before = drive(&store, load, stop, &mut next, for_duration(minute))?;
+        let (at_first, longest_before) = (store.member().sizes(), timings.take());
+        let written = Written::by(&store);
         let mut largest = at_first.file_bytes;
         let during = thread::scope(|scope| {
-            let defragmentation = scope.spawn(|| member.defragment());
-            let during = drive(&member, load, stop, &mut next, |_| {
-                largest = largest.max(member.sizes().file_bytes);
+            let defragmentation = scope.spawn(|| store.defragment());
+            let during = drive(&store, load, stop, &mut next, |_| {
+                largest = largest.max(store.member().sizes().file_bytes);
                 defragmentation.is_finished()
             });
             if during.is_err() {
                 // Ends the wait of the other thread.
-                let _ = member.close();
+                let _ = store.clone().close();
             }
             let defragmented =
                 defragmentation.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             during.and_then(|during| Ok(defragmented.map(|()| during)?))
         })?;
-        let (at_last, meanwhile) = (member.sizes(), timings.take());
-        let steady = Written::by(&member).since(&written, during.took);
-        member.close()?;
+        let (at_last, meanwhile) = (store.member().sizes(), timings.take());
+        let steady = Written::by(&store).since(&written, during.took);
+        store.close()?;
         let fio = match fio::is_installed() {
             true => fio::steady(
                 scratch.path(),
@@ -149,8 +149,8 @@ struct Written {
 }
 
 impl Written {
-    fn by(member: &LocalMember) -> Written {
-        let (appends, log) = member.log_stats().map_or((0, 0), |stats| (stats.batches, stats.bytes));
+    fn by(store: &Store) -> Written {
+        let (appends, log) = store.member().log_stats().map_or((0, 0), |stats| (stats.batches, stats.bytes));
         Written { appends, log, all: own_written_bytes().unwrap_or_default() }
     }
 
@@ -166,7 +166,7 @@ impl Written {
     }
 }
 
-fn delete_most(bench: &Bench, member: &LocalMember, keys: u64) -> Result<()> {
+fn delete_most(bench: &Bench, store: &Store, keys: u64) -> Result<()> {
     let deleted = keys - keys.div_ceil(KEEP_EVERY);
     let (mut number, mut key) = (0, Vec::new());
     let next = |request: &mut RequestBuffer| {
@@ -178,5 +178,5 @@ fn delete_most(bench: &Bench, member: &LocalMember, keys: u64) -> Result<()> {
         load::key(number, &mut key);
         request.delete(&key);
     };
-    drive(member, Pace::Callers(256), &bench.stop, next, for_requests(deleted)).map(drop)
+    drive(store, Pace::Callers(256), &bench.stop, next, for_requests(deleted)).map(drop)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use graven::member::LocalMember;
+use graven::Store;
 
 use super::{RowKind, Space};
 use crate::error::Result;
@@ -44,19 +44,19 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let (overwrites, keys) = (bench.sizes.overwrites, bench.sizes.overwritten_keys);
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
-        let mut options = bench.sizes.member(bench.method);
-        options.auto_defragment = true;
-        let member = LocalMember::open(scratch.path(), options, Arc::new(()))?;
-        fill(&bench.stop, &member, 0, keys, VALUE)?;
+        let options = bench.sizes.options(bench.method);
+        let options = options.member_options(|member| member.auto_defragment = true);
+        let store = options.open(scratch.path())?;
+        fill(&bench.stop, &store, 0, keys, VALUE)?;
         let next = random_puts(keys, VALUE, 41);
-        drive(&member, Pace::Callers(256), &bench.stop, next, for_requests(overwrites))?;
-        flush(&member)?;
-        let before = member.sizes();
-        member.compact(member.reader().view().revision())?;
-        flush(&member)?;
-        wait_until_idle(bench, &member)?;
-        let after = member.sizes();
-        member.close()?;
+        drive(&store, Pace::Callers(256), &bench.stop, next, for_requests(overwrites))?;
+        flush(&store)?;
+        let before = store.member().sizes();
+        store.compact(store.revision()?)?;
+        flush(&store)?;
+        wait_until_idle(bench, &store)?;
+        let after = store.member().sizes();
+        store.close()?;
         let (file, live) = (after.file_bytes as f64, after.live_bytes as f64);
         let stored = (keys * (KEY + VALUE) as u64) as f64;
         Ok([file / live, file / stored, file / 1e6, live / 1e6, before.file_bytes as f64 / 1e6])
@@ -69,12 +69,12 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 /// Waits until automatic defragmentation has nothing more to do.
-fn wait_until_idle(bench: &Bench, member: &LocalMember) -> Result<()> {
+fn wait_until_idle(bench: &Bench, store: &Store) -> Result<()> {
     let mut idle_since = Instant::now();
     while idle_since.elapsed() < IDLE_TIMEOUT {
         bench.stop.sleep(POLL_INTERVAL)?;
-        member.check()?;
-        if member.maintenance().is_defragmenting {
+        store.member().check()?;
+        if store.member().maintenance().is_defragmenting {
             idle_since = Instant::now();
         }
     }

@@ -1,6 +1,6 @@
 //! Put latency and memory use with 30 times the data.
 
-use graven::member::LocalMember;
+use graven::Store;
 
 use super::{RowKind, Space};
 use crate::error::Result;
@@ -47,17 +47,17 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let each = bench.sizes.minute / 2;
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
-        let member = bench.open_member(scratch.path())?;
-        fill(&bench.stop, &member, 0, small, VALUE)?;
+        let store = bench.open_store(scratch.path())?;
+        fill(&bench.stop, &store, 0, small, VALUE)?;
         let next = random_puts(small, VALUE, 50);
         // Measure the peak for as long as the other phases. A short burst goes only to memory, and half of that peak
         // could exceed what the disk sustains.
-        let peak = drive(&member, Pace::Callers(64), &bench.stop, next, for_duration(each))?;
+        let peak = drive(&store, Pace::Callers(64), &bench.stop, next, for_duration(each))?;
         let load = peak.per_second() / 2.0;
-        let (at_small, small_memory) = part(bench, &member, small, load)?;
-        fill(&bench.stop, &member, small, large - small, VALUE)?;
-        let (at_large, large_memory) = part(bench, &member, large, load)?;
-        member.close()?;
+        let (at_small, small_memory) = part(bench, &store, small, load)?;
+        fill(&bench.stop, &store, small, large - small, VALUE)?;
+        let (at_large, large_memory) = part(bench, &store, large, load)?;
+        store.close()?;
         let p99 = |load_result: &LoadResult| load_result.latencies.micros(0.99);
         Ok([
             p99(&at_large) / p99(&at_small),
@@ -79,12 +79,12 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 /// Runs the load on `keys` keys. Also returns the anonymous memory in MB after a flush.
-fn part(bench: &Bench, member: &LocalMember, keys: u64, load: f64) -> Result<(LoadResult, f64)> {
-    flush(member)?;
+fn part(bench: &Bench, store: &Store, keys: u64, load: f64) -> Result<(LoadResult, f64)> {
+    flush(store)?;
     let next = random_puts(keys, VALUE, 51);
     let load_result =
-        drive(member, Pace::PerSecond(load), &bench.stop, next, for_duration(bench.sizes.minute / 2))?;
-    flush(member)?;
+        drive(store, Pace::PerSecond(load), &bench.stop, next, for_duration(bench.sizes.minute / 2))?;
+    flush(store)?;
     // Maintenance returns the memory in slices.
     bench.stop.sleep(bench.sizes.probe)?;
     let memory = status_bytes("self", "RssAnon").map_or(f64::NAN, |bytes| bytes as f64 / 1e6);

@@ -49,16 +49,16 @@ const SPECS: [Spec; 13] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let member = bench.open_member(scratch.path())?;
-    fill(&bench.stop, &member, 0, keys, VALUE)?;
-    flush(&member)?;
+    let store = bench.open_store(scratch.path())?;
+    fill(&bench.stop, &store, 0, keys, VALUE)?;
+    flush(&store)?;
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 0;
     rows.measure(rounds, Repeat::Yes, |bench| {
         seed += 1;
         let gathered = |seed| {
             let next = random_txns(keys, CALLERS, VALUE, seed);
-            drive(&member, Pace::Blocking, &bench.stop, next, for_duration(round))
+            drive(&store, Pace::Blocking, &bench.stop, next, for_duration(round))
         };
         let faults = own_major_faults();
         let own = gathered(seed)?;
@@ -68,10 +68,10 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             _ => f64::NAN,
         };
         let next = random_puts(keys, VALUE, seed + 1000);
-        let other = drive(&member, Pace::Callers(CALLERS), &bench.stop, next, for_duration(round))?;
-        member.set_early_apply(false);
+        let other = drive(&store, Pace::Callers(CALLERS), &bench.stop, next, for_duration(round))?;
+        store.member().set_early_apply(false);
         let after = gathered(seed + 2000)?;
-        member.set_early_apply(true);
+        store.member().set_early_apply(true);
         let micros_each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / puts;
         Ok([
             own.per_second() * CALLERS as f64,
@@ -89,8 +89,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             after.latencies.micros(0.99),
         ])
     })?;
-    let checkpoints = member.maintenance().checkpoints;
-    member.close()?;
+    let checkpoints = store.member().maintenance().checkpoints;
+    store.close()?;
     Ok(rows.end(
         kind,
         format!(

@@ -41,10 +41,10 @@ const SPECS: [Spec; 2] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let member = bench.open_member(scratch.path())?;
-    fill(&bench.stop, &member, 0, keys, VALUE)?;
-    flush(&member)?;
-    let view = member.reader().view();
+    let store = bench.open_store(scratch.path())?;
+    fill(&bench.stop, &store, 0, keys, VALUE)?;
+    flush(&store)?;
+    let view = store.member().reader().view();
     warm(&view)?;
     let mut rng = ChaCha8Rng::seed_from_u64(5);
     let mut rows = RowBuilder::begin(bench, SPECS)?;
@@ -54,7 +54,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         Ok([get, range])
     })?;
     drop(view);
-    member.close()?;
+    store.close()?;
     Ok(rows
         .end(kind, format!("{keys} keys of 48 B, random keys and starts, one thread, rounds of {round:?}")))
 }

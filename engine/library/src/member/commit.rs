@@ -4,7 +4,7 @@
 //! thread runs the round. The details of the steps are in `commit/`: `admission.rs` checks a request, `group.rs`
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups, and
 //! `closing.rs` that after the last. `log.rs` passes a group to
-//! the write-ahead log as one batch. A *tick* is [`Options::tick`], 100 ms by default.
+//! the write-ahead log as one batch. A *tick* is [`Settings::tick`], 100 ms by default.
 //! `route.rs` decides which writes bypass the log, and `without_log.rs` and `key_writer.rs` write those.
 //! `key_leases.rs` and `expired_keys.rs` add the entries that puts with a TTL need.
 
@@ -25,20 +25,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use entries::{MIN_EARLY_APPLY_BYTES, SpaceEffect};
-use state::data_dir::DataDir;
 use state::lease::KEY_LEASE_IDS;
 
 use super::failures::io_error;
 use super::log::Log;
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::options::WriteMode;
 use super::queue::Queued;
 use super::ticket::Outcome;
-use super::{Error, Options};
+use super::{Error, Settings};
+use crate::options::WriteMode;
 use group::Group;
 pub(super) use key_leases::KeyLeases;
-pub use key_writer::KeyWriter;
+pub(crate) use key_writer::KeyWriter;
 pub(super) use route::{Route, Routes, Write};
 
 /// The log and the state machine. One thread at a time has them.
@@ -46,13 +45,12 @@ pub(super) struct Committer {
     machine: Machine,
     log: Log,
     shared: Arc<MemberState>,
-    data_dir: Arc<DataDir>,
     group: Group,
     key_leases: KeyLeases,
     /// An empty queue, kept for its memory.
     pub(super) spare_queue: VecDeque<Queued>,
     write_mode: WriteMode,
-    /// See [`Options::tick`].
+    /// See [`Settings::tick`].
     tick: Duration,
     last_request: Instant,
     last_directory_check: Instant,
@@ -163,7 +161,7 @@ impl Committer {
     fn check_directory(&mut self, now: Instant) -> Result<(), Error> {
         if now >= self.last_directory_check + self.tick {
             self.last_directory_check = now;
-            self.data_dir.check().map_err(io_error(&self.shared.paths.dir))?;
+            self.shared.data_dir.check().map_err(io_error(&self.shared.paths.dir))?;
         }
         Ok(())
     }
@@ -261,8 +259,7 @@ impl Committer {
         log: Log,
         key_leases: KeyLeases,
         shared: Arc<MemberState>,
-        data_dir: Arc<DataDir>,
-        options: &Options,
+        options: &Settings,
     ) -> Box<Committer> {
         machine.state_mut().store_for_reserve().record_detached_leases(KEY_LEASE_IDS);
         let now = Instant::now();
@@ -271,7 +268,6 @@ impl Committer {
             machine,
             log,
             shared,
-            data_dir,
             group: Group::default(),
             key_leases,
             spare_queue: VecDeque::new(),

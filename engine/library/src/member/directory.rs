@@ -9,7 +9,7 @@ use entries::MarkerFile;
 use state::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
 
 use super::failures::{Paths, io_error};
-use super::{Error, OpenMode, Options, check_platform, lock_wait, membership};
+use super::{Error, Settings, check_platform, lock_wait, membership};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -24,18 +24,18 @@ const SELF_REPAIR: &str =
     "a self-repair is not finished; start graven on the directory, with its peers running";
 
 /// Creates the directory if the options allow that. A rejected directory is unchanged.
-pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
-    check_platform(&paths.dir, options.mode)?;
+pub(super) fn lock(paths: &Paths, options: &Settings) -> Result<DataDir, Error> {
+    check_platform(&paths.dir, options.is_read_only)?;
     let wal_dir = options.wal_dir.as_deref();
     if let Some(wal_dir) = wal_dir {
-        check_platform(wal_dir, options.mode)?;
+        check_platform(wal_dir, options.is_read_only)?;
     }
 
     if options.is_shared {
         check_local(&files::member(&paths.dir))?;
     }
     // The plan must see which directories do not exist yet. An attempt that fails may have created some.
-    let ownership = (options.mode != OpenMode::ReadOnly).then(|| Ownership::plan(&paths.dir, wal_dir));
+    let ownership = (!options.is_read_only).then(|| Ownership::plan(&paths.dir, wal_dir));
     let data_dir = lock_wait::retry(&paths.dir, options, || try_lock(paths, options))?;
     if wal_dir.is_some() {
         reject_log_of_other_store(paths)?;
@@ -54,7 +54,7 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     Ok(data_dir)
 }
 
-fn try_lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
+fn try_lock(paths: &Paths, options: &Settings) -> Result<DataDir, Error> {
     let member = files::member(&paths.dir);
     for (name, reason) in UNFINISHED {
         if exists(&member.join(name)) {
@@ -65,20 +65,17 @@ fn try_lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     if exists(&paths.database) && !may_have_log(paths, options) {
         return Err(no_log(paths));
     }
-    if options.mode != OpenMode::Create && !has_member(paths, options) {
+    if (options.is_read_only || !options.creates) && !has_member(paths, options) {
         return Err(Error::NotFound { path: paths.dir.clone() });
     }
 
     let wal_dir = options.wal_dir.as_deref();
-    let locked = match options.mode {
-        OpenMode::ReadOnly if options.is_shared => {
-            DataDir::open_read_only(&paths.dir, wal_dir, Writers::NotSharing)
-        }
-        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir, Writers::All),
-        OpenMode::Create | OpenMode::Existing => {
-            let open = if options.is_shared { DataDir::open_shared } else { DataDir::open_on };
-            open(Arc::clone(&options.disk), &paths.dir, wal_dir)
-        }
+    let locked = if options.is_read_only {
+        let writers = if options.is_shared { Writers::NotSharing } else { Writers::All };
+        DataDir::open_read_only(&paths.dir, wal_dir, writers)
+    } else {
+        let open = if options.is_shared { DataDir::open_shared } else { DataDir::open_on };
+        open(Arc::clone(&options.disk), &paths.dir, wal_dir)
     };
     locked.map_err(|cause| error(paths, cause))
 }
@@ -111,7 +108,7 @@ fn check_local(member: &Path) -> Result<(), Error> {
 }
 
 /// A member exists once it has a log. Also true for what locking rejects with a better reason, such as etcd's data.
-fn has_member(paths: &Paths, options: &Options) -> bool {
+fn has_member(paths: &Paths, options: &Settings) -> bool {
     if may_have_log(paths, options) {
         return true;
     }
@@ -120,7 +117,7 @@ fn has_member(paths: &Paths, options: &Options) -> bool {
 }
 
 /// Also true after an error, which the opening then reports.
-fn may_have_log(paths: &Paths, options: &Options) -> bool {
+fn may_have_log(paths: &Paths, options: &Settings) -> bool {
     wal::exists(&paths.log, &*options.wal_io).unwrap_or(true)
 }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::{fmt, mem, thread};
 
-use engine::{ForkDetector, KeyRange, View};
+use engine::{KeyRange, View};
 use entries::SpaceEffect;
 use state::space::write_cost::KeyChange;
 
@@ -14,7 +14,7 @@ use super::commit::{Committer, KeyWriter, Route, Routes, Write};
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::request::EncodedRequest;
-use super::{Error, Expired, LocalMember, Request, Response};
+use super::{Error, Expired, Member, Request, Response};
 
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
 /// After an error, all its calls return that error. Closing the member discards it too, and it then returns
@@ -22,7 +22,6 @@ use super::{Error, Expired, LocalMember, Request, Response};
 #[must_use]
 pub struct Exclusive {
     proposals: Arc<Proposals>,
-    fork: Arc<ForkDetector>,
     /// The leases that had expired at its beginning. No other expires for it.
     expired: Expired,
     /// The store may have an exclusive write of this transaction.
@@ -32,15 +31,14 @@ pub struct Exclusive {
     error: Option<Error>,
 }
 
-impl LocalMember {
+impl Member {
     /// Waits for memory as a put does, and for the writes and transactions that are queued. Until the result ends, all
     /// other writes and the expiry of leases wait. Reads go on. It needs neither a sync nor a checkpoint.
     pub fn begin_exclusive(&self) -> Result<Exclusive, Error> {
-        self.check_process()?;
+        self.shared.check_process()?;
         self.proposals.begin_exclusive()?;
         Ok(Exclusive {
             proposals: Arc::clone(&self.proposals),
-            fork: Arc::clone(&self.fork),
             expired: Expired::now(&self.leases.lessor),
             has_written: false,
             has_ended: false,
@@ -99,7 +97,7 @@ impl Exclusive {
         self.write(Committer::commit_exclusive)
     }
 
-    /// Ends a transaction that has changed nothing with a request as for [`LocalMember::submit_with_leases`], before
+    /// Ends a transaction that has changed nothing with a request as for [`Member::submit_with_leases`], before
     /// any that waits. The response has only the revision.
     pub fn commit_logged(mut self, request: Request<'_>) -> Result<Response, Error> {
         self.check()?;
@@ -162,9 +160,7 @@ impl Exclusive {
 
     fn check(&self) -> Result<(), Error> {
         let shared = &self.proposals.shared;
-        if self.fork.is_child() {
-            return Err(Error::Forked { path: shared.paths.dir.clone() });
-        }
+        shared.check_process()?;
         match &self.error {
             Some(error) => Err(error.clone()),
             None => shared.check(),
@@ -195,7 +191,7 @@ impl Exclusive {
 
 impl Drop for Exclusive {
     fn drop(&mut self) {
-        if self.fork.is_child() {
+        if self.proposals.shared.check_process().is_err() {
             // As in the member's own destructor, nothing of the parent may be used or released.
             mem::forget(Arc::clone(&self.proposals));
             return;

@@ -11,8 +11,8 @@ use super::{Error, directory};
 
 /// The files that errors name.
 #[derive(Clone)]
-pub(super) struct Paths {
-    pub(super) dir: PathBuf,
+pub(crate) struct Paths {
+    pub(crate) dir: PathBuf,
     pub(super) database: PathBuf,
     pub(super) log: PathBuf,
 }

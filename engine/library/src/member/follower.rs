@@ -24,7 +24,7 @@ use state::storage::StorageError;
 use super::failures::{Paths, io_error};
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::{Error, LocalMember, MaintenanceStatus, Options, directory, membership, on_own_stack};
+use super::{Error, MaintenanceStatus, Member, Settings, directory, membership, on_own_stack};
 
 /// An attempt fails if the writer changes a file that it reads. An error that lasts this long has another cause.
 const MAX_ATTEMPTS: u32 = 30;
@@ -44,7 +44,7 @@ pub(super) enum Sharing {
 pub(super) struct Source {
     pub(super) paths: Paths,
     pub(super) data_dir: Arc<DataDir>,
-    pub(super) options: Options,
+    pub(super) options: Settings,
     pub(super) config: entries::Config,
     pub(super) lessor: Arc<Lessor>,
 }
@@ -105,7 +105,7 @@ impl Follower {
         let changed_bytes = replica.store().checkpoint_backlog().dirty_bytes;
         member.set_status(MaintenanceStatus { sizes, changed_bytes, ..member.status() });
         for new_revision in shown + 1..=revision {
-            member.sink.published_in_history(new_revision);
+            member.hub.published_in_history(&member.reader, new_revision);
         }
         self.replica = Some(replica);
         Ok(revision)
@@ -121,7 +121,7 @@ impl Replica {
         let store = Store::open(file.clone(), engine::Options::default());
         let store = store.map_err(|error| paths.of_engine(error))?;
         store.set_process_memory((options.read_memory)());
-        let machine_state = Arc::new(MemberState::new(paths.clone(), &store, Arc::new(())));
+        let machine_state = Arc::new(MemberState::new(paths.clone(), data_dir, &store));
         let (machine, _worker) =
             Machine::new(store, identity, Arc::clone(lessor), Arc::clone(&machine_state), data_dir, options)?;
         let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };
@@ -214,7 +214,7 @@ fn retry<T>(attempt: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     attempt()
 }
 
-impl LocalMember {
+impl Member {
     /// In a reader beside another process, shows all writes that are durable. Returns the current revision. An error does
     /// not poison the member.
     pub fn refresh(&self) -> Result<i64, Error> {

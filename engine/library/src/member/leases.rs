@@ -17,17 +17,17 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseRevokeRequest;
 pub(super) use checkpoints::encode_checkpoints;
-pub(super) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
+pub(crate) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
 use entries::SpaceEffect;
-pub use expired::Expired;
+pub(crate) use expired::Expired;
 pub(super) use ids::LeaseIds;
 use prost::Message;
-pub use snapshots::restore_deadlines;
+pub(crate) use snapshots::restore_deadlines;
 use stored_deadlines::StoredClock;
 
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
-use super::{Error, OpenMode, Options, Response};
+use super::{Error, Response, Settings};
 use state::apply::Caller;
 use state::kv::Operation;
 use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
@@ -35,9 +35,7 @@ use state::status;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 pub(super) const MAX_CHECKPOINTS: usize = 1000;
-/// An upper bound of one checkpoint's encoded size, with its exact deadline.
-const CHECKPOINT_BYTES: usize = 32;
-/// An upper bound of the rest of their entry: its header, and the reading of the clock.
+/// An upper bound of their entry without them: its header, and the reading of the clock.
 pub(super) const CHECKPOINT_HEADER_BYTES: usize = 224;
 
 /// Opening queues this many revocations before it waits for them.
@@ -47,18 +45,16 @@ const REVOCATIONS_PER_SYNC: usize = 1000;
 pub(super) const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
 
 /// The TTL of a lease, in whole seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseTime {
+pub(crate) struct LeaseTime {
     /// The TTL after a renewal.
-    pub granted_seconds: i64,
+    granted_seconds: i64,
     /// The time until it expires, rounded toward zero. It is negative if the revocation is overdue.
-    pub remaining_seconds: i64,
+    pub(crate) remaining_seconds: i64,
 }
 
-pub(super) struct Leases {
+pub(crate) struct Leases {
     pub(super) lessor: Arc<Lessor>,
     proposals: Arc<Proposals>,
-    checkpoints_per_entry: usize,
     /// Held while checkpoints are queued, so that the entry of a renewal comes after those with an older deadline.
     checkpointing: Mutex<()>,
     clock: Arc<LeaseClock>,
@@ -70,8 +66,6 @@ pub(super) struct Leases {
     ids: Arc<LeaseIds>,
     /// The leases whose time was up at the opening, until they are revoked.
     expired_while_closed: Mutex<Vec<i64>>,
-    /// Whether there were any such leases.
-    pub(super) has_expired_at_opening: bool,
 }
 
 impl Leases {
@@ -79,20 +73,17 @@ impl Leases {
         lessor: Arc<Lessor>,
         proposals: Arc<Proposals>,
         resumed: Resumed,
-        options: &Options,
+        options: &Settings,
     ) -> Leases {
-        let checkpoints_that_fit = (options.max_request_bytes - CHECKPOINT_HEADER_BYTES) / CHECKPOINT_BYTES;
         Leases {
             ids: resumed.ids,
-            stored: (options.mode == OpenMode::ReadOnly).then(|| StoredClock::new(&lessor, options)),
+            stored: (options.is_read_only).then(|| StoredClock::new(&lessor, options)),
             lessor,
             proposals,
-            checkpoints_per_entry: checkpoints_that_fit.min(MAX_CHECKPOINTS),
             checkpointing: Mutex::default(),
             clock: resumed.clock,
             ages_while_closed: options.ages_leases_while_closed,
             stores_deadlines: options.ages_leases_while_closed || options.is_shared,
-            has_expired_at_opening: !resumed.expired.is_empty(),
             expired_while_closed: Mutex::new(resumed.expired),
         }
     }
@@ -128,7 +119,7 @@ impl Leases {
     }
 
     /// Returns the id and the TTL of the new lease.
-    pub(super) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
+    pub(crate) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
         let id = self.ids.next();
         let ttl = ttl_seconds.max(self.lessor.min_ttl());
         let body = Grant { ttl, id, is_final: true }.encode_to_vec();
@@ -158,13 +149,15 @@ impl Leases {
         self.proposals.shared.timer.set_within(MAX_WAKE_DELAY);
     }
 
-    pub(super) fn revoke(&self, id: i64) -> Result<i64, Error> {
+    /// Deletes a lease with its keys, and returns the revision.
+    pub(crate) fn revoke(&self, id: i64) -> Result<i64, Error> {
         let request = LeaseRevokeRequest { id }.encode_to_vec();
         let response = self.proposals.propose(EncodedRequest::new(Operation::LeaseRevoke, &request))?;
         Ok(response.revision())
     }
 
-    pub(super) fn keep_alive(&self, id: i64) -> Result<i64, Error> {
+    /// Returns the TTL. [`Error::LeaseNotFound`] means that the keys are deleted too.
+    pub(crate) fn keep_alive(&self, id: i64) -> Result<i64, Error> {
         // A read-only member renews no lease.
         self.proposals.queue()?;
         loop {
@@ -191,7 +184,7 @@ impl Leases {
         }
     }
 
-    pub(super) fn time(&self, id: i64) -> Result<LeaseTime, Error> {
+    pub(crate) fn time(&self, id: i64) -> Result<LeaseTime, Error> {
         self.proposals.shared.check()?;
         match self.lessor.remaining(id) {
             Some(remaining) => {

@@ -1,11 +1,11 @@
-//! Waits for the lock of a directory, up to [`Options::lock_timeout`].
+//! Waits for the lock of a directory, up to [`Settings::lock_timeout`].
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use engine::LockQueue;
 
-use super::{Error, OpenMode, Options};
+use super::{Error, Settings};
 
 /// The pause of the first waiter. The lock is unused for half of it, on average.
 const FIRST_PAUSE: Duration = Duration::from_micros(50);
@@ -20,14 +20,14 @@ const MAX_BACKOFF: Duration = Duration::from_millis(10);
 /// Repeats `try_lock` while it fails with [`Error::Locked`], in turn with the other waiters for `dir`.
 pub(super) fn retry<T>(
     dir: &Path,
-    options: &Options,
+    options: &Settings,
     try_lock: impl Fn() -> Result<T, Error>,
 ) -> Result<T, Error> {
     if options.lock_timeout.is_zero() {
         return try_lock();
     }
     // A sharing reader must not wait behind writers that only wait for each other.
-    if options.is_shared && options.mode == OpenMode::ReadOnly {
+    if options.is_shared && options.is_read_only {
         match try_lock() {
             Err(Error::Locked { .. }) => {}
             result => return result,

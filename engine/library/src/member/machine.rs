@@ -22,7 +22,7 @@ use super::failures::io_error;
 use super::member_state::MemberState;
 use super::progress::{LastStep, Progress};
 use super::request::rejection;
-use super::{Error, OpenMode, Options, Response, directory};
+use super::{Error, Response, Settings, directory};
 
 /// Enough for the response to a put, or to a transaction of one put.
 const USUAL_RESPONSE_BYTES: usize = 80;
@@ -43,7 +43,7 @@ impl Machine {
         lessor: Arc<Lessor>,
         shared: Arc<MemberState>,
         data_dir: &DataDir,
-        options: &Options,
+        options: &Settings,
     ) -> Result<(Machine, Worker), Error> {
         let paths = &shared.paths;
         let sizes = Arc::<StoreSizes>::default();
@@ -65,7 +65,7 @@ impl Machine {
         let mut state = Box::new(StateMachine::new(store, parts).map_err(|error| paths.of_engine(error))?);
         let progress = Progress::new(last_step, options, shared.status());
 
-        let is_read_only = options.mode == OpenMode::ReadOnly;
+        let is_read_only = options.is_read_only;
         if !is_read_only {
             let limits = base::files::learner_limits(&paths.dir);
             let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
@@ -127,21 +127,21 @@ impl Machine {
         Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }))
     }
 
-    /// Makes the applied entries visible to readers, and then passes their changes to the sink.
+    /// Makes the applied entries visible to readers, and then passes their changes to the watchers.
     pub(super) fn publish(&mut self) -> Result<(), Error> {
         // A failed read may have poisoned the member meanwhile.
         if let Some(error) = self.shared.failure() {
             return Err(error.clone());
         }
 
-        let MemberState { paths, sink, .. } = &*self.shared;
+        let MemberState { paths, hub, .. } = &*self.shared;
         let (_, changes) = self.state.publish_deferred().map_err(|error| paths.of_engine(error))?;
         self.state.lessor().published();
         if let Some(changes) = changes
-            && !sink.skip(changes.last_revision())
+            && !hub.skip(changes.last_revision())
         {
-            let mut changes = changes.read().map_err(|error| paths.of_engine(error))?;
-            sink.publish(&mut changes);
+            let changes = changes.read().map_err(|error| paths.of_engine(error))?;
+            hub.publish(&changes);
         }
 
         self.shared.set_memory(&self.state);
@@ -223,7 +223,7 @@ fn new_maintainer(
     sizes: &Arc<StoreSizes>,
     last_step: &Arc<LastStep>,
     shared: &MemberState,
-    options: &Options,
+    options: &Settings,
 ) -> (Maintainer, Worker) {
     let scrub = options.scrub_interval.map(|interval| ScrubParts {
         interval,
@@ -245,7 +245,7 @@ fn new_maintainer(
     if let Some(bytes) = options.max_changed_bytes {
         maintainer.full_bytes = maintainer.full_bytes.min(bytes);
     }
-    if options.is_shared && options.mode != OpenMode::ReadOnly {
+    if options.is_shared && !options.is_read_only {
         maintainer.limit_replay();
     }
     let read_memory = Arc::clone(&options.read_memory);

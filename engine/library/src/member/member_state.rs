@@ -4,13 +4,16 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use engine::ForkDetector;
 use entries::SpaceEffect;
 use state::apply::StateMachine;
+use state::data_dir::DataDir;
 
+use super::Error;
 use super::expiry::Expiry;
 use super::failures::Paths;
 use super::timer::Timer;
-use super::{ChangeSink, DeletionPolicy, Error};
+use crate::watch::Hub;
 
 /// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
@@ -60,19 +63,19 @@ struct Published {
     waiters: usize,
 }
 
-/// The part of a member that any thread may use, also while another thread has the committer.
-pub(super) struct MemberState {
-    pub(super) paths: Paths,
+/// The part of a member that any thread may use, also while another thread has the committer. Views and watchers hold
+/// it beyond the end of the store.
+pub(crate) struct MemberState {
+    pub(crate) paths: Paths,
     pub(super) reader: engine::Reader,
     pub(super) expiry: Expiry,
-    pub(super) sink: Arc<dyn ChangeSink>,
-    pub(super) deletion_policy: OnceLock<Arc<dyn DeletionPolicy>>,
+    pub(crate) hub: Hub,
+    fork: ForkDetector,
     /// The revisions of expired leases, until `graven-store` takes them.
     expired: Mutex<Vec<i64>>,
     /// The error that has poisoned the member.
     failure: OnceLock<Error>,
     is_closing: AtomicBool,
-    has_ended_sink: AtomicBool,
     /// A [`Memory`].
     memory: AtomicU8,
     /// Until when the writes that add data pause, in microseconds after `opened`. It is 0 while they do not.
@@ -91,10 +94,12 @@ pub(super) struct MemberState {
     published: Mutex<Published>,
     /// Notified after each step, and when the member is poisoned or closed.
     changed: Condvar,
+    /// It stays locked after closing, because a view that is still read maps the database.
+    pub(super) data_dir: Arc<DataDir>,
 }
 
 impl MemberState {
-    pub(super) fn new(paths: Paths, store: &engine::Store, sink: Arc<dyn ChangeSink>) -> MemberState {
+    pub(super) fn new(paths: Paths, data_dir: &Arc<DataDir>, store: &engine::Store) -> MemberState {
         let status = MaintenanceStatus {
             sizes: store.sizes(),
             checkpoints: 0,
@@ -114,12 +119,11 @@ impl MemberState {
             paths,
             reader: store.reader(),
             expiry: Expiry::new(),
-            sink,
-            deletion_policy: OnceLock::new(),
+            hub: Hub::default(),
+            fork: ForkDetector::default(),
             expired: Mutex::default(),
             failure: OnceLock::new(),
             is_closing: AtomicBool::new(false),
-            has_ended_sink: AtomicBool::new(false),
             memory: AtomicU8::new(Memory::Available as u8),
             pause_end_micros: AtomicU64::new(0),
             opened: Instant::now(),
@@ -133,7 +137,29 @@ impl MemberState {
             log_stats: Mutex::default(),
             published: Mutex::new(Published { status, waiters: 0 }),
             changed: Condvar::new(),
+            data_dir: Arc::clone(data_dir),
         }
+    }
+
+    /// Every new view has all acknowledged writes.
+    #[inline]
+    pub(crate) fn reader(&self) -> &engine::Reader {
+        self.expire_verifications();
+        &self.reader
+    }
+
+    /// Lets the verifications of pages expire if that is due. Call it before a read of a view that may be old.
+    #[inline]
+    pub(crate) fn expire_verifications(&self) {
+        if self.expiry.is_due() && !self.fork.is_child() {
+            self.expiry.expire(&self.reader);
+        }
+    }
+
+    /// Fails in the child of a `fork`, where no view may be read. Takes no lock.
+    #[inline]
+    pub(crate) fn check_process(&self) -> Result<(), Error> {
+        if self.fork.is_child() { Err(Error::Forked { path: self.paths.dir.clone() }) } else { Ok(()) }
     }
 
     /// Fails if the member is poisoned or closed.
@@ -158,7 +184,7 @@ impl MemberState {
     pub(super) fn poison(&self, error: Error) -> Error {
         let first = self.failure.get_or_init(|| self.paths.with_first_cause(error, &self.reader));
         self.notify_end();
-        self.end_sink();
+        self.end_watches();
         first.clone()
     }
 
@@ -167,8 +193,10 @@ impl MemberState {
         self.poison(Error::io(self.paths.dir.clone(), &cause));
     }
 
-    pub(super) fn read_failed(&self, error: engine::Error) -> Error {
-        self.poison(self.paths.of_engine(error))
+    /// Poisons the member with the error of a read, and returns the error that all calls get from now on.
+    #[cold]
+    pub(crate) fn read_failed(&self, error: engine::Error) -> Error {
+        self.check_process().err().unwrap_or_else(|| self.poison(self.paths.of_engine(error)))
     }
 
     /// Rejects further calls.
@@ -177,10 +205,8 @@ impl MemberState {
         self.notify_end();
     }
 
-    pub(super) fn end_sink(&self) {
-        if !self.has_ended_sink.swap(true, Ordering::AcqRel) {
-            self.sink.ended(self.failure().unwrap_or(&Error::Closed));
-        }
+    pub(super) fn end_watches(&self) {
+        self.hub.end(self.failure().unwrap_or(&Error::Closed));
     }
 
     fn notify_end(&self) {
@@ -303,5 +329,14 @@ impl MemberState {
         };
         self.memory.load(Ordering::Relaxed) < limit as u8
             && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
+    }
+}
+
+impl Drop for MemberState {
+    fn drop(&mut self) {
+        if self.fork.is_child() {
+            // Their destructors would release the file locks of the parent.
+            std::mem::forget((self.reader.clone(), Arc::clone(&self.data_dir)));
+        }
     }
 }

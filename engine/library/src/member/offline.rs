@@ -15,16 +15,16 @@ use super::failures::Paths;
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::open::log_config;
-use super::options::BLOCK_BYTES;
-use super::{Error, Options, directory};
+use super::{Error, Settings, directory};
+use crate::options::BLOCK_BYTES;
 
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
 /// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory
 /// must have a log.
 pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let paths = Paths::new(dir, wal_dir);
-    let data_dir = DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?;
-    let options = Options { auto_defragment: false, scrub_interval: None, ..Options::default() };
+    let data_dir = Arc::new(DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?);
+    let options = Settings { auto_defragment: false, scrub_interval: None, ..Settings::new() };
 
     let failed = |error| paths.of_storage(error);
     let file = DatabaseFile::InDirectory(std::convert::identity);
@@ -40,7 +40,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
 
     let identity = opener.identity();
     let has_state = store.applied().index > 0;
-    let shared = Arc::new(MemberState::new(paths, &store, Arc::new(())));
+    let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
     let (mut machine, _worker) =
         Machine::new(store, identity, lessor, Arc::clone(&shared), &data_dir, &options)?;
@@ -66,7 +66,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     Ok(remaining)
 }
 
-fn offline_config(paths: &Paths, data_dir: &DataDir, options: &Options) -> entries::Config {
+fn offline_config(paths: &Paths, data_dir: &DataDir, options: &Settings) -> entries::Config {
     // An existing log has its own identity.
     let unused_identity = Identity { cluster_id: 1, member_id: 1 };
     let mut config = log_config(paths, data_dir, options, unused_identity);

@@ -9,7 +9,7 @@ use api::graven::MemberRecord;
 use base::files::OptionalCall;
 use base::text::since_epoch;
 use base::threads;
-use engine::{ForkDetector, OsFile, ReaderLocks, Store};
+use engine::{OsFile, ReaderLocks, Store};
 use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
 use state::auth::{AuthPolicy, ROOT};
 use state::cluster::{self, ClusterOptions, Membership};
@@ -28,18 +28,18 @@ use super::leases::{self, Leases};
 use super::log::Log;
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::options::WriteMode;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::tasks::Tasks;
-use super::{ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only};
+use super::{Error, Member, Settings, alarms, directory, membership, read_only};
+use crate::options::WriteMode;
 
 // The defaults of the server's flags.
 const NAME: &str = "default";
 const PEER_URL: &str = "http://localhost:2380";
 const CLUSTER_TOKEN: &str = "etcd-cluster";
 
-/// The memory of a process as a multiple of [`Options::max_changed_bytes`], for the limits of a replay.
+/// The memory of a process as a multiple of [`Settings::max_changed_bytes`], for the limits of a replay.
 const MEMORY_PER_CHANGED_BYTE: u64 = 8;
 
 /// A small database grows by this much at a time, instead of a server's 1 MiB.
@@ -64,13 +64,13 @@ struct OpenedFiles {
 
 /// Opening moves the store and the log through several frames, so it needs a stack of its own. It runs on the thread
 /// `graven-store`, which then runs the member's tasks.
-pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
+pub(crate) fn open(dir: &Path, options: Settings) -> Result<Member, Error> {
     let (sender, receiver) = mpsc::channel();
     let path = dir.to_owned();
     let run = move || {
         // The log and the writer that are created below have their threads started by this one.
         threads::Starter::make_current_thread_owner();
-        let (opened, tasks) = match open_here(&path, &options, sink) {
+        let (opened, tasks) = match open_here(&path, &options) {
             Ok((member, tasks)) => (Ok(member), tasks),
             Err(error) => (Err(error), None),
         };
@@ -97,26 +97,21 @@ pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> R
 }
 
 /// A read-only member has no tasks.
-fn open_here(
-    dir: &Path,
-    options: &Options,
-    sink: Arc<dyn ChangeSink>,
-) -> Result<(LocalMember, Option<Tasks>), Error> {
+fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), Error> {
     let started = Instant::now();
-    options.check()?;
 
     // Lock the directory, and open its files.
     let paths = Paths::new(dir, options.wal_dir.as_deref());
     let data_dir = Arc::new(directory::lock(&paths, options)?);
     // Each log needs a monitor of its own, and options may be cloned for another member.
-    let options = &Options {
+    let options = &Settings {
         wal_io: data_dir.log_io(Arc::clone(&options.wal_io)),
         wal: wal::Options { watch: options.log_monitor.clone().unwrap_or_default(), ..options.wal.clone() },
         ..options.clone()
     };
-    let is_read_only = options.mode == OpenMode::ReadOnly;
+    let is_read_only = options.is_read_only;
     if is_read_only && options.is_shared {
-        return Ok((open_follower(paths, data_dir, options, sink, started)?, None));
+        return Ok((open_follower(paths, data_dir, options, started)?, None));
     }
     let OpenedFiles { config, mut store, opener } = open_files(&paths, &data_dir, options)?;
     // The replay may write a checkpoint, so the pins of the readers are found first.
@@ -127,7 +122,7 @@ fn open_here(
     let identity = opener.identity();
 
     // Build the state machine on the last checkpoint.
-    let shared = Arc::new(MemberState::new(paths, &store, sink));
+    let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
     let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
     let (mut machine, worker) =
         Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
@@ -155,8 +150,7 @@ fn open_here(
         machine.state_mut().leadership_changed(leadership);
         resumed = resume_leases(leadership.term)?;
         let key_leases = KeyLeases::new(&mut resumed, ids.clone(), own_user(&shared)?);
-        let mut committer =
-            Committer::new(machine, log, key_leases, Arc::clone(&shared), Arc::clone(&data_dir), options);
+        let mut committer = Committer::new(machine, log, key_leases, Arc::clone(&shared), options);
         // Otherwise a reading of the lease clock takes the place of the empty entry.
         if !resumed.has_exact_deadlines && !saves_empty_entry {
             committer.commit_replayed()?;
@@ -165,13 +159,7 @@ fn open_here(
     };
 
     // The users and the alarms are known only after the replay.
-    let proposals = Arc::new(Proposals {
-        shared: Arc::clone(&shared),
-        ids,
-        queue,
-        user: own_user(&shared)?,
-        max_request_bytes: options.max_request_bytes,
-    });
+    let proposals = Arc::new(Proposals { shared: Arc::clone(&shared), ids, queue, user: own_user(&shared)? });
     alarms::reject_corrupt(&shared)?;
     data_dir.check().map_err(io_error(dir))?;
     if options.is_shared {
@@ -180,35 +168,23 @@ fn open_here(
     data_dir.tolerate_lost_permissions();
     let has_exact_deadlines = resumed.has_exact_deadlines;
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
-    let mut tasks = None;
-    if !is_read_only {
-        if has_exact_deadlines {
-            leases.continue_clock()?;
-        }
-        alarms::disarm_no_space(&proposals)?;
-        tasks = Some(Tasks::new(&proposals, &leases, worker, options));
+    let member = Member::new(proposals, leases, Recovery { database, entries }, sharing, options);
+    if is_read_only {
+        return Ok((member, None));
     }
-
-    let member = LocalMember {
-        shared,
-        proposals,
-        leases,
-        identity,
-        recovery: Recovery { database, entries },
-        tasks: Mutex::default(),
-        data_dir,
-        fork: Arc::new(ForkDetector::default()),
-        sharing,
-        file_mode: options.file_mode,
-    };
-    Ok((member, tasks))
+    if has_exact_deadlines {
+        member.leases.continue_clock()?;
+    }
+    alarms::disarm_no_space(&member.proposals)?;
+    let tasks = Tasks::new(&member, worker, options);
+    Ok((member, Some(tasks)))
 }
 
 fn share_with_readers(
     store: &mut Store,
     paths: &Paths,
     data_dir: &DataDir,
-    options: &Options,
+    options: &Settings,
 ) -> Result<Sharing, Error> {
     if !options.is_shared {
         return Ok(Sharing::Off);
@@ -222,10 +198,9 @@ fn share_with_readers(
 fn open_follower(
     paths: Paths,
     data_dir: Arc<DataDir>,
-    options: &Options,
-    sink: Arc<dyn ChangeSink>,
+    options: &Settings,
     started: Instant,
-) -> Result<LocalMember, Error> {
+) -> Result<Member, Error> {
     let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
     let source = Source {
         // The replay uses only the limits of this configuration, not its identity.
@@ -237,7 +212,7 @@ fn open_follower(
     };
     let replica = Replica::start(&source)?;
 
-    let mut shared = MemberState::new(paths, replica.store(), sink);
+    let mut shared = MemberState::new(paths, &data_dir, replica.store());
     shared.reader = shared.reader.detached();
     let shared = Arc::new(shared);
     alarms::reject_corrupt(&shared)?;
@@ -248,25 +223,15 @@ fn open_follower(
         ids: RequestIds::new(replica.identity.member_id, since_epoch()),
         queue: None,
         user: Header::default(),
-        max_request_bytes: options.max_request_bytes,
     });
     data_dir.tolerate_lost_permissions();
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
-    Ok(LocalMember {
-        shared,
-        proposals,
-        leases,
-        identity: replica.identity,
-        recovery: Recovery { database: started.elapsed(), entries: replica.replayed },
-        tasks: Mutex::default(),
-        data_dir,
-        fork: Arc::new(ForkDetector::default()),
-        sharing: Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica)))),
-        file_mode: options.file_mode,
-    })
+    let recovery = Recovery { database: started.elapsed(), entries: replica.replayed };
+    let sharing = Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica))));
+    Ok(Member::new(proposals, leases, recovery, sharing, options))
 }
 
-fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Options) -> Log {
+fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Settings) -> Log {
     log.wal.grow_segments(options.wal.segment_bytes);
     let unsynced = match options.write_mode() {
         WriteMode::Unsynced => Some(UnsyncedFile::new(Arc::clone(data_dir), options.file_mode)),
@@ -276,9 +241,9 @@ fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>
 }
 
 /// Opens or creates the log and the database. It rejects a member with peers as early as the files show them.
-fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<OpenedFiles, Error> {
+fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<OpenedFiles, Error> {
     let failed = |error| paths.of_storage(error);
-    let is_read_only = options.mode == OpenMode::ReadOnly;
+    let is_read_only = options.is_read_only;
     let stored = find_files(paths, data_dir, options)?;
     if !stored.has_log {
         directory::reject_joiner(paths)?;
@@ -306,7 +271,7 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Op
         stored.open_database(opener).map_err(failed)?
     };
     store.set_grow_bytes(SMALL_GROWTH_BYTES);
-    store.set_cores(options.cores);
+    store.set_cores(options.core_count());
     store.set_process_memory((options.read_memory)());
     let settings = store.write_settings_mut();
     settings.reads_back = options.reads_back;
@@ -328,8 +293,8 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Op
 }
 
 /// Writes nothing.
-fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Options) -> Result<Stored<'d>, Error> {
-    let file = if options.mode == OpenMode::ReadOnly {
+fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Settings) -> Result<Stored<'d>, Error> {
+    let file = if options.is_read_only {
         DatabaseFile::Given(read_only::database(paths, data_dir, options)?)
     } else if let Some(given) = &options.database {
         DatabaseFile::Given(Arc::clone(given))
@@ -338,7 +303,7 @@ fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Options) -> Re
     };
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file);
     let stored = stored.map_err(|error| paths.of_storage(error))?;
-    let log_access = if options.mode == OpenMode::ReadOnly { wal::Access::Read } else { wal::Access::Write };
+    let log_access = if options.is_read_only { wal::Access::Read } else { wal::Access::Write };
     Ok(stored.with_compression(&options.compression).with_log_access(log_access).without_repeated_syncs())
 }
 
@@ -347,11 +312,11 @@ fn begin_log(
     stored: &Stored<'_>,
     paths: &Paths,
     data_dir: &DataDir,
-    options: &Options,
+    options: &Settings,
 ) -> Result<(entries::Config, LogOpener), Error> {
     let failed = |error| paths.of_storage(error);
     let mut config = log_config(paths, data_dir, options, default_identity());
-    if options.mode != OpenMode::ReadOnly {
+    if !options.is_read_only {
         stored.recover_unsynced(&config.wal).map_err(failed)?;
     }
     let mut opener = stored.begin_log(&config).map_err(failed)?;
@@ -386,7 +351,7 @@ fn default_identity() -> Identity {
 pub(super) fn log_config(
     paths: &Paths,
     data_dir: &DataDir,
-    options: &Options,
+    options: &Settings,
     identity: Identity,
 ) -> entries::Config {
     let peer_urls = vec![PEER_URL.to_owned()];

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// One thread parks on it, and any thread unparks that one.
 #[derive(Debug, Default)]
-pub struct Parker {
+pub(crate) struct Parker {
     state: Mutex<State>,
     unparked: Condvar,
 }
@@ -21,7 +21,7 @@ enum State {
 
 impl Parker {
     /// Waits for [`Parker::unpark`], unless that was called since this last returned. It may return early.
-    pub fn park(&self, timeout: Option<Duration>) {
+    pub(crate) fn park(&self, timeout: Option<Duration>) {
         let mut state = self.state();
         if *state != State::Unparked {
             *state = State::Parked;
@@ -36,7 +36,7 @@ impl Parker {
     }
 
     /// Makes a system call only if the thread is parked.
-    pub fn unpark(&self) {
+    pub(crate) fn unpark(&self) {
         let before = std::mem::replace(&mut *self.state(), State::Unparked);
         if before == State::Parked {
             self.unparked.notify_one();

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use super::{Error, OpenMode};
+use super::Error;
 
 /// Fails if this system cannot keep a store in `dir`, which need not exist. On Linux it makes no system call.
-pub fn check_platform(dir: &Path, mode: OpenMode) -> Result<(), Error> {
+pub(crate) fn check_platform(dir: &Path, is_read_only: bool) -> Result<(), Error> {
     let open_nearest = || {
         let nearest = dir.ancestors().find(|dir| dir.is_dir());
         File::open(nearest.unwrap_or(Path::new(".")))
@@ -19,7 +19,7 @@ pub fn check_platform(dir: &Path, mode: OpenMode) -> Result<(), Error> {
         Err(TryLockError::Error(error)) => Err(error),
         Ok(()) | Err(TryLockError::WouldBlock) => Ok(()),
     };
-    match problem(std::env::consts::OS, mode, sync, lock) {
+    match problem(std::env::consts::OS, is_read_only, sync, lock) {
         Some(reason) => Err(Error::Unusable { path: dir.to_owned(), reason: reason.to_owned() }),
         None => Ok(()),
     }
@@ -28,11 +28,11 @@ pub fn check_platform(dir: &Path, mode: OpenMode) -> Result<(), Error> {
 /// Why `system` cannot keep a store, if it cannot. Other errors of `sync` and `lock` are left to the opening.
 fn problem(
     system: &str,
-    mode: OpenMode,
+    is_read_only: bool,
     sync: impl Fn() -> io::Result<()>,
     lock: impl Fn() -> io::Result<()>,
 ) -> Option<&'static str> {
-    let writes = mode != OpenMode::ReadOnly;
+    let writes = !is_read_only;
     match system {
         "openbsd" if writes => Some(
             "on OpenBSD a memory map may not show what is written to its file, so a store can only be opened read-only",
@@ -58,22 +58,21 @@ mod tests {
 
     #[test]
     fn a_system_that_lacks_a_call_is_rejected_with_the_reason() {
-        use OpenMode::{Create, ReadOnly};
-        for (system, mode, errno, expected) in [
-            ("openbsd", Create, None, Some("memory map")),
-            ("openbsd", ReadOnly, None, None),
-            ("macos", Create, Some(Errno::NOTSUP), Some("F_FULLFSYNC")),
-            ("macos", ReadOnly, Some(Errno::NOTSUP), None),
-            ("macos", Create, Some(Errno::ACCESS), None),
-            ("android", ReadOnly, Some(Errno::NOSYS), Some("locked")),
-            ("android", Create, None, None),
-            ("linux", Create, Some(Errno::NOTSUP), None),
+        for (system, is_read_only, errno, expected) in [
+            ("openbsd", false, None, Some("memory map")),
+            ("openbsd", true, None, None),
+            ("macos", false, Some(Errno::NOTSUP), Some("F_FULLFSYNC")),
+            ("macos", true, Some(Errno::NOTSUP), None),
+            ("macos", false, Some(Errno::ACCESS), None),
+            ("android", true, Some(Errno::NOSYS), Some("locked")),
+            ("android", false, None, None),
+            ("linux", false, Some(Errno::NOTSUP), None),
         ] {
             let call = || errno.map_or(Ok(()), |errno| Err(errno.into()));
-            let found = problem(system, mode, call, call);
+            let found = problem(system, is_read_only, call, call);
             let names_it =
                 found.zip(expected).map_or(found == expected, |(found, word)| found.contains(word));
-            assert!(names_it, "{system} {mode:?} {errno:?}: {found:?}");
+            assert!(names_it, "{system} {is_read_only} {errno:?}: {found:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
 use entries::Maintenance;
@@ -11,7 +11,24 @@ use state::apply::StateMachine;
 use state::maintenance;
 
 use super::member_state::MemberState;
-use super::{MaintenanceStatus, MaintenanceStep, Observer, Options};
+use super::{MaintenanceStatus, Settings};
+use crate::options::Observer;
+
+/// One step of maintenance, which runs between two batches.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MaintenanceStep<'a> {
+    /// Its duration.
+    pub took: Duration,
+    /// Its slices, timed by [`Settings::clock`].
+    pub slices: &'a [TimedSlice],
+    /// The records that compaction has removed in it.
+    pub removed_records: usize,
+    /// The most threads on which a write that it has begun compresses.
+    pub compression_threads: usize,
+    /// The memory of the changes that wait for a checkpoint after it.
+    pub changed_bytes: usize,
+}
 
 /// What the last step did.
 #[derive(Default)]
@@ -59,7 +76,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(last_step: Arc<LastStep>, options: &Options, status: MaintenanceStatus) -> Progress {
+    pub(super) fn new(last_step: Arc<LastStep>, options: &Settings, status: MaintenanceStatus) -> Progress {
         Progress {
             last_step,
             observer: options.observer.clone(),

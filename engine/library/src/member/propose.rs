@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Buf as _;
 use entries::SpaceEffect;
 use state::apply::Caller;
 use state::kv::{Header, Proposal, RequestIds};
@@ -14,14 +13,13 @@ use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Check, Error, Expired, Response};
 
 /// Proposes for the callers and for the member's own tasks.
-pub(super) struct Proposals {
+pub(crate) struct Proposals {
     pub(super) shared: Arc<MemberState>,
     pub(super) ids: RequestIds,
     /// `None` if the member is read-only.
     pub(super) queue: Option<Queue>,
     /// The user and the auth revision of all entries. No request of this member changes the policy.
     pub(super) user: Header<'static>,
-    pub(super) max_request_bytes: usize,
 }
 
 /// A request that has its place in the order of writes. If it is dropped, it is written with a later one.
@@ -124,7 +122,7 @@ impl Proposals {
     }
 
     /// Returns when all earlier requests are durable.
-    pub(super) fn sync(&self) -> Result<(), Error> {
+    pub(crate) fn sync(&self) -> Result<(), Error> {
         let Some(queue) = &self.queue else { return self.shared.check() };
         let (request, result) = Queued::sync();
         queue.push(request, Origin::Caller)?;
@@ -151,12 +149,6 @@ impl Proposals {
         let EncodedRequest { operation, body, space_effect, origin, .. } = request;
         let header = Header { id: self.ids.next(), ..self.user };
         let encoded = Proposal::wrap(header, operation, body);
-        let bytes = encoded.remaining();
-        if bytes > self.max_request_bytes {
-            // The error of a poisoned or closed member takes precedence.
-            self.shared.check()?;
-            return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
-        }
 
         // The wait comes before the copy, so that a waiting request takes no further memory.
         if origin == Origin::Caller {

@@ -15,7 +15,7 @@ use super::failures::{Paths, io_error};
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::platform::is_unsupported;
-use super::{Error, Options, directory, membership};
+use super::{Error, Settings, directory, membership};
 
 /// Rejects writes, whatever the file below allows.
 struct ReadOnlyFile(Arc<dyn File>);
@@ -75,7 +75,11 @@ fn unfinished() -> io::Error {
     io::Error::new(io::ErrorKind::ReadOnlyFilesystem, UNFINISHED)
 }
 
-pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Arc<dyn File>, Error> {
+pub(super) fn database(
+    paths: &Paths,
+    data_dir: &DataDir,
+    options: &Settings,
+) -> Result<Arc<dyn File>, Error> {
     if let Some(given) = &options.database {
         return Ok(Arc::new(ReadOnlyFile(Arc::clone(given))));
     }

@@ -74,7 +74,7 @@ impl<'a> EncodedRequest<'a> {
         }
     }
 
-    /// For a request of the library, which may bypass the log: see [`LocalMember::submit`](super::LocalMember::submit).
+    /// For a request of the library, which may bypass the log: see [`Member::submit`](super::Member::submit).
     pub(super) fn of_library(request: Request<'a>) -> EncodedRequest<'a> {
         EncodedRequest { routes: Routes::Both, ..request.into() }
     }

@@ -4,7 +4,7 @@
 const DEBUG_STACK_BYTES: usize = 256 << 10;
 
 /// Runs `call` on another thread and waits for it, because the caller's stack may be small.
-pub fn on_own_stack<T: Send>(call: impl FnOnce() -> T + Send) -> std::io::Result<T> {
+pub(crate) fn on_own_stack<T: Send>(call: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     std::thread::scope(|scope| {
         let thread = base::threads::spawn_scoped(base::threads::Kind::Job, scope, call)?;
         Ok(thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked)))

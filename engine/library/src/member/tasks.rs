@@ -8,7 +8,7 @@ use api::etcdserverpb::CompactionRequest;
 use base::threads;
 use entries::SpaceEffect;
 use prost::Message;
-use state::compaction::Compactor;
+use state::compaction::{AutoCompaction, Compactor};
 use state::kv::Operation;
 use state::lease::RevocationPacer;
 use state::maintenance::{Worked, Worker};
@@ -17,7 +17,8 @@ use super::leases::Leases;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::request::{EncodedRequest, Origin};
-use super::{Error, Options};
+use super::{Error, Member, Settings};
+use crate::retention::{Deletions, Retention};
 
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
@@ -36,22 +37,23 @@ pub(super) struct Tasks {
     last_lease_checkpoint: Instant,
     lease_checkpoint_pause_end: Instant,
     compactor: Option<Compactor>,
+    deletions: Option<Arc<Deletions>>,
     /// Set if the member polls.
     tick: Option<Duration>,
 }
 
 impl Tasks {
-    pub(super) fn new(
-        proposals: &Arc<Proposals>,
-        leases: &Arc<Leases>,
-        worker: Worker,
-        options: &Options,
-    ) -> Tasks {
+    pub(super) fn new(member: &Member, worker: Worker, options: &Settings) -> Tasks {
+        let Member { proposals, leases, .. } = member;
         let now = leases.lessor.now();
         proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
         let timer = Arc::clone(&proposals.shared.timer);
         threads::Starter::current().wake_with(move || timer.set_now());
         let revision = proposals.shared.reader.view().revision();
+        let auto_compaction = match options.retention {
+            Retention::Period(period) => AutoCompaction::Periodic(period),
+            _ => AutoCompaction::Off,
+        };
         Tasks {
             proposals: Arc::clone(proposals),
             leases: Arc::clone(leases),
@@ -59,7 +61,8 @@ impl Tasks {
             pacer: RevocationPacer::default(),
             last_lease_checkpoint: now,
             lease_checkpoint_pause_end: Instant::now(),
-            compactor: Compactor::new(options.auto_compaction, now, revision),
+            compactor: Compactor::new(auto_compaction, now, revision),
+            deletions: member.compactor.deletions.clone(),
             tick: options.polls.then_some(options.tick),
         }
     }
@@ -165,11 +168,11 @@ impl Tasks {
     fn compact_deletions(&self) -> Option<Duration> {
         let shared = &self.proposals.shared;
         let expired = shared.take_expired();
-        let policy = shared.deletion_policy.get()?;
+        let deletions = self.deletions.as_ref()?;
         let compact = |revision| {
             let _ = compact(&self.proposals, revision, Origin::Task);
         };
-        match policy.run(&shared.reader, &expired, &compact) {
+        match deletions.run(shared, &expired, compact) {
             Ok(time_to_next_call) => time_to_next_call,
             Err(error) => {
                 shared.read_failed(error);

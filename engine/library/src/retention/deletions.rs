@@ -10,7 +10,7 @@ use engine::ChangeKind;
 
 use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
 use crate::Revision;
-use crate::member::DeletionPolicy;
+use crate::member::MemberState;
 use crate::view::oldest_revision;
 use crate::watch::Hub;
 
@@ -21,7 +21,6 @@ const WATCHER_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct Deletions {
     /// The deleted bytes that the history may keep.
     keep: u64,
-    hub: Arc<Hub>,
     counter: StepCounter,
     history: Mutex<History>,
     /// Compactions that may have to wait for watchers.
@@ -53,10 +52,9 @@ struct Group {
 }
 
 impl Deletions {
-    pub(super) fn new(keep: u64, step: u64, opened_at: Revision, hub: &Arc<Hub>) -> Arc<Deletions> {
+    pub(super) fn new(keep: u64, step: u64, opened_at: Revision) -> Arc<Deletions> {
         Arc::new(Deletions {
             keep,
-            hub: Arc::clone(hub),
             counter: StepCounter::new(step, opened_at),
             history: Mutex::default(),
             due: Mutex::default(),
@@ -84,8 +82,8 @@ impl Deletions {
     }
 
     /// The revision to compact at now, if any.
-    pub(super) fn take_due(&self) -> Option<Revision> {
-        let target = self.due_target()?;
+    pub(super) fn take_due(&self, hub: &Hub) -> Option<Revision> {
+        let target = self.due_target(hub)?;
         self.remove_due(target);
         Some(target)
     }
@@ -95,11 +93,11 @@ impl Deletions {
         lock(&self.due).drain(..).map(|compaction| compaction.target).max()
     }
 
-    fn due_target(&self) -> Option<Revision> {
+    fn due_target(&self, hub: &Hub) -> Option<Revision> {
         if !self.has_due.load(Ordering::Relaxed) {
             return None;
         }
-        let delay = if self.hub.has_watchers() { WATCHER_DELAY } else { Duration::ZERO };
+        let delay = if hub.has_watchers() { WATCHER_DELAY } else { Duration::ZERO };
         let due = lock(&self.due);
         let ready = due.iter().filter(|compaction| compaction.since.elapsed() >= delay);
         ready.map(|compaction| compaction.target).max()
@@ -160,20 +158,22 @@ impl History {
     }
 }
 
-impl DeletionPolicy for Deletions {
-    fn run(
+impl Deletions {
+    /// For the thread `graven-store`, which compacts while no caller writes. `expired` has the revisions at which leases
+    /// have expired since the last call. Returns the time until a compaction may be due again.
+    pub(crate) fn run(
         &self,
-        reader: &engine::Reader,
+        shared: &MemberState,
         expired: &[Revision],
-        compact: &dyn Fn(Revision),
+        compact: impl Fn(Revision),
     ) -> Result<Option<Duration>, engine::Error> {
         for revision in expired {
-            self.count(&reader.view(), *revision)?;
+            self.count(&shared.reader().view(), *revision)?;
         }
 
         // It stays due meanwhile, so that a write that finds it due does not return before the compaction.
-        if let Some(target) = self.due_target() {
-            if target > oldest_revision(&reader.view()) {
+        if let Some(target) = self.due_target(&shared.hub) {
+            if target > oldest_revision(&shared.reader().view()) {
                 compact(target);
             }
             self.remove_due(target);

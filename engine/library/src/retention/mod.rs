@@ -13,10 +13,9 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::Revision;
-use crate::member::LocalMember;
+use crate::member::Member;
 use crate::view::oldest_revision;
-use crate::watch::Hub;
-use deletions::Deletions;
+pub(crate) use deletions::Deletions;
 
 /// The history may exceed its limit by this fraction before it is compacted.
 const STEPS: u64 = 8;
@@ -70,7 +69,7 @@ impl Default for Retention {
 /// Applies the rules that writes drive.
 pub(crate) struct Compactor {
     rule: Rule,
-    deletions: Option<Arc<Deletions>>,
+    pub(crate) deletions: Option<Arc<Deletions>>,
     opened_at: Revision,
 }
 
@@ -82,34 +81,30 @@ enum Rule {
 }
 
 impl Compactor {
-    pub(crate) fn new(retention: Retention, member: &LocalMember, hub: &Arc<Hub>) -> Compactor {
-        let view = member.reader().view();
+    pub(crate) fn new(retention: Retention, view: &engine::View) -> Compactor {
         let opened_at = view.revision();
         let (rule, deletions) = match retention {
             Retention::All | Retention::Period(_) => (Rule::Off, None),
             Retention::None => {
                 let written = StepCounter::new(NO_HISTORY_STEP_BYTES, opened_at);
-                (Rule::NoHistory { written }, Some(Deletions::new(0, NO_HISTORY_STEP_BYTES, opened_at, hub)))
+                (Rule::NoHistory { written }, Some(Deletions::new(0, NO_HISTORY_STEP_BYTES, opened_at)))
             }
             Retention::Bytes(keep) => {
                 let step = (keep / STEPS).max(MIN_STEP_BYTES);
                 let written = StepCounter::new(step, opened_at);
-                (Rule::BySize { keep, written }, Some(Deletions::new(keep, step, opened_at, hub)))
+                (Rule::BySize { keep, written }, Some(Deletions::new(keep, step, opened_at)))
             }
             Retention::Revisions(keep) => {
                 let keep = i64::try_from(keep).unwrap_or(i64::MAX);
-                let due_at = oldest_revision(&view).saturating_add(keep).saturating_add(revision_step(keep));
+                let due_at = oldest_revision(view).saturating_add(keep).saturating_add(revision_step(keep));
                 (Rule::ByRevisions { keep, due_at: AtomicI64::new(due_at) }, None)
             }
         };
-        if let Some(deletions) = &deletions {
-            member.set_deletion_policy(deletions.clone());
-        }
         Compactor { rule, deletions, opened_at }
     }
 
     /// Call it before [`Compactor::after_write`] if the write may have deleted keys.
-    pub(crate) fn after_deletion(&self, member: &LocalMember, revision: Revision) {
+    pub(crate) fn after_deletion(&self, member: &Member, revision: Revision) {
         if let Some(deletions) = &self.deletions
             && let Err(error) = deletions.count(&member.reader().view(), revision)
         {
@@ -119,21 +114,22 @@ impl Compactor {
 
     /// Compacts if that is due. The write has succeeded, so an error here is not its error: a storage failure poisons
     /// the store, and any other compaction is repeated after the next step.
-    pub(crate) fn after_write(&self, member: &LocalMember, revision: Revision, bytes: usize) {
+    pub(crate) fn after_write(&self, member: &Member, revision: Revision, bytes: usize) {
         let by_rule = self.rule.count_write(member, revision, bytes as u64 + RECORD_OVERHEAD_BYTES);
-        let by_deletions = self.deletions.as_ref().and_then(|deletions| deletions.take_due());
+        let by_deletions =
+            self.deletions.as_ref().and_then(|deletions| deletions.take_due(&member.shared.hub));
         compact(member, by_rule.max(by_deletions));
     }
 
     /// Gives back the space that background work would, if the store stayed open. Errors are ignored as after a write.
-    pub(crate) fn before_close(&self, member: &LocalMember) {
+    pub(crate) fn before_close(&self, member: &Member) {
         let Some(deletions) = &self.deletions else { return };
         if member.check().is_err() {
             return;
         }
 
         let revision = member.reader().view().revision();
-        let has_changed = revision > self.opened_at || member.has_expired_at_opening();
+        let has_changed = revision > self.opened_at;
         match self.rule {
             Rule::NoHistory { .. } if has_changed => compact(member, Some(revision)),
             _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_all()),
@@ -154,7 +150,7 @@ impl Compactor {
 
 impl Rule {
     /// Counts a write of `bytes` at `revision`. Returns the revision to compact at, if this write has passed a step.
-    fn count_write(&self, member: &LocalMember, revision: Revision, bytes: u64) -> Option<Revision> {
+    fn count_write(&self, member: &Member, revision: Revision, bytes: u64) -> Option<Revision> {
         match self {
             Rule::Off => None,
             Rule::NoHistory { written } => written.add(bytes).passes(written.step).then_some(revision),
@@ -205,7 +201,7 @@ fn target_by_size(
 }
 
 /// Compacts at `target` unless the history before it is discarded already.
-fn compact(member: &LocalMember, target: Option<Revision>) {
+fn compact(member: &Member, target: Option<Revision>) {
     let Some(target) = target else { return };
     let oldest = oldest_revision(&member.reader().view());
     if target > oldest {

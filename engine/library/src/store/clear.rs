@@ -82,7 +82,7 @@ impl Store {
         // The history also has the expired keys, whose deletion may have to make room.
         let view = self.newest()?;
         let revision = view.revision();
-        let view = View::of_history(view, Arc::clone(&self.shared.member), revision);
+        let view = View::of_history(view, Arc::clone(&self.member.shared), revision);
         let last_key = view.keys(KeyRange(range.clone())).next_back().transpose()?;
         match last_key {
             Some(key) => Ok(engine::KeyRange { end: End::Before(successor(&key)), ..range }),
@@ -92,12 +92,12 @@ impl Store {
 
     /// The number of keys in the first piece of a range, and its exclusive end unless it is the last piece.
     fn first_piece(&self, range: &engine::KeyRange, max_keys: u64) -> Result<(u64, Option<Bytes>)> {
-        let bound = WriteCost::memory_bound((self.shared.load_bytes / PIECE_MEMORY_DIVISOR) as u64);
+        let bound = WriteCost::memory_bound((self.member.load_bytes / PIECE_MEMORY_DIVISOR) as u64);
         // Each piece has a view of its own, because an old view would keep the pages that the deletions replace.
         let view = self.newest()?;
         let first =
             WriteCost::first_keys_within(view.contents(), std::slice::from_ref(range), bound, max_keys);
-        match first.map_err(|error| self.shared.member.read_failed(error))? {
+        match first.map_err(|error| self.member.read_failed(error))? {
             // A very long key is a piece of its own.
             FirstKeys { count: 0, next: Some(key) } => {
                 Ok((1, Some(successor(&key)).filter(|end| range.contains(end))))
@@ -109,9 +109,9 @@ impl Store {
     /// Deletions may take twice the memory at which puts wait, and never wait for a compaction. Without this wait they
     /// would stop all puts, and grow the file faster than a compaction frees it.
     fn wait_for_maintenance(&self) -> Result<()> {
-        let member = &self.shared.member;
+        let member = &self.member;
         let mut waited = member.wait_for_compaction();
-        if waited.is_ok() && member.maintenance().changed_bytes >= self.shared.load_bytes {
+        if waited.is_ok() && member.maintenance().changed_bytes >= self.member.load_bytes {
             waited = member.checkpoint();
         }
         match waited {

@@ -70,7 +70,8 @@ impl Store {
     pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
         let seconds = ttl_seconds(ttl)?;
         self.check_may_wait()?;
-        let (id, _) = self.shared.member.grant_lease(seconds)?;
+        self.member.check()?;
+        let (id, _) = self.member.leases.grant(seconds)?;
         Ok(LeaseId::new(id).expect("the state machine grants no lease with the id 0"))
     }
 
@@ -89,14 +90,14 @@ impl Store {
     pub fn keep_alive(&self, lease: LeaseId) -> Result<Duration> {
         // A renewal may have to write to the log.
         self.check_may_change(lease)?;
-        self.shared.member.keep_alive(lease.get()).map(from_seconds)
+        self.member.leases.keep_alive(lease.get()).map(from_seconds)
     }
 
     /// Ends a lease now, and deletes its keys. Returns the revision after that.
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<Revision> {
         self.check_may_change(lease)?;
-        let revision = self.shared.member.revoke_lease(lease.get())?;
-        self.shared.compactor.after_deletion(&self.shared.member, revision);
+        let revision = self.member.leases.revoke(lease.get())?;
+        self.member.compactor.after_deletion(&self.member, revision);
         self.after_write(revision, 0);
         Ok(revision)
     }
@@ -104,7 +105,7 @@ impl Store {
     /// The time until a lease expires, rounded down to whole seconds.
     pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
         self.view_with(lease)?;
-        let time = self.shared.member.lease_time(lease.get())?;
+        let time = self.member.leases.time(lease.get())?;
         Ok(from_seconds(time.remaining_seconds))
     }
 
@@ -145,7 +146,7 @@ impl Store {
 
     fn check_may_change(&self, lease: LeaseId) -> Result<()> {
         self.check_may_wait()?;
-        self.shared.member.check_writable()?;
+        self.member.check_writable()?;
         self.view_with(lease).map(drop)
     }
 }

@@ -26,7 +26,7 @@ impl Store {
         if revision <= oldest {
             return Ok(());
         }
-        match self.shared.member.compact(revision) {
+        match self.member.compact(revision) {
             Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -42,15 +42,15 @@ impl Store {
     /// The store returns space by itself when much of the file is free, but does not erase.
     pub fn defragment(&self) -> Result<()> {
         self.check_may_wait()?;
-        let member = &self.shared.member;
+        let member = &self.member;
         member.wait_for_compaction()?;
         member.defragment()
     }
 
     /// The size of the database file. It does not include the log, or writes since the last checkpoint.
     pub fn database_bytes(&self) -> Result<u64> {
-        self.shared.member.check()?;
-        Ok(self.shared.member.sizes().file_bytes)
+        self.member.check()?;
+        Ok(self.member.sizes().file_bytes)
     }
 
     /// Saves the keys, their history and the leases to a file, and returns the file's revision. Reads and writes
@@ -64,18 +64,18 @@ impl Store {
     /// snapshot.
     pub fn snapshot(&self, path: impl AsRef<Path>) -> Result<Revision> {
         let path = path.as_ref();
-        self.shared.member.check()?;
-        if is_inside(path, &self.shared.member) {
+        self.member.check()?;
+        if is_inside(path, &self.member) {
             let reason = format!("a snapshot at {} could replace a file of the store", path.display());
             return Err(Error::InvalidArgument { reason });
         }
-        snapshot_file::save(&self.shared.member, path)
+        snapshot_file::save(&self.member, path)
     }
 }
 
 /// Whether the file `path`, which need not exist, is in `member/` or below it. After `chroot`, that directory has
 /// another path than at the opening.
-fn is_inside(path: &Path, member: &member::LocalMember) -> bool {
+fn is_inside(path: &Path, member: &member::Member) -> bool {
     let Ok(path) = std::path::absolute(path) else { return false };
     let Some(parent) = path.parent() else { return false };
     let Ok(parent) = parent.canonicalize() else { return false };

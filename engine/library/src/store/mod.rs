@@ -12,10 +12,10 @@ mod temporary;
 mod transaction;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::Arc;
 
-use crate::member::{LocalMember, OpenMode, Response};
+use crate::member::{self, Member, Response};
 use api::etcdserverpb::DeleteRangeResponse;
 use base::files;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
@@ -23,16 +23,15 @@ pub use loader::Loader;
 use prost::Message as _;
 pub use sharing::ReaderProcess;
 use state::data_dir::Ownership;
-use transaction::{Phase, Sequencer};
+use transaction::Phase;
+pub(crate) use transaction::Sequencer;
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 use crate::file_modes::FileModes;
 use crate::operation::Operation;
 use crate::request::ValidRequest;
-use crate::retention::Compactor;
 use crate::type_record::TypeRecord;
 use crate::view::{check_revision, oldest_revision};
-use crate::watch::Hub;
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
     directories, reserved,
@@ -47,49 +46,17 @@ use crate::{
 /// dropped too.
 #[derive(Clone)]
 pub struct Store {
-    shared: Arc<StoreState>,
-}
-
-/// What the clones of a store share. Dropping it closes the store.
-struct StoreState {
-    member: Arc<LocalMember>,
-    hub: Arc<Hub>,
-    compactor: Compactor,
-    /// Absolute, because the working directory may change.
-    dir: PathBuf,
-    sequencer: Sequencer,
-    /// The memory that one write may take, such as a batch of a loader. It is a quarter of the limit.
-    load_bytes: usize,
-    /// Removes the directory after the store is closed.
-    temporary: OnceLock<files::TemporaryDir>,
-}
-
-impl StoreState {
-    fn close(&self) -> Result<()> {
-        self.compactor.before_close(&self.member);
-        self.member.close()
-    }
-}
-
-impl Drop for StoreState {
-    fn drop(&mut self) {
-        // Every write that returned is in the log. `Store::close` reports this error.
-        let _ = self.close();
-    }
+    member: Arc<Member>,
 }
 
 impl Options {
     /// Like [`Store::open`], with these options.
     pub fn open(&self, dir: impl AsRef<Path>) -> Result<Store> {
-        let mut options = self.for_member()?;
+        let options = self.0.validated()?;
         let dir = directories::absolute(dir.as_ref())?;
-        options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
-        let load_bytes = loader::batch_memory_bytes(&options);
-        // A transaction gets an eighth of the memory limit for its writes, and as much again for its reads.
-        let buffer_bytes = self.buffer_bytes.unwrap_or(load_bytes / 2);
         let wal_dir = options.wal_dir.clone();
-        let may_write = options.mode != OpenMode::ReadOnly;
+        let may_write = !options.is_read_only;
         if let Some(wal_dir) = &wal_dir {
             // The check removes a stale id from a directory without a log, which a read-only store must not do.
             if may_write || !files::log_files(wal_dir).is_empty() {
@@ -99,9 +66,8 @@ impl Options {
 
         // The plan must see which directories do not exist yet.
         let modes = FileModes::plan(&dir, &options);
-        let hub = Arc::new(Hub::default());
         let timeout = options.lock_timeout;
-        let member = LocalMember::open(&dir, options, hub.clone()).map_err(|error| match error {
+        let member = member::open(&dir, options).map_err(|error| match error {
             Error::Locked { path, .. } => Error::Locked { path, timeout },
             error => error,
         })?;
@@ -113,19 +79,7 @@ impl Options {
             // The member has given its directories their owner. The database and the ids may be newer than that.
             Ownership::plan(&dir, wal_dir.as_deref()).apply();
         }
-
-        let compactor = Compactor::new(self.retention, &member, &hub);
-        hub.opened(member.reader());
-        let shared = StoreState {
-            member: Arc::new(member),
-            hub,
-            compactor,
-            dir,
-            sequencer: Sequencer::new(buffer_bytes, self.deadlock_timeout),
-            load_bytes,
-            temporary: OnceLock::new(),
-        };
-        Ok(Store { shared: Arc::new(shared) })
+        Ok(Store { member: Arc::new(member) })
     }
 }
 
@@ -147,13 +101,13 @@ impl Store {
     /// durability, unless [`Options::sync_writes`] is off.
     pub fn close(self) -> Result<()> {
         self.check_may_wait()?;
-        self.shared.close()
+        self.member.close()
     }
 
     /// For Graven's own tests and benchmarks. This is not part of the stable API.
     #[doc(hidden)]
-    pub fn member(&self) -> &LocalMember {
-        &self.shared.member
+    pub fn member(&self) -> &Member {
+        &self.member
     }
 }
 
@@ -163,7 +117,7 @@ impl Store {
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref();
-        let member = &self.shared.member;
+        let member = &self.member;
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         let failed = |error| member.read_failed(error);
@@ -185,7 +139,7 @@ impl Store {
     #[inline]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let key = key.as_ref();
-        let member = &self.shared.member;
+        let member = &self.member;
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         match view.get(key, 0).map_err(|error| member.read_failed(error))? {
@@ -221,10 +175,10 @@ impl Store {
     /// A view of the current revision, for ranges, counts and several reads that must be consistent.
     #[inline]
     pub fn view(&self) -> Result<View> {
-        let member = &self.shared.member;
+        let member = &self.member;
         member.check()?;
         let (view, expired) = member.current_view()?;
-        Ok(View::current(view, Arc::clone(member), expired))
+        Ok(View::current(view, Arc::clone(&member.shared), expired))
     }
 
     /// A view of an earlier revision. Fails with [`Error::Compacted`] or [`Error::FutureRevision`] unless the revision
@@ -234,7 +188,7 @@ impl Store {
     pub fn view_at(&self, revision: Revision) -> Result<View> {
         let view = self.newest()?;
         check_revision(&view, revision)?;
-        Ok(View::of_history(view, Arc::clone(&self.shared.member), revision))
+        Ok(View::of_history(view, Arc::clone(&self.member.shared), revision))
     }
 
     /// The current revision.
@@ -250,8 +204,8 @@ impl Store {
     /// It also has the expired keys that are not deleted yet.
     #[inline]
     fn newest(&self) -> Result<engine::View> {
-        self.shared.member.check()?;
-        Ok(self.shared.member.reader().view())
+        self.member.check()?;
+        Ok(self.member.reader().view())
     }
 }
 
@@ -337,7 +291,7 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
-        batch.check_store(&self.shared.dir)?;
+        batch.check_store(self.path())?;
         if batch.records.is_empty() {
             self.write_batch(conditions.as_ref(), batch)
         } else {
@@ -356,7 +310,8 @@ impl Store {
     /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.
     pub fn sync(&self) -> Result<()> {
         self.check_may_wait()?;
-        self.shared.member.sync()
+        self.member.shared.check_process()?;
+        self.member.proposals.sync()
     }
 
     /// Returns the number of deleted keys. `range_end` is as in etcd's requests. For the keys of a checked table,
@@ -385,7 +340,7 @@ impl Store {
     fn commit(&self, request: ValidRequest<'_>) -> Result<Option<Response>> {
         // A transaction checks its reads only while no such write is in flight.
         let _in_flight = self.begin_write(Phase::Direct)?;
-        let pending = request.submit(&self.shared.member)?;
+        let pending = request.submit(&self.member)?;
         // This thread now commits all queued requests, or waits for the thread that does. The steps are in
         // `Committer::commit` (`engine/library/src/member/commit.rs`), and `Committer::route` decides whether the
         // request needs too much memory or disk space.
@@ -394,20 +349,20 @@ impl Store {
 
     fn after_operation(&self, revision: Revision, operation: Operation<'_>, bytes: usize) {
         if matches!(operation, Operation::Delete { .. }) {
-            self.shared.compactor.after_deletion(&self.shared.member, revision);
+            self.member.compactor.after_deletion(&self.member, revision);
         }
         self.after_write(revision, bytes);
     }
 
     fn after_batch(&self, revision: Revision, batch: &Batch) {
         if batch.has_delete {
-            self.shared.compactor.after_deletion(&self.shared.member, revision);
+            self.member.compactor.after_deletion(&self.member, revision);
         }
         self.after_write(revision, batch.size_bytes());
     }
 
     fn after_write(&self, revision: Revision, bytes: usize) {
-        self.shared.compactor.after_write(&self.shared.member, revision, bytes);
+        self.member.compactor.after_write(&self.member, revision, bytes);
     }
 }
 
@@ -415,8 +370,8 @@ impl Store {
 impl Store {
     /// Watches the changes of a range from now on.
     pub fn watch(&self, range: impl Into<KeyRange>) -> Result<Watcher> {
-        self.shared.member.check()?;
-        Watcher::new(&self.shared.member, &self.shared.hub, range.into().validated()?.0, None)
+        self.member.check()?;
+        Watcher::new(&self.member.shared, range.into().validated()?.0, None)
     }
 
     /// Watches the changes of a range after `revision`, beginning with those in the history. The revision must be valid
@@ -425,12 +380,12 @@ impl Store {
     /// To keep a copy of a range, read it from a view and then watch after [`View::revision`].
     pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
         check_revision(&self.newest()?, revision)?;
-        Watcher::new(&self.shared.member, &self.shared.hub, range.into().validated()?.0, Some(revision))
+        Watcher::new(&self.member.shared, range.into().validated()?.0, Some(revision))
     }
 }
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Store").field("dir", &self.shared.dir).finish_non_exhaustive()
+        f.debug_struct("Store").field("dir", &self.path()).finish_non_exhaustive()
     }
 }

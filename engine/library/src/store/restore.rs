@@ -15,26 +15,25 @@ use crate::{Error, Options, Result, directories};
 impl Options {
     /// Like [`Store::restore`], with these options.
     pub fn restore(&self, snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
-        self.check_creates()?;
+        self.0.check_creates()?;
         let snapshot = snapshot.as_ref();
         let dir = directories::absolute(dir.as_ref())?;
-        let mut member = self.for_member()?;
-        member.wal_dir = member.wal_dir.as_deref().map(directories::absolute).transpose()?;
-        let wal_dir = member.wal_dir.as_deref();
-        let modes = FileModes::plan(&dir, &member);
+        let settings = self.0.validated()?;
+        let wal_dir = settings.wal_dir.as_deref();
+        let modes = FileModes::plan(&dir, &settings);
         let ownership = Ownership::plan(&dir, wal_dir);
         directories::check_new(&dir, wal_dir)?;
         if let Some(wal_dir) = wal_dir {
-            check_platform(wal_dir, member.mode)?;
+            check_platform(wal_dir, settings.is_read_only)?;
         }
-        check_platform(&dir, member.mode)?;
+        check_platform(&dir, settings.is_read_only)?;
 
         let file = File::open(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }
         let store_deadlines = |store: &mut engine::Store, records: &[Vec<u8>]| {
-            restore_deadlines(store, records, member.ages_leases_while_closed)
+            restore_deadlines(store, records, settings.ages_leases_while_closed)
         };
         let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_deadlines);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;

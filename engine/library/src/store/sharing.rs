@@ -26,7 +26,7 @@ impl Store {
     /// Fails with [`Error::Io`], [`Error::Corrupt`] or [`Error::Unusable`] if the files cannot be read. That does not
     /// poison the store: it stays at its revision, and the call may be repeated.
     pub fn refresh(&self) -> Result<Revision> {
-        self.shared.member.refresh()
+        self.member.refresh()
     }
 
     /// In the writer of a [shared](crate::Options::shared) store, the processes that read it, and the space that each
@@ -36,7 +36,7 @@ impl Store {
     ///
     /// Fails with [`Error::Io`] if the system cannot list the locks of the readers, which does not poison the store.
     pub fn readers(&self) -> Result<Vec<ReaderProcess>> {
-        let held = self.shared.member.held_bytes_by_process()?;
+        let held = self.member.held_bytes_by_process()?;
         Ok(held
             .into_iter()
             .map(|(process_id, held_bytes)| ReaderProcess { process_id, held_bytes })

@@ -10,8 +10,8 @@ use crate::{Error, Options, Result};
 impl Options {
     /// Like [`Store::temporary`], with these options. They must not have a [`wal_dir`](Options::wal_dir).
     pub fn open_temporary(&self) -> Result<Store> {
-        self.check_creates()?;
-        if self.for_member()?.wal_dir.is_some() {
+        self.0.check_creates()?;
+        if self.0.wal_dir.is_some() {
             return Err(Error::InvalidArgument {
                 reason: "a temporary store cannot have a log directory".into(),
             });
@@ -20,7 +20,7 @@ impl Options {
         let mut dir = TemporaryDir::new_in(&parent).map_err(|error| Error::io(parent, &error))?;
         let store = self.open(dir.path())?;
         dir.rely_on_store_lock();
-        store.shared.temporary.get_or_init(|| dir);
+        store.member.temporary.get_or_init(|| dir);
         Ok(store)
     }
 }
@@ -35,6 +35,6 @@ impl Store {
 
     /// The store's directory, as an absolute path.
     pub fn path(&self) -> &Path {
-        &self.shared.dir
+        &self.member.shared.paths.dir
     }
 }

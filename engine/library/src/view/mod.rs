@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use engine::KeyValueRef;
 
-use crate::member::{Expired, LocalMember};
+use crate::member::{Expired, MemberState};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
@@ -43,7 +43,7 @@ use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revi
 pub struct View {
     view: engine::View,
     /// Holds the directory's lock, so that no other store overwrites the mapped pages.
-    member: Arc<LocalMember>,
+    member: Arc<MemberState>,
     revision: Revision,
     /// Their keys are hidden. It is empty unless `revision` is the newest of `view`.
     expired: Expired,
@@ -51,12 +51,12 @@ pub struct View {
 
 impl View {
     #[inline]
-    pub(crate) fn current(view: engine::View, member: Arc<LocalMember>, expired: Expired) -> View {
+    pub(crate) fn current(view: engine::View, member: Arc<MemberState>, expired: Expired) -> View {
         View { revision: view.revision(), view, member, expired }
     }
 
     /// It hides no key.
-    pub(crate) fn of_history(view: engine::View, member: Arc<LocalMember>, revision: Revision) -> View {
+    pub(crate) fn of_history(view: engine::View, member: Arc<MemberState>, revision: Revision) -> View {
         View { view, member, revision, expired: Expired::default() }
     }
 
@@ -85,7 +85,7 @@ impl View {
         self.member.read_failed(error)
     }
 
-    pub(crate) fn member(&self) -> &Arc<LocalMember> {
+    pub(crate) fn member(&self) -> &Arc<MemberState> {
         &self.member
     }
 

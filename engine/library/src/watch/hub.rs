@@ -9,7 +9,6 @@ use engine::{Change, ChangeKind, KeyRange};
 use state::watch_index::{Index, Registration};
 
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
-use crate::member::ChangeSink;
 use crate::{Error, Revision};
 
 /// A waker runs the program's code, so none is woken or dropped under this lock.
@@ -27,8 +26,6 @@ struct HubState {
     revision: Revision,
     /// The last revision whose changes are only in the history. While it is above `revision`, its watchers are sought.
     in_history: Revision,
-    /// Reads the keys of such a revision.
-    reader: Option<engine::Reader>,
     /// Why no more changes follow.
     end: Option<Error>,
 }
@@ -73,11 +70,9 @@ pub(super) enum Next {
 }
 
 impl Hub {
-    pub(crate) fn opened(&self, reader: &engine::Reader) {
-        let revision = reader.view().revision();
-        let mut state = self.lock();
-        state.revision = state.revision.max(revision);
-        state.reader = Some(reader.clone());
+    /// Call it after the replay of the log.
+    pub(crate) fn opened(&self, revision: Revision) {
+        self.lock().revision = revision;
     }
 
     pub(crate) fn has_watchers(&self) -> bool {
@@ -196,15 +191,17 @@ impl Hub {
     }
 }
 
-impl ChangeSink for Hub {
-    fn publish(&self, changes: &mut Vec<Change>) {
+/// The calls of the thread that applies.
+impl Hub {
+    /// Takes all changes of a batch, in revision order. Readers see them, and their writers have no response yet.
+    pub(crate) fn publish(&self, changes: &[Change]) {
         let mut wakers = Vec::new();
         let mut state = self.lock();
         let HubState { index, watchers, revision, .. } = &mut *state;
         if let Some(last) = changes.last() {
             *revision = last.revision.main;
         }
-        for change in changes.iter() {
+        for change in changes {
             let mut copy = None;
             index.stab(&change.key, |id| {
                 let watcher = &mut watchers[id.0];
@@ -220,7 +217,8 @@ impl ChangeSink for Hub {
         }
     }
 
-    fn skip(&self, revision: i64) -> bool {
+    /// Moves on to `revision` if there is no watcher, and returns whether it has. The changes are then not needed.
+    pub(crate) fn skip(&self, revision: Revision) -> bool {
         let mut state = self.lock();
         let has_no_watchers = state.index.is_empty();
         if has_no_watchers {
@@ -229,17 +227,17 @@ impl ChangeSink for Hub {
         has_no_watchers
     }
 
-    fn published_in_history(&self, revision: i64) {
+    /// For a revision whose changes are too many for [`Hub::publish`]. Watchers read them from the history.
+    pub(crate) fn published_in_history(&self, reader: &engine::Reader, revision: Revision) {
         if self.skip(revision) {
             return;
         }
-        let mut state = self.lock();
-        state.in_history = revision;
-        let view = state.reader.as_ref().map(engine::Reader::view);
-        drop(state);
+        self.lock().in_history = revision;
         // In a reader beside another process, the revision may be compacted already. Its keys are then unknown.
-        let view = view.filter(|view| revision >= view.compact_revision());
-        let has_found_all = view.is_some_and(|view| self.find_watchers(&view, revision).is_ok());
+        let view = reader.view();
+        let has_found_all =
+            revision >= view.compact_revision() && self.find_watchers(&view, revision).is_ok();
+        drop(view);
 
         let mut state = self.lock();
         state.revision = revision;
@@ -259,9 +257,15 @@ impl ChangeSink for Hub {
         }
     }
 
-    fn ended(&self, error: &Error) {
+    #[cfg(test)]
+    pub(crate) fn last_in_history(&self) -> Revision {
+        self.lock().in_history
+    }
+
+    /// Only the first call counts. Only after a failed read may a batch that was in flight still follow.
+    pub(crate) fn end(&self, error: &Error) {
         let mut state = self.lock();
-        state.end = Some(error.clone());
+        state.end.get_or_insert_with(|| error.clone());
         let wakers: Vec<_> = state.watchers.iter_mut().filter_map(|watcher| watcher.waker.take()).collect();
         drop(state);
         for waker in wakers {

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::Event;
-use super::hub::{Hub, Next, QueuedChange, Unread, WatchId};
+use super::hub::{Next, QueuedChange, Unread, WatchId};
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
-use crate::member::{LocalMember, Parker};
+use crate::member::{MemberState, Parker};
 use crate::view::oldest_revision;
 use crate::{Error, Result, Revision, reserved};
 
@@ -48,8 +48,7 @@ use crate::{Error, Result, Revision, reserved};
 /// ```
 #[must_use = "dropping a watcher ends its watch"]
 pub struct Watcher {
-    member: Arc<LocalMember>,
-    hub: Arc<Hub>,
+    member: Arc<MemberState>,
     id: WatchId,
     range: engine::KeyRange,
     wants_previous: bool,
@@ -71,17 +70,14 @@ enum Step {
 impl Watcher {
     /// Watches after a revision, or from now on.
     pub(crate) fn new(
-        member: &Arc<LocalMember>,
-        hub: &Arc<Hub>,
+        member: &Arc<MemberState>,
         range: engine::KeyRange,
         after: Option<Revision>,
     ) -> Result<Watcher> {
-        let (id, unread) = hub.register(&range, after, member.reader().view().revision());
+        let (id, unread) = member.hub.register(&range, after, member.reader().view().revision());
         let member = Arc::clone(member);
-        let hub = Arc::clone(hub);
         let mut watcher = Watcher {
             member,
-            hub,
             id,
             range,
             wants_previous: false,
@@ -153,7 +149,7 @@ impl Watcher {
             (Some((_, reached)), _) => *reached,
             (None, Some(next)) => next.revision - 1,
             (None, None) if self.member.check_process().is_err() => 0,
-            (None, None) => self.hub.delivered(self.id),
+            (None, None) => self.member.hub.delivered(self.id),
         }
     }
 
@@ -186,7 +182,7 @@ impl Watcher {
     fn try_step(&mut self, waker: Option<&Waker>) -> Result<Step> {
         self.member.check_process()?;
         if self.buffer.is_empty() {
-            match self.hub.next(self.id, waker.cloned()) {
+            match self.member.hub.next(self.id, waker.cloned()) {
                 Next::Queued(changes) => self.buffer = changes,
                 Next::ReadHistory(unread) => self.read_history(unread)?,
                 Next::Wait => return Ok(Step::Wait),
@@ -263,7 +259,7 @@ impl Watcher {
         }
 
         self.buffer = found;
-        self.hub.advance(self.id, reached);
+        self.member.hub.advance(self.id, reached);
         Ok(())
     }
 
@@ -305,7 +301,7 @@ impl Drop for Watcher {
     fn drop(&mut self) {
         // In the child of a `fork`, the hub's lock may be held forever.
         if self.member.check_process().is_ok() {
-            self.hub.unregister(&self.range, self.id);
+            self.member.hub.unregister(&self.range, self.id);
         }
     }
 }

@@ -52,11 +52,13 @@ impl Measured {
     fn open(options: Options, dir: &TempDir) -> Measured {
         let peak_bytes = Arc::<AtomicUsize>::default();
         let peak = Arc::clone(&peak_bytes);
-        let observe = move |step: &graven::member::MaintenanceStep<'_>| {
-            peak.fetch_max(step.changed_bytes, Ordering::Relaxed);
-        };
         let options = options.compression(false).memory_bytes(MEMORY_BYTES);
-        let store = options.member_options(|member| member.observer = Some(Arc::new(observe))).open(dir);
+        let store = options
+            .member_options(|member| {
+                member.observer =
+                    Some(Arc::new(move |step| _ = peak.fetch_max(step.changed_bytes, Ordering::Relaxed)));
+            })
+            .open(dir);
         Measured { store: store.unwrap(), peak_bytes }
     }
 

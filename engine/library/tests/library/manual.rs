@@ -19,8 +19,9 @@ fn first_word(text: &str) -> &str {
 
 #[test]
 fn every_option_is_listed() {
-    let items =
-        include_str!("../../src/options.rs").split("\n\n").filter(|item| !item.contains("#[doc(hidden)]"));
+    let items = include_str!("../../src/options/mod.rs")
+        .split("\n\n")
+        .filter(|item| !item.contains("#[doc(hidden)]"));
     let functions = items.filter_map(|item| item.split_once("pub fn ")).map(|(_, function)| function);
     let options = functions.filter(|function| function.contains("mut self")).map(first_word);
     assert_eq!(listed("| option |"), options.collect());

@@ -353,7 +353,7 @@ fn a_refresh_shows_each_write_that_has_returned() {
     writer.delete_range("key/".."key0").unwrap();
     assert_eq!(reader.refresh(), writer.refresh());
     assert_eq!(contents(&reader), contents(&writer));
-    assert!(reader.member().lease_time(reader.member().leases()[0]).unwrap().remaining_seconds > 9000);
+    assert!(reader.time_to_live(reader.leases().unwrap()[0]).unwrap().as_secs() > 9000);
     // A checkpoint may follow a refresh, and the child process of another test keeps the old pin until its exec.
     wait_until("a reader that has refreshed holds nothing", || {
         reader.refresh().unwrap();

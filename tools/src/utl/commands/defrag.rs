@@ -62,7 +62,7 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
     // itself.
     let database = dir.database.clone();
     drop(dir);
-    let erased_log = has_log.then(|| graven::member::erase_log(data_dir, wal_dir));
+    let erased_log = has_log.then(|| graven::erase_log(data_dir, wal_dir));
     for dir in [&files::member(data_dir), &log_dir].into_iter().filter(|_| has_log) {
         give_to_owner(dir, &database).map_err(|error| path_error(dir, &error))?;
     }

@@ -1,7 +1,7 @@
 //! The committer's work after the last group.
 //!
 //! Closing writes a last checkpoint, so that the next opening has no log to read. Processes that take turns at a store
-//! ([`Options::lock_timeout`](crate::member::Options::lock_timeout)) hold its lock meanwhile, and that checkpoint takes
+//! ([`Settings::lock_timeout`](crate::member::Settings::lock_timeout)) hold its lock meanwhile, and that checkpoint takes
 //! longer than the replay of a few entries. So they leave those in the log, as a crash would.
 
 use super::Committer;

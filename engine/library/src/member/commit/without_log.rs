@@ -177,7 +177,7 @@ impl Committer {
     /// Shows a durable exclusive write to the readers, and then to the watchers.
     fn publish_exclusive(&mut self, revision: i64) -> Result<(), Error> {
         self.machine.publish()?;
-        self.shared.sink.published_in_history(revision);
+        self.shared.hub.published_in_history(&self.shared.reader, revision);
         self.last_request = Instant::now();
         Ok(())
     }

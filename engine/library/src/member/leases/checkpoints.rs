@@ -14,7 +14,7 @@ use state::apply::Caller;
 use state::kv::Operation;
 use state::lease::{ClockReading, ExactCheckpoint, ExactTimes};
 
-use super::{LeaseClock, Leases};
+use super::{LeaseClock, Leases, MAX_CHECKPOINTS};
 use crate::member::request::{EncodedRequest, Origin};
 use crate::member::{Error, Pending};
 
@@ -33,7 +33,7 @@ impl Leases {
             shared.wait_until(|_| shared.has_memory(SpaceEffect::Needs))?;
             self.store_in_one_entry(ids, Origin::Task)
         };
-        unless_full(ids.chunks(self.checkpoints_per_entry).try_for_each(store))
+        unless_full(ids.chunks(MAX_CHECKPOINTS).try_for_each(store))
     }
 
     /// When [`Leases::checkpoint`] is due after its call at `last`. A jump of the wall clock makes it due at once,
@@ -46,7 +46,7 @@ impl Leases {
 
     /// Writes one entry with a reading of the clock, and with as many of the checkpoints that are due as fit.
     pub(in crate::member) fn checkpoint(&self) -> Result<(), Error> {
-        let ids = self.lessor.due_checkpoints(self.checkpoints_per_entry);
+        let ids = self.lessor.due_checkpoints(MAX_CHECKPOINTS);
         self.store_in_one_entry(&ids, Origin::Task)
     }
 
@@ -56,7 +56,7 @@ impl Leases {
             return Ok(());
         }
         let ids = self.lessor.without_exact_deadline();
-        let mut entries = ids.chunks(self.checkpoints_per_entry);
+        let mut entries = ids.chunks(MAX_CHECKPOINTS);
         let stored = entries.try_for_each(|ids| self.store_in_one_entry(ids, Origin::Close));
         if ids.is_empty() || stored.is_err() {
             self.store_clock(Origin::Close)?;

@@ -17,13 +17,13 @@ use state::lease::{Clock, ClockReading, ExactDeadline, KEY_LEASE_IDS, Lessor};
 
 use super::ids::LeaseIds;
 use super::wall_times::{SystemClocks, TOLERANCE_MICROS, WallTimes, signed};
-use crate::member::{OpenMode, Options};
+use crate::member::Settings;
 
 /// The clocks are read again if that has taken longer.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(100);
 
 /// Identifies the boot clock of this process, or is 0. A time namespace has a clock of its own.
-pub(in crate::member) static BOOT_ID: LazyLock<u64> = LazyLock::new(|| {
+pub(crate) static BOOT_ID: LazyLock<u64> = LazyLock::new(|| {
     let Ok(id) = std::fs::read("/proc/sys/kernel/random/boot_id") else { return 0 };
     // If another build hashes differently, the wall clock is used.
     let mut hasher = DefaultHasher::new();
@@ -32,7 +32,7 @@ pub(in crate::member) static BOOT_ID: LazyLock<u64> = LazyLock::new(|| {
     hasher.finish()
 });
 
-pub(in crate::member) struct LeaseClock {
+pub(crate) struct LeaseClock {
     id: u64,
     /// The time of the opening, on the lessor's clock and on this one.
     opened_at: Instant,
@@ -57,7 +57,7 @@ struct Sample {
 }
 
 /// The result of [`resume`].
-pub(in crate::member) struct Resumed {
+pub(crate) struct Resumed {
     pub(in crate::member) clock: Arc<LeaseClock>,
     pub(in crate::member) ids: Arc<LeaseIds>,
     /// Some lease has a deadline, so the first entry of this opening must be a reading of the clock.
@@ -69,9 +69,9 @@ pub(in crate::member) struct Resumed {
 }
 
 /// The lessor's clock. That of a read-only member stands still, because it revokes no lease.
-pub(in crate::member) fn lessor_clock(options: &Options) -> Clock {
+pub(crate) fn lessor_clock(options: &Settings) -> Clock {
     let start = (options.clock)();
-    if options.mode == OpenMode::ReadOnly {
+    if options.is_read_only {
         return Arc::new(move || start);
     }
     if !options.ages_leases_while_closed {
@@ -83,12 +83,12 @@ pub(in crate::member) fn lessor_clock(options: &Options) -> Clock {
 }
 
 /// Starts the lease clock and the lessor. `view` must have the whole log, and no entry of `term`.
-pub(in crate::member) fn resume(
+pub(crate) fn resume(
     lessor: &Lessor,
     view: &engine::View,
     term: u64,
     member_id: u64,
-    options: &Options,
+    options: &Settings,
 ) -> Result<Resumed, engine::Error> {
     let reading = ClockReading::stored(view.contents())?;
     let system = SystemClocks::of(options);

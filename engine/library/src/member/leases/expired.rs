@@ -11,7 +11,7 @@ use state::kv::succeeds_among;
 use state::lease::{ExpiredList, KEY_LEASE_IDS, Lessor};
 
 use super::stored_deadlines::StoredDeadlines;
-use crate::member::LocalMember;
+use crate::member::Member;
 
 /// The leases that had expired at one moment. By default there are none. Its methods take the contents of that moment.
 #[derive(Clone, Default)]
@@ -24,7 +24,7 @@ enum Source {
     Stored(Arc<StoredDeadlines>, u64),
 }
 
-impl LocalMember {
+impl Member {
     /// The newest view, and its leases that have expired by now.
     #[inline]
     pub fn current_view(&self) -> Result<(engine::View, Expired), crate::Error> {

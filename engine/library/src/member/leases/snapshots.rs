@@ -10,7 +10,6 @@ use state::snapshot;
 
 use super::Leases;
 use super::clock::micros;
-use crate::member::LocalMember;
 
 /// The term of the entries with which the log of a restored member begins. Each opening has a later one.
 const RESTORED_TERM: u64 = 1;
@@ -32,15 +31,9 @@ api::message!(SavedDeadlines {
     3 => deadlines_micros: packed uint64,
 });
 
-impl LocalMember {
-    /// The deadlines of the leases in a view that was just taken, as records for a snapshot.
-    pub fn save_deadlines(&self, view: &View) -> Result<Vec<Vec<u8>>, engine::Error> {
-        self.leases.save_deadlines(view)
-    }
-}
-
 impl Leases {
-    fn save_deadlines(&self, view: &View) -> Result<Vec<Vec<u8>>, engine::Error> {
+    /// The deadlines of the leases in a view that was just taken, as records for a snapshot.
+    pub(crate) fn save_deadlines(&self, view: &View) -> Result<Vec<Vec<u8>>, engine::Error> {
         let reading = match self.stored {
             Some(_) => ClockReading::stored(view.contents())?,
             None => Some(self.clock.read(&self.lessor)),
@@ -69,7 +62,7 @@ impl Leases {
 
 /// Durably adds the records of a snapshot to the store that is being restored from it, as if that had been closed at the
 /// time of the snapshot. Unless leases age while it is closed, only those get a deadline that had expired by then.
-pub fn restore_deadlines(
+pub(crate) fn restore_deadlines(
     store: &mut Store,
     records: &[Vec<u8>],
     ages_while_closed: bool,

@@ -15,7 +15,7 @@ use state::lease::{ClockReading, ExactDeadline, Lessor};
 
 use super::clock::{for_each_deadline, micros};
 use super::wall_times::{SystemClocks, WallTimes};
-use crate::member::Options;
+use crate::member::Settings;
 
 /// A scan of this many leases costs about as much as the lookup of one.
 const LEASES_PER_LOOKUP: u64 = 4;
@@ -42,7 +42,7 @@ pub(super) struct StoredDeadlines {
 }
 
 impl StoredClock {
-    pub(super) fn new(lessor: &Arc<Lessor>, options: &Options) -> StoredClock {
+    pub(super) fn new(lessor: &Arc<Lessor>, options: &Settings) -> StoredClock {
         StoredClock {
             lessor: Arc::clone(lessor),
             system: SystemClocks::of(options),

@@ -24,8 +24,8 @@ use std::time::Duration;
 use state::lease::ClockReading;
 
 use super::clock::micros;
-use crate::member::Options;
-use crate::member::options::SystemClock;
+use crate::member::Settings;
+use crate::options::SystemClock;
 
 /// Closer times are of the same setting.
 pub(super) const TOLERANCE_MICROS: u64 = 1_000_000;
@@ -34,7 +34,7 @@ const MAX_WALL_TIMES: usize = 8;
 /// The year 2026. A clock that shows an earlier time is behind, as on a device without a battery.
 const EARLIEST_MICROS: i64 = 1_767_225_600_000_000;
 
-/// The clocks of the [`Options`] that continue while the store is closed.
+/// The clocks of the [`Settings`] that continue while the store is closed.
 #[derive(Clone)]
 pub(super) struct SystemClocks {
     pub(super) wall: SystemClock,
@@ -43,7 +43,7 @@ pub(super) struct SystemClocks {
 }
 
 impl SystemClocks {
-    pub(super) fn of(options: &Options) -> SystemClocks {
+    pub(super) fn of(options: &Settings) -> SystemClocks {
         SystemClocks {
             wall: Arc::clone(&options.wall_clock),
             boot: Arc::clone(&options.boot_clock),

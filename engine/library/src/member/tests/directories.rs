@@ -30,9 +30,9 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Returns the error, and checks that nothing below `root` has changed.
 #[track_caller]
-fn rejected(root: &Path, options: Options) -> Error {
+fn rejected(root: &Path, options: Settings) -> Error {
     let before = contents(root);
-    let error = try_open(root, options).unwrap_err();
+    let error = try_open(root, options).err().unwrap();
     let after = contents(root);
     assert!(after == before, "{error}: {:?} became {:?}", before.keys(), after.keys());
     error
@@ -94,7 +94,10 @@ fn a_new_directory_has_the_default_member_of_the_server() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(&dir.path().join("new"));
     // The ids that etcd has with default flags.
-    assert_eq!(member.identity(), Identity { cluster_id: 0xcdf818194e3a8c32, member_id: 0x8e9e05c52164694d });
+    assert_eq!(
+        identity(&dir.path().join("new")),
+        Identity { cluster_id: 0xcdf818194e3a8c32, member_id: 0x8e9e05c52164694d }
+    );
     let [own] = &Membership::load(member.reader().view().contents()).unwrap().members[..] else {
         panic!("one member")
     };
@@ -162,7 +165,7 @@ fn a_member_with_peers_is_rejected_wherever_they_are_stored() {
             }
             let error = match place {
                 // Only opening the log finds the change, and that may preallocate a segment.
-                "log" => try_open(dir.path(), options()).unwrap_err(),
+                "log" => try_open(dir.path(), options()).err().unwrap(),
                 "log and peers file" => (peers_file(dir.path()), rejected(dir.path(), options())).1,
                 _ => rejected(dir.path(), options()),
             };
@@ -233,7 +236,7 @@ fn unfinished_and_foreign_directories_are_rejected() {
 #[test]
 fn a_separate_log_must_be_named() {
     let dir = tempfile::tempdir().unwrap();
-    let with_log = |name: &str| Options { wal_dir: Some(dir.path().join(name)), ..options() };
+    let with_log = |name: &str| Settings { wal_dir: Some(dir.path().join(name)), ..options() };
     put(&try_open(dir.path(), with_log("log")).unwrap(), "key", b"value").unwrap();
     assert_unusable(rejected(dir.path(), options()), "member/db", "member/wal holds no log");
     fs::create_dir(dir.path().join("empty")).unwrap();
@@ -258,12 +261,8 @@ fn corruption_is_reported_with_its_file() {
 #[test]
 fn invalid_options_create_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let changes: [fn(&mut Options); 4] = [
-        |options| options.max_request_bytes = 0,
-        |options| options.max_request_bytes = usize::MAX,
-        |options| options.wal.segment_bytes += 1,
-        |options| options.tick = Duration::ZERO,
-    ];
+    let changes: [fn(&mut Settings); 2] =
+        [|options| options.wal.segment_bytes += 1, |options| options.tick = Duration::ZERO];
     for change in changes {
         let mut options = options();
         change(&mut options);
@@ -274,7 +273,7 @@ fn invalid_options_create_nothing() {
 #[test]
 fn the_quota_alarm_of_a_server_is_disarmed_and_its_corruption_alarm_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let raise = |member: &LocalMember, alarm: AlarmType| {
+    let raise = |member: &Member, alarm: AlarmType| {
         let request =
             AlarmRequest { action: AlarmAction::Activate as i32, member_id: 7, alarm: alarm as i32 };
         member.proposals.propose(EncodedRequest::new(Operation::Alarm, &request.encode_to_vec())).unwrap();
@@ -287,6 +286,6 @@ fn the_quota_alarm_of_a_server_is_disarmed_and_its_corruption_alarm_is_reported(
     put(&member, "key", b"").unwrap();
     raise(&member, AlarmType::Corrupt);
     drop(member);
-    let error = try_open(dir.path(), options()).unwrap_err();
+    let error = try_open(dir.path(), options()).err().unwrap();
     assert!(matches!(error, Error::Corrupt { .. }) && error.to_string().contains("alarm CORRUPT"), "{error}");
 }

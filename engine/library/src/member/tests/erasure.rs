@@ -25,9 +25,9 @@ fn find_marks(dir: &Path) -> [bool; 2] {
 }
 
 /// Marks are overwritten, deleted, and end with their lease. No checkpoint has the compaction.
-fn compact_marks(dir: &Path) -> LocalMember {
-    let member = try_open(dir, Options { auto_defragment: false, ..options() }).unwrap();
-    let (lease, _) = member.grant_lease(3600).unwrap();
+fn compact_marks(dir: &Path) -> Member {
+    let member = try_open(dir, Settings { auto_defragment: false, ..options() }).unwrap();
+    let (lease, _) = member.leases.grant(3600).unwrap();
     for number in 0..30 {
         let value = [MARK.as_bytes(), &incompressible(3000), MARK.as_bytes()].concat();
         put(&member, &format!("kept/{number}"), &value).unwrap();
@@ -38,7 +38,7 @@ fn compact_marks(dir: &Path) -> LocalMember {
     let deletion =
         DeleteRangeRequest { key: "deleted/".into(), range_end: "deleted0".into(), prev_kv: false };
     member.propose(Request::DeleteRange(&deletion.encode_to_vec())).unwrap();
-    member.revoke_lease(lease).unwrap();
+    member.leases.revoke(lease).unwrap();
     put(&member, "kept/0", MARK.as_bytes()).unwrap();
     let revision = (0..30).map(|number| put(&member, &format!("kept/{number}"), b"new").unwrap()).last();
     member.compact(revision.unwrap()).unwrap();
@@ -77,7 +77,7 @@ fn a_killed_member_is_erased_with_the_deletions_that_only_its_log_has() {
 #[test]
 fn unsynced_writes_are_stored_before_the_log_is_erased() {
     let dir = tempfile::tempdir().unwrap();
-    let unsynced = Options { syncs_writes: false, tick: Duration::from_secs(3600), ..options() };
+    let unsynced = Settings { syncs_writes: false, tick: Duration::from_secs(3600), ..options() };
     let member = try_open(dir.path(), unsynced).unwrap();
     put(&member, "key", b"value").unwrap();
     kill(member);
@@ -92,7 +92,7 @@ fn unsynced_writes_are_stored_before_the_log_is_erased() {
 fn the_log_of_another_member_is_not_erased() {
     let dir = tempfile::tempdir().unwrap();
     let member = compact_marks(dir.path());
-    let entries::Identity { cluster_id, member_id } = member.identity();
+    let entries::Identity { cluster_id, member_id } = identity(dir.path());
     kill(member);
     for (own_id, is_erased) in [(member_id + 1, false), (member_id, true)] {
         let peers = format!(r#"{{"cluster_id":{cluster_id},"member_id":{own_id},"members":[]}}"#);

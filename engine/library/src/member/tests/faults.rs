@@ -13,7 +13,7 @@ use super::*;
 const VALUE_BYTES: usize = 1 << 20;
 
 /// A member whose memory is full at 32 MiB, and its database file.
-fn with_failing_database(dir: &Path, mut options: Options) -> (LocalMember, Arc<FailingFile>) {
+fn with_failing_database(dir: &Path, mut options: Settings) -> (Member, Arc<FailingFile>) {
     let file = Arc::new(FailingFile::open(&dir.join("db")));
     options.database = Some(file.clone());
     options.checkpoints.dirty_bytes = 1 << 20;
@@ -34,7 +34,7 @@ fn writers_wait_while_too_many_extents_are_in_memory() {
             scope.spawn(|| (0..48).for_each(|_| _ = put(&member, "key", &vec![1; VALUE_BYTES]).unwrap()));
         wait_until("memory is full", || !member.shared.has_memory(SpaceEffect::Needs));
         // The revocation of a lease that does not exist still goes through the log.
-        (0..20).for_each(|_| assert!(matches!(member.revoke_lease(1), Err(Error::LeaseNotFound))));
+        (0..20).for_each(|_| assert!(matches!(member.leases.revoke(1), Err(Error::LeaseNotFound))));
         let (revision, has_finished) = (member.reader().view().revision(), writer.is_finished());
         release.send(()).unwrap();
         // Extents may take three quarters of the memory for changes.
@@ -69,7 +69,7 @@ fn a_full_log_disk_is_an_error_until_there_is_space() {
         Operation::Grow if hook.load(Ordering::SeqCst) => Err(io::ErrorKind::StorageFull.into()),
         _ => Ok(()),
     });
-    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    let mut options = Settings { wal_io: Arc::new(io), ..options() };
     // No checkpoint becomes due, so no segment is recycled.
     drop(manual_clock(&mut options));
     let member = try_open(dir.path(), options).unwrap();
@@ -96,7 +96,7 @@ fn deletions_continue_while_the_log_cannot_grow() {
     (0..KEYS).for_each(|key| _ = put(&member, &name(key), b"v").unwrap());
     member.close().unwrap();
     drop(member);
-    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    let mut options = Settings { wal_io: Arc::new(io), ..options() };
     // No checkpoint becomes due.
     drop(manual_clock(&mut options));
     is_full.store(true, Ordering::SeqCst);
@@ -130,7 +130,7 @@ fn a_log_write_that_finds_the_disk_full_removes_the_spares() {
         }
         Ok(())
     });
-    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    let mut options = Settings { wal_io: Arc::new(io), ..options() };
     drop(manual_clock(&mut options));
     let member = try_open(dir.path(), options).unwrap();
     (0..20).for_each(|_| _ = put(&member, "key", &incompressible(100_000)).unwrap());
@@ -156,8 +156,7 @@ fn verifications_expire_in_a_member_that_is_only_read() {
     put(&member, "key", VALUE).unwrap();
     member.close().unwrap();
     drop(member);
-    let member =
-        try_open(dir.path(), Options { mode: crate::member::OpenMode::ReadOnly, ..options }).unwrap();
+    let member = try_open(dir.path(), Settings { is_read_only: true, ..options }).unwrap();
     // Unlike `get`, this relies on earlier verifications.
     let read = || member.reader().view().get_key_value(b"key", 0).map(|found| found.unwrap().value.to_vec());
     assert_eq!(read().unwrap(), VALUE);
@@ -175,7 +174,6 @@ fn verifications_expire_in_a_member_that_is_only_read() {
 fn a_failed_write_reaches_every_waiting_and_later_call() {
     let dir = tempfile::tempdir().unwrap();
     let gate = Arc::<Gate>::default();
-    let sink = Arc::<RecordingSink>::default();
     let hook = Arc::clone(&gate);
     let io = Hooked::new(move |operation| {
         if operation != Operation::WriteDurable {
@@ -185,8 +183,9 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
         if hook.arrived.load(Ordering::SeqCst) > 0 { Err(io::Error::from_raw_os_error(5)) } else { Ok(()) }
     });
     // Without a tick, the log is not sealed.
-    let options_with_io = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
-    let member = LocalMember::open(dir.path(), options_with_io, sink.clone()).unwrap();
+    let options_with_io = Settings { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    let member = try_open(dir.path(), options_with_io).unwrap();
+    let mut watcher = watch(&member);
     put(&member, "key", b"acknowledged").unwrap();
     gate.set_closed(true);
     let mut results: Vec<_> = thread::scope(|scope| {
@@ -210,16 +209,13 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
         member.check(),
         member.close(),
     ]);
-    let ends = sink.ends.lock().unwrap();
-    assert!(matches!(&ends[..], [text] if text.contains(".wal") && text.contains("os error 5")), "{ends:?}");
+    let end = watcher.try_recv().unwrap_err().to_string();
+    assert!(end.contains(".wal") && end.contains("os error 5"), "{end}");
     assert_eq!(results.len(), 10);
     for result in results {
-        assert!(
-            matches!(&result, Err(error @ Error::Io { .. }) if error.to_string() == ends[0]),
-            "{result:?}"
-        );
+        assert!(matches!(&result, Err(error @ Error::Io { .. }) if error.to_string() == end), "{result:?}");
     }
-    drop(member);
+    drop((member, watcher));
     assert_eq!(get(&open(dir.path()), "key").unwrap(), b"acknowledged");
 }
 
@@ -254,19 +250,11 @@ fn a_writer_that_finds_the_database_stopped_reports_the_failure_of_the_checkpoin
 
 #[test]
 fn a_panic_on_the_thread_of_a_writer_poisons_the_member() {
-    struct PanicsOn(thread::ThreadId);
-
-    impl ChangeSink for PanicsOn {
-        fn publish(&self, _changes: &mut Vec<engine::Change>) {
-            assert_ne!(thread::current().id(), self.0, "planted");
-        }
-
-        fn ended(&self, _error: &Error) {}
-    }
-
     let dir = tempfile::tempdir().unwrap();
-    let member =
-        LocalMember::open(dir.path(), options(), Arc::new(PanicsOn(thread::current().id()))).unwrap();
+    let writer = thread::current().id();
+    let mut panicking = options();
+    panicking.observer = Some(Arc::new(move |_| assert_ne!(thread::current().id(), writer, "planted")));
+    let member = try_open(dir.path(), panicking).unwrap();
     wait_until("a put panics", || {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| put(&member, "key", b""))).is_err()
     });
@@ -280,7 +268,7 @@ fn a_panic_on_the_thread_of_a_writer_poisons_the_member() {
 fn an_option_lowers_the_limit_of_memory() {
     const LIMIT: usize = 4 << 20;
     let dir = tempfile::tempdir().unwrap();
-    let options = Options { max_changed_bytes: Some(LIMIT), polls: false, tick: 10 * TIMEOUT, ..options() };
+    let options = Settings { max_changed_bytes: Some(LIMIT), polls: false, tick: 10 * TIMEOUT, ..options() };
     let (member, file) = with_failing_database(dir.path(), options);
     let (release, released) = channel();
     *file.sync_gate.lock().unwrap() = Some(released);

@@ -13,9 +13,9 @@ const OLD_BYTES: usize = 12 << 20;
 type Values = fn(usize) -> Vec<u8>;
 
 /// A member whose file can never grow again after `prepare`.
-fn on_full_disk(dir: &Path, compresses: bool, prepare: impl FnOnce(&LocalMember)) -> (LocalMember, Options) {
+fn on_full_disk(dir: &Path, compresses: bool, prepare: impl FnOnce(&Member)) -> (Member, Settings) {
     let file = Arc::new(FailingFile::open(&dir.join("db")));
-    let mut options = Options { database: Some(file.clone()), auto_defragment: false, ..options() };
+    let mut options = Settings { database: Some(file.clone()), auto_defragment: false, ..options() };
     options.wal.segment_bytes = 8 << 20;
     options.compression = options.compression.enabled(compresses);
     let member = try_open(&dir.join("data"), options.clone()).unwrap();
@@ -25,7 +25,7 @@ fn on_full_disk(dir: &Path, compresses: bool, prepare: impl FnOnce(&LocalMember)
     (member, options)
 }
 
-fn put_keys(member: &LocalMember, prefix: &str, values: Values, value_bytes: usize) {
+fn put_keys(member: &Member, prefix: &str, values: Values, value_bytes: usize) {
     for key in 0..OLD_BYTES / value_bytes {
         put(member, &format!("{prefix}/{key}"), &values(value_bytes)).unwrap();
     }
@@ -33,7 +33,7 @@ fn put_keys(member: &LocalMember, prefix: &str, values: Values, value_bytes: usi
 }
 
 /// Returns the number of puts that were accepted.
-fn put_until_rejected(member: &LocalMember, values: Values, value_bytes: usize) -> usize {
+fn put_until_rejected(member: &Member, values: Values, value_bytes: usize) -> usize {
     for key in 0..2 * OLD_BYTES / value_bytes {
         match put(member, &format!("new/{key}"), &values(value_bytes)) {
             Ok(_) => {}
@@ -50,11 +50,11 @@ fn range(key: &str, range_end: &str) -> DeleteRangeRequest {
     DeleteRangeRequest { key: key.to_owned().into(), range_end: range_end.to_owned().into(), prev_kv: false }
 }
 
-fn delete_and_compact(member: &LocalMember, request: &DeleteRangeRequest) -> Result<(), Error> {
+fn delete_and_compact(member: &Member, request: &DeleteRangeRequest) -> Result<(), Error> {
     member.compact(member.propose(Request::DeleteRange(&request.encode_to_vec()))?.revision())
 }
 
-fn assert_has_room_again(member: &LocalMember, accepted: usize) {
+fn assert_has_room_again(member: &Member, accepted: usize) {
     delete_and_compact(member, &range("old/", "old0")).unwrap();
     for key in 0..4 {
         wait_until("a put succeeds", || {
@@ -82,7 +82,7 @@ fn deletions_and_compactions_do_not_wait_for_a_checkpoint_that_cannot_be_written
     let disk = harness::fake_disk::Disk::default();
     let dir = harness::test_support::memory_dir();
     let database = Arc::new(disk.database());
-    let options = Options { database: Some(database), max_changed_bytes: Some(128 << 10), ..options() };
+    let options = Settings { database: Some(database), max_changed_bytes: Some(128 << 10), ..options() };
     let member = try_open(dir.path(), options).unwrap();
     disk.set_hook(|op| {
         matches!(op, harness::fake_disk::Op::Write { .. }).then_some(harness::fake_disk::Fault::Enospc)
@@ -118,7 +118,7 @@ fn the_parts_of_a_deletion_need_not_wait_for_their_compactions() {
 
 /// Follows the advice of the rejections, and returns the number of parts. The deletions of these keys take as much
 /// space as the keys, and so twice the reserve. The first names are much shorter than the others.
-fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
+fn delete_in_parts(after_each: impl Fn(&Member)) -> usize {
     const KEYS: usize = 10_000;
     let name = |key: usize| format!("old/{key:05}/{}", "n".repeat(if key < 100 { 0 } else { 190 }));
     let dir = tempfile::tempdir().unwrap();

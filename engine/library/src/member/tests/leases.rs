@@ -7,13 +7,13 @@ use state::lease::{CLOCK_KEY, provisional_lease};
 use super::*;
 use crate::member::request::EncodedRequest;
 
-fn open_with_clock(dir: &Path) -> (LocalMember, impl Fn(u64) + use<>) {
+fn open_with_clock(dir: &Path) -> (Member, impl Fn(u64) + use<>) {
     let mut options = options();
     let advance = manual_clock(&mut options);
     (try_open(dir, options).unwrap(), advance)
 }
 
-fn stored_remaining_ttl(member: &LocalMember, id: i64) -> i64 {
+fn stored_remaining_ttl(member: &Member, id: i64) -> i64 {
     let view = member.reader().view();
     let record = view.system_get(engine::SystemBucket::Lease, &id.to_be_bytes()).unwrap().unwrap();
     api::leasepb::Lease::decode(record).unwrap().remaining_ttl
@@ -25,21 +25,21 @@ fn only_leases_that_are_not_renewed_expire() {
     let (member, advance) = open_with_clock(dir.path());
     assert!(matches!(put_with_lease(&member, "key", b"", 1), Err(Error::LeaseNotFound)));
     let grant_with_key = |key| {
-        let (lease, _) = member.grant_lease(1).unwrap();
+        let (lease, _) = member.leases.grant(1).unwrap();
         put_with_lease(&member, key, b"", lease).unwrap();
         lease
     };
     let renewed = grant_with_key("renewed");
     let expiring = grant_with_key("expiring");
     advance(1);
-    assert_eq!(member.keep_alive(renewed).unwrap(), 2, "the minimum TTL");
+    assert_eq!(member.leases.keep_alive(renewed).unwrap(), 2, "the minimum TTL");
     assert_eq!(member.leases(), [expiring, renewed]);
     advance(1);
     wait_until("the lease expires", || get(&member, "expiring").is_none());
     assert!(get(&member, "renewed").is_some());
-    assert!(matches!(member.lease_time(expiring), Err(Error::LeaseNotFound)));
+    assert!(matches!(member.leases.time(expiring), Err(Error::LeaseNotFound)));
     advance(1);
-    assert!(matches!(member.keep_alive(renewed), Err(Error::LeaseNotFound)));
+    assert!(matches!(member.leases.keep_alive(renewed), Err(Error::LeaseNotFound)));
     assert_eq!(get(&member, "renewed"), None, "the keys go first");
 }
 
@@ -47,31 +47,31 @@ fn only_leases_that_are_not_renewed_expire() {
 fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let (member, advance) = open_with_clock(dir.path());
-    let renewed = member.grant_lease(100).unwrap().0;
-    let aging = member.grant_lease(100).unwrap().0;
+    let renewed = member.leases.grant(100).unwrap().0;
+    let aging = member.leases.grant(100).unwrap().0;
     advance(70);
     wait_until("the TTLs are stored", || {
         stored_remaining_ttl(&member, renewed) > 0 && stored_remaining_ttl(&member, aging) > 0
     });
-    member.keep_alive(renewed).unwrap();
+    member.leases.keep_alive(renewed).unwrap();
     kill(member);
     let (member, _) = open_with_clock(dir.path());
-    assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [100, 30]);
+    assert_eq!([renewed, aging].map(|id| member.leases.time(id).unwrap().remaining_seconds), [100, 30]);
 }
 
 #[test]
 fn closing_stores_the_time_of_leases() {
     let dir = tempfile::tempdir().unwrap();
     let (member, _) = open_with_clock(dir.path());
-    let renewed = member.grant_lease(5).unwrap().0;
-    let aging = member.grant_lease(5).unwrap().0;
+    let renewed = member.leases.grant(5).unwrap().0;
+    let aging = member.leases.grant(5).unwrap().0;
     put_with_lease(&member, "key", b"", aging).unwrap();
     drop(member);
     for left in [5, 3] {
         let (member, advance) = open_with_clock(dir.path());
-        assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [5, left]);
+        assert_eq!([renewed, aging].map(|id| member.leases.time(id).unwrap().remaining_seconds), [5, left]);
         advance(2);
-        member.keep_alive(renewed).unwrap();
+        member.leases.keep_alive(renewed).unwrap();
     }
     let (member, advance) = open_with_clock(dir.path());
     advance(2);
@@ -79,17 +79,17 @@ fn closing_stores_the_time_of_leases() {
     assert_eq!(member.leases(), [renewed]);
 }
 
-fn seconds_left(member: &LocalMember, id: i64) -> i64 {
-    member.lease_time(id).unwrap().remaining_seconds
+fn seconds_left(member: &Member, id: i64) -> i64 {
+    member.leases.time(id).unwrap().remaining_seconds
 }
 
-fn put_with_ttl(member: &LocalMember, key: &str, ttl_seconds: i64) {
+fn put_with_ttl(member: &Member, key: &str, ttl_seconds: i64) {
     let put = put_request(key, b"", provisional_lease(ttl_seconds)).encode_to_vec();
     member.submit_with_leases(Request::Put(&put), None).unwrap().wait().unwrap();
 }
 
 /// Returns when the store's thread has run all its tasks at least once.
-fn wait_for_tasks(member: &LocalMember) {
+fn wait_for_tasks(member: &Member) {
     let steps = member.maintenance().steps;
     wait_until("the tasks run", || member.maintenance().steps > steps + 3);
 }
@@ -98,7 +98,7 @@ fn wait_for_tasks(member: &LocalMember) {
 fn a_reading_of_the_clock_ages_the_stored_leases_across_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let (member, advance) = open_with_clock(dir.path());
-    let lease = member.grant_lease(100).unwrap().0;
+    let lease = member.leases.grant(100).unwrap().0;
     advance(10);
     wait_until("the deadline is stored", || stored_remaining_ttl(&member, lease) == 90);
     let index = member.reader().view().applied().index;
@@ -113,16 +113,16 @@ fn a_reading_of_the_clock_ages_the_stored_leases_across_a_crash() {
 fn leases_do_not_age_while_closed_after_another_program_has_written() {
     let dir = tempfile::tempdir().unwrap();
     let open_at = |wall_seconds| {
-        let mut options = Options { ages_leases_while_closed: true, ..options() };
+        let mut options = Settings { ages_leases_while_closed: true, ..options() };
         options.wall_clock = Arc::new(move || Duration::from_secs(wall_seconds));
         let _advance = manual_clock(&mut options);
         try_open(dir.path(), options).unwrap()
     };
-    let lease = open_at(1000).grant_lease(100).unwrap().0;
+    let lease = open_at(1000).leases.grant(100).unwrap().0;
     let member = open_at(1030);
     assert_eq!(seconds_left(&member, lease), 70);
     let term = member.reader().view().applied().term + 1;
-    let vote = member.identity().member_id;
+    let vote = identity(dir.path()).member_id;
     drop(member);
 
     // A server that starts writes an empty entry in a new term.
@@ -145,20 +145,20 @@ fn leases_do_not_age_while_closed_after_another_program_has_written() {
 #[test]
 fn the_attributes_that_a_server_publishes_replace_the_lease_clock_with_remaining_ttls() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = Options { ages_leases_while_closed: true, ..options() };
+    let mut options = Settings { ages_leases_while_closed: true, ..options() };
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
     let has_clock = || {
         let view = member.reader().view();
         view.system_get(engine::SystemBucket::Meta, CLOCK_KEY).unwrap().is_some()
     };
-    let lease = member.grant_lease(100).unwrap().0;
+    let lease = member.leases.grant(100).unwrap().0;
     advance(30);
-    member.grant_lease(100).unwrap();
+    member.leases.grant(100).unwrap();
     assert!(has_clock());
     assert_eq!(stored_remaining_ttl(&member, lease), 100);
 
-    let member_id = member.identity().member_id;
+    let member_id = identity(dir.path()).member_id;
     let body = ClusterMemberAttrSetRequest { member_id, member_attributes: None }.encode_to_vec();
     member.proposals.propose(EncodedRequest::new(Operation::ClusterMemberAttrSet, &body)).unwrap();
     assert!(!has_clock());
@@ -170,7 +170,7 @@ fn no_put_tick_or_checkpoint_visits_all_leases() {
     const LEASES: u64 = 3000;
     const FEW: u64 = 60;
     let dir = harness::test_support::memory_dir();
-    let mut options = Options { syncs_writes: false, ..options() };
+    let mut options = Settings { syncs_writes: false, ..options() };
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
     let lessor = &member.leases.lessor;
@@ -190,7 +190,7 @@ fn no_put_tick_or_checkpoint_visits_all_leases() {
     assert!(steps_of(&add_leases) < FEW * LEASES);
     let renew_all = || {
         for lease in member.leases() {
-            member.keep_alive(lease).unwrap();
+            member.leases.keep_alive(lease).unwrap();
         }
     };
     assert!(steps_of(&renew_all) < FEW * LEASES);

@@ -7,7 +7,6 @@ use api::etcdserverpb::DeleteRangeRequest;
 use harness::fake_disk::{Hooked, Operation};
 
 use super::*;
-use crate::member::AutoCompaction;
 
 /// `None` if a checkpoint grows the file between the reads of its length and of its meta pages.
 fn durable_index(dir: &Path) -> Option<u64> {
@@ -15,7 +14,7 @@ fn durable_index(dir: &Path) -> Option<u64> {
 }
 
 /// Writes 16 MiB of history, and returns the revision.
-fn overwrite(member: &LocalMember) -> i64 {
+fn overwrite(member: &Member) -> i64 {
     (0..256).map(|_| put(member, "key", &incompressible(64 << 10)).unwrap()).last().unwrap()
 }
 
@@ -23,7 +22,7 @@ fn overwrite(member: &LocalMember) -> i64 {
 fn calls_wait_for_their_work_without_a_tick() {
     let dir = tempfile::tempdir().unwrap();
     let removed = Arc::new(AtomicUsize::new(0));
-    let mut options = Options { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
+    let mut options = Settings { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
     let observed = Arc::clone(&removed);
     options.observer =
         Some(Arc::new(move |step| _ = observed.fetch_add(step.removed_records, Ordering::SeqCst)));
@@ -47,11 +46,11 @@ fn calls_wait_for_their_work_without_a_tick() {
 
 #[test]
 fn a_call_does_not_wait_for_an_automatic_defragmentation() {
-    take_over_automatic_defragmentation(LocalMember::defragment);
-    take_over_automatic_defragmentation(LocalMember::shrink);
+    take_over_automatic_defragmentation(Member::defragment);
+    take_over_automatic_defragmentation(Member::shrink);
 }
 
-fn take_over_automatic_defragmentation(request: fn(&LocalMember) -> Result<(), Error>) {
+fn take_over_automatic_defragmentation(request: fn(&Member) -> Result<(), Error>) {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options();
     let advance = manual_clock(&mut options);
@@ -77,13 +76,15 @@ fn take_over_automatic_defragmentation(request: fn(&LocalMember) -> Result<(), E
 #[test]
 fn an_idle_member_checkpoints_and_compacts_by_itself() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = Options { auto_compaction: AutoCompaction::Revisions(3), ..options() };
+    let mut options = Settings { retention: Retention::Period(Duration::from_secs(100)), ..options() };
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
     let applied = member.reader().view().applied().index;
-    advance(300);
-    wait_until("a compaction", || member.reader().view().compact_revision() == revision - 3);
+    wait_until("a compaction", || {
+        advance(10);
+        member.reader().view().compact_revision() == revision
+    });
     advance(300);
     wait_until("a checkpoint", || durable_index(dir.path()) >= Some(applied));
 }
@@ -108,7 +109,7 @@ fn closing_releases_the_log() {
 #[test]
 fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = Options { polls: false, ..options() };
+    let mut options = Settings { polls: false, ..options() };
     options.checkpoints.spacing = Duration::ZERO;
     let member = try_open(dir.path(), options).unwrap();
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();

@@ -18,30 +18,37 @@ use api::etcdserverpb::PutRequest;
 use harness::test_support::{TIMEOUT, incompressible, wait_until};
 use prost::Message;
 
-use super::{ChangeSink, Error, LocalMember, Options, Request};
+use super::{Error, Member, Request, Settings};
+use crate::{Retention, Watcher};
 
-fn options() -> Options {
-    let mut options = Options { tick: Duration::from_millis(5), ..Options::default() };
+fn options() -> Settings {
+    let mut options = Settings {
+        tick: Duration::from_millis(5),
+        polls: true,
+        retention: Retention::All,
+        compression: Default::default(),
+        ..Settings::new()
+    };
     options.wal.segment_bytes = 256 << 10;
     options.wal.fill = wal::Fill::Allocate;
     options
 }
 
-fn try_open(dir: &Path, options: Options) -> Result<LocalMember, Error> {
-    LocalMember::open(dir, options, Arc::new(()))
+fn try_open(dir: &Path, options: Settings) -> Result<Member, Error> {
+    super::open(dir, options.validated()?)
 }
 
-fn open(dir: &Path) -> LocalMember {
+fn open(dir: &Path) -> Member {
     try_open(dir, options()).unwrap()
 }
 
 /// Stops the member without a last checkpoint.
-fn kill(member: LocalMember) {
+fn kill(member: Member) {
     member.read_failed(engine::Error::Poisoned);
 }
 
 /// The requests that wait for the next round.
-fn queued(member: &LocalMember) -> usize {
+fn queued(member: &Member) -> usize {
     member.proposals.queue().unwrap().len()
 }
 
@@ -49,21 +56,21 @@ fn put_request(key: &str, value: &[u8], lease: i64) -> PutRequest {
     PutRequest { key: key.to_owned().into(), value: value.to_vec().into(), lease, ..PutRequest::default() }
 }
 
-fn put_with_lease(member: &LocalMember, key: &str, value: &[u8], lease: i64) -> Result<i64, Error> {
+fn put_with_lease(member: &Member, key: &str, value: &[u8], lease: i64) -> Result<i64, Error> {
     Ok(member.propose(Request::Put(&put_request(key, value, lease).encode_to_vec()))?.revision())
 }
 
-fn put(member: &LocalMember, key: &str, value: &[u8]) -> Result<i64, Error> {
+fn put(member: &Member, key: &str, value: &[u8]) -> Result<i64, Error> {
     put_with_lease(member, key, value, 0)
 }
 
-fn get(member: &LocalMember, key: &str) -> Option<Vec<u8>> {
+fn get(member: &Member, key: &str) -> Option<Vec<u8>> {
     let view = member.reader().view();
     view.get(key.as_bytes(), 0).unwrap().map(|item| item.copy_value().unwrap().to_vec())
 }
 
 /// Gives `options` a clock that stands still, and returns the function that advances it by some seconds.
-fn manual_clock(options: &mut Options) -> impl Fn(u64) + use<> {
+fn manual_clock(options: &mut Settings) -> impl Fn(u64) + use<> {
     let start = Instant::now();
     let seconds = Arc::new(AtomicU64::new(0));
     let read = Arc::clone(&seconds);
@@ -74,21 +81,20 @@ fn manual_clock(options: &mut Options) -> impl Fn(u64) + use<> {
     move |step| _ = seconds.fetch_add(step, Ordering::SeqCst)
 }
 
-/// Records the size and the thread of each batch, and the end.
-#[derive(Default)]
-struct RecordingSink {
-    batches: Mutex<Vec<(usize, std::thread::ThreadId)>>,
-    ends: Mutex<Vec<String>>,
+/// It keeps the directory locked.
+fn watch(member: &Member) -> Watcher {
+    Watcher::new(&member.shared, engine::KeyRange::all(), None).unwrap()
 }
 
-impl ChangeSink for RecordingSink {
-    fn publish(&self, changes: &mut Vec<engine::Change>) {
-        self.batches.lock().unwrap().push((changes.len(), std::thread::current().id()));
-    }
+/// The revisions that a watcher can receive now.
+fn received(watcher: &mut Watcher) -> Vec<i64> {
+    std::iter::from_fn(|| watcher.try_recv().unwrap()).map(|events| events[0].revision()).collect()
+}
 
-    fn ended(&self, error: &Error) {
-        self.ends.lock().unwrap().push(error.to_string());
-    }
+/// The ids in the log.
+fn identity(dir: &Path) -> entries::Identity {
+    let (metadata, _) = wal::Wal::read_headers(&base::files::wal(dir), &options().wal_io).unwrap();
+    entries::decode_identity(&metadata.0).unwrap()
 }
 
 /// Blocks the threads that call `pass` while it is closed.

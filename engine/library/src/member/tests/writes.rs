@@ -1,5 +1,7 @@
 //! Entries, responses and the threads that write them.
 
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::thread;
 
 use api::etcdserverpb::request_op::Request::RequestPut;
@@ -90,24 +92,29 @@ fn large_writes_share_one_write_too() {
 fn assert_one_shared_write(writers: usize, value_bytes: usize) {
     let dir = tempfile::tempdir().unwrap();
     let gate = Arc::<Gate>::default();
-    let sink = Arc::<RecordingSink>::default();
     let hook = Arc::clone(&gate);
+    let reader = Arc::new(OnceLock::<engine::Reader>::new());
+    // The visible revision at each write of the log.
+    let revisions = Arc::new(Mutex::new(BTreeSet::new()));
+    let (visible, recorded) = (Arc::clone(&reader), Arc::clone(&revisions));
     let io = Hooked::new(move |operation| {
         if operation == IoOperation::WriteDurable {
+            recorded.lock().unwrap().extend(visible.get().map(|reader| reader.view().revision()));
             hook.pass();
         }
         Ok(())
     });
     // Without a tick, the log is not sealed.
-    let mut options = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
-    options.wal.segment_bytes = Options::default().wal.segment_bytes;
+    let mut options = Settings { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    options.wal.segment_bytes = Settings::new().wal.segment_bytes;
     options.compression = options.compression.enabled(false);
-    let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
+    let member = try_open(dir.path(), options).unwrap();
+    reader.get_or_init(|| member.reader().clone());
     let value = incompressible(value_bytes);
     // The segments grow to their full length.
     (0..value_bytes >> 15).for_each(|_| _ = put(&member, "key", &value).unwrap());
     let revision = member.reader().view().revision();
-    sink.batches.lock().unwrap().clear();
+    revisions.lock().unwrap().clear();
 
     gate.set_closed(true);
     thread::scope(|scope| {
@@ -118,16 +125,13 @@ fn assert_one_shared_write(writers: usize, value_bytes: usize) {
         assert_eq!(member.reader().view().revision(), revision, "nothing is visible before it is durable");
         gate.set_closed(false);
     });
-    member.close().unwrap();
-    let sizes: Vec<_> = sink.batches.lock().unwrap().iter().map(|(changes, _)| *changes).collect();
-    assert_eq!(sizes, [1, writers]);
+    assert_eq!(*revisions.lock().unwrap(), BTreeSet::from([revision, revision + 1]));
 }
 
 #[test]
 fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
     let dir = tempfile::tempdir().unwrap();
     let gate = Arc::<Gate>::default();
-    let sink = Arc::<RecordingSink>::default();
     let hook = Arc::clone(&gate);
     let mut io = Hooked::new(move |operation| {
         if operation == IoOperation::WriteDurable {
@@ -136,8 +140,9 @@ fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
         Ok(())
     });
     io.async_writes = true;
-    let options = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
-    let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
+    let options = Settings { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    let member = try_open(dir.path(), options).unwrap();
+    let mut watcher = watch(&member);
     gate.set_closed(true);
     thread::scope(|scope| {
         scope.spawn(|| put(&member, "key", b"").unwrap());
@@ -151,44 +156,44 @@ fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
         assert_eq!(puts.map(|pending| pending.wait().unwrap().unwrap().revision()), [3, 4, 5]);
     });
     member.wait_for_compaction().unwrap();
-    let sizes: Vec<_> = sink.batches.lock().unwrap().iter().map(|(changes, _)| *changes).collect();
-    assert_eq!((sizes, member.reader().view().compact_revision()), (vec![1, 3], 5));
+    assert_eq!((received(&mut watcher), member.reader().view().compact_revision()), (vec![2, 3, 4, 5], 5));
 }
 
 #[test]
 fn the_only_writer_applies_on_its_own_thread() {
     let dir = tempfile::tempdir().unwrap();
-    let sink = Arc::<RecordingSink>::default();
-    let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
+    let caller = thread::current().id();
+    let own_rounds = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&own_rounds);
+    let mut options = options();
+    options.observer = Some(Arc::new(move |_| {
+        counted.fetch_add(u64::from(thread::current().id() == caller), Ordering::SeqCst);
+    }));
+    let member = try_open(dir.path(), options).unwrap();
     for bytes in [10, 20_000] {
         // The thread of the tasks takes over if it happens to be awake.
         wait_until("the caller publishes its put", || {
             put(&member, "key", &vec![0; bytes]).unwrap();
-            sink.batches.lock().unwrap().last().unwrap().1 == thread::current().id()
+            own_rounds.swap(0, Ordering::SeqCst) > 0
         });
     }
 }
 
 #[test]
-fn a_request_may_exceed_a_segment_but_not_the_limit() {
+fn a_request_may_exceed_a_segment() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
-    let limit = options().max_request_bytes;
-    let error = put(&member, "key", &vec![1; limit]).unwrap_err();
-    assert!(
-        matches!(error, Error::TooLarge { bytes, limit: told } if bytes > limit && told == limit),
-        "{error}"
-    );
-    (2..5).for_each(|byte| _ = put(&member, "key", &vec![byte; limit - 100]).unwrap());
+    const BYTES: usize = 1536 << 10;
+    (2..5).for_each(|byte| _ = put(&member, "key", &vec![byte; BYTES]).unwrap());
     kill(member);
-    assert!(get(&open(dir.path()), "key") == Some(vec![4; limit - 100]));
+    assert!(get(&open(dir.path()), "key") == Some(vec![4; BYTES]));
 }
 
 #[test]
 fn close_completes_or_rejects_every_writer() {
     let dir = tempfile::tempdir().unwrap();
-    let sink = Arc::<RecordingSink>::default();
-    let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
+    let member = try_open(dir.path(), options()).unwrap();
+    let mut watcher = watch(&member);
     let acknowledged = AtomicU64::new(0);
     thread::scope(|scope| {
         for _ in 0..4 {
@@ -202,8 +207,8 @@ fn close_completes_or_rejects_every_writer() {
         member.close().unwrap();
     });
     member.close().unwrap();
-    assert_eq!(*sink.ends.lock().unwrap(), [Error::Closed.to_string()]);
-    drop(member);
+    assert_eq!(std::iter::repeat_with(|| watcher.try_recv()).find_map(Result::err), Some(Error::Closed));
+    drop((member, watcher));
     assert_eq!(open(dir.path()).reader().view().revision() as u64, 1 + acknowledged.into_inner());
 }
 

@@ -28,7 +28,7 @@ impl Batch {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn keyspace<'b>(&'b mut self, keyspace: &'b Keyspace) -> BatchKeyspace<'b> {
-        self.add_store(&keyspace.store.shared.dir, keyspace.name());
+        self.add_store(keyspace.store.path(), keyspace.name());
         BatchKeyspace { batch: self, keyspace }
     }
 }

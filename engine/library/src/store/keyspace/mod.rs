@@ -12,7 +12,7 @@ use bytes::Bytes;
 use engine::End;
 
 use super::Store;
-use crate::member::LocalMember;
+use crate::member::MemberState;
 use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher};
 pub use batch::BatchKeyspace;
 pub use transaction::TransactionKeyspace;
@@ -57,14 +57,14 @@ impl Store {
                 format!("the name of a keyspace must not be empty or contain {SEPARATOR}, but is {name:?}");
             return Err(Error::InvalidArgument { reason });
         }
-        self.shared.member.check()?;
+        self.member.check()?;
         Ok(Keyspace { store: self.clone(), prefix: format!("{name}{SEPARATOR}") })
     }
 
     /// The names of the keyspaces that have keys, in order. It takes one lookup for each keyspace, and a step for each key
     /// without a `/`.
     pub fn keyspaces(&self) -> Result<Vec<String>> {
-        names(&self.view()?).map_err(|error| self.shared.member.read_failed(error))
+        names(&self.view()?).map_err(|error| self.member.read_failed(error))
     }
 }
 
@@ -207,15 +207,15 @@ impl Keyspace {
 
     /// Fails unless the keyspace belongs to this store.
     pub(super) fn check_store(&self, store: &Store) -> Result<()> {
-        self.prefix_bytes_in(&store.shared.member).map(drop)
+        self.prefix_bytes_in(&store.member.shared).map(drop)
     }
 
     /// The length of the prefix. Fails unless the keyspace belongs to the store of this member.
-    fn prefix_bytes_in(&self, member: &Arc<LocalMember>) -> Result<usize> {
-        if !Arc::ptr_eq(member, &self.store.shared.member) {
+    fn prefix_bytes_in(&self, member: &Arc<MemberState>) -> Result<usize> {
+        if !Arc::ptr_eq(member, &self.store.member.shared) {
             return Err(Error::WrongStore {
                 keyspace: self.name().into(),
-                path: self.store.shared.dir.clone(),
+                path: self.store.path().to_owned(),
             });
         }
         Ok(self.prefix.len())

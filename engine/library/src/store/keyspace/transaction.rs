@@ -127,6 +127,6 @@ impl TransactionKeyspace<'_> {
     }
 
     fn prefix_bytes(&self) -> Result<usize> {
-        self.keyspace.prefix_bytes_in(&self.txn.store().shared.member)
+        self.keyspace.prefix_bytes_in(&self.txn.store().member.shared)
     }
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
-use crate::member;
 use crate::request::check_size;
 use crate::type_record::TypeRecords;
 use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision};
@@ -60,12 +59,6 @@ pub struct Loader {
     pub(super) records: TypeRecords,
     /// The buffer has outgrown a batch, and will be written in key order.
     is_sorting: bool,
-}
-
-/// Writes wait at half of the memory limit, but a batch that has begun is applied whole. It gets a further quarter.
-pub(super) fn batch_memory_bytes(options: &member::Options) -> usize {
-    let writes_wait_at = options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX));
-    writes_wait_at / 2
 }
 
 /// # Bulk loads
@@ -140,7 +133,7 @@ impl Loader {
 
     /// A watcher holds a whole revision in memory, so a sorted one has no more puts than a batch may have.
     fn has_room_to_sort(&self, key: &[u8], value: &[u8]) -> bool {
-        let max_bytes = self.store.shared.load_bytes.min(MAX_SORTED_BYTES);
+        let max_bytes = self.store.member.load_bytes.min(MAX_SORTED_BYTES);
         self.buffer.memory_bytes_with(key, value) <= max_bytes && self.buffer.len() < MAX_BATCH_OPERATIONS
     }
 
@@ -154,9 +147,9 @@ impl Loader {
         }
 
         let index_bytes = index_bytes_between(self.store.newest()?.contents(), lowest, highest);
-        let index_bytes = index_bytes.map_err(|error| self.store.shared.member.read_failed(error))?;
+        let index_bytes = index_bytes.map_err(|error| self.store.member.read_failed(error))?;
         // A checkpoint is due at half of `load_bytes`.
-        Ok(index_bytes > self.store.shared.load_bytes as u64 / 2)
+        Ok(index_bytes > self.store.member.load_bytes as u64 / 2)
     }
 
     /// Writes the whole buffer, or nothing.
@@ -165,7 +158,7 @@ impl Loader {
         let puts = self.buffer.in_key_order();
 
         let in_flight = self.store.begin_write(Phase::Direct)?;
-        let writer = self.store.shared.member.begin_exclusive()?;
+        let writer = self.store.member.begin_exclusive()?;
         if !self.records.is_empty() && !self.store.has_records(&self.records)? {
             // Only a batch adds the record of a table's types.
             drop((puts, writer, in_flight));
@@ -214,5 +207,5 @@ fn write_in_order<'a>(
 fn fits_into_batch(store: &Store, bytes: usize, puts: usize) -> bool {
     let cost = WriteCost::of_single_keys(puts as u64, bytes as u64);
     let memory_bytes = cost.memory_bytes as usize + REQUEST_COPIES * bytes;
-    bytes <= BATCH_BYTES && memory_bytes <= store.shared.load_bytes
+    bytes <= BATCH_BYTES && memory_bytes <= store.member.load_bytes
 }

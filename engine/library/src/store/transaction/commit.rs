@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// Orders the writes of a store.
-pub(in crate::store) struct Sequencer {
+pub(crate) struct Sequencer {
     pub(super) phases: Phases,
     turns: Turns<Pending>,
     pub(super) owner: OwningThread,
@@ -49,7 +49,7 @@ struct Submitted<'s> {
 }
 
 impl Sequencer {
-    pub(in crate::store) fn new(buffer_bytes: usize, deadlock_timeout: Duration) -> Sequencer {
+    pub(crate) fn new(buffer_bytes: usize, deadlock_timeout: Duration) -> Sequencer {
         Sequencer {
             phases: Phases::default(),
             turns: Turns::default(),
@@ -69,14 +69,14 @@ impl Store {
     /// end of a lease.
     pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
         self.check_may_write()?;
-        Ok(self.shared.sequencer.phases.enter(phase))
+        Ok(self.member.sequencer.phases.enter(phase))
     }
 
     pub(super) fn check_may_write(&self) -> Result<()> {
         // In the child of a `fork`, the locks may be held forever.
-        self.shared.member.check()?;
+        self.member.check()?;
         // In a second attempt this write would wait for itself. It fails in the first too, so that a test finds it.
-        if self.shared.sequencer.is_in_closure() {
+        if self.member.sequencer.is_in_closure() {
             let reason =
                 "the closure of a transaction must write through its argument, not through the store";
             return Err(Error::InvalidArgument { reason: reason.into() });
@@ -85,7 +85,7 @@ impl Store {
     }
 
     fn begin_for_closure(&self) -> Result<Transaction> {
-        let sequencer = &self.shared.sequencer;
+        let sequencer = &self.member.sequencer;
         if sequencer.is_in_closure() {
             // It cannot commit, and must not wait for the outer closure to become exclusive.
             return self.begin();
@@ -110,7 +110,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
 
     let store = txn.store.clone();
     let in_flight = store.begin_write(Phase::Transactions)?;
-    let mut turn = store.shared.sequencer.turns.take();
+    let mut turn = store.member.sequencer.turns.take();
     let submitted = try_submit(&store, txn, &mut turn)?;
     // The turn ends before the wait for the disk, so that the next commits share the sync.
     drop(turn);
@@ -207,7 +207,7 @@ fn run_optimistically<T, E: From<Error>>(
     let mut is_repeated = false;
     loop {
         let in_flight = store.begin_write(Phase::Transactions)?;
-        let mut turn = store.shared.sequencer.turns.take();
+        let mut turn = store.member.sequencer.turns.take();
 
         let mut attempt = None;
         if let Some((txn, value)) = first_attempt.take() {
@@ -290,7 +290,7 @@ fn call<T, E: From<Error>>(
     txn: &mut Transaction,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<T, E> {
-    IN_CLOSURE.with(|running| running.borrow_mut().push(&raw const txn.store.shared.sequencer));
+    IN_CLOSURE.with(|running| running.borrow_mut().push(&raw const txn.store.member.sequencer));
     let _running = InClosure;
     let value = body(txn)?;
     drop(txn.checked_state()?);
@@ -347,7 +347,7 @@ fn try_submit<'s>(
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
     let request = request.if_counts(counts);
-    let queued = match request.submit(&store.shared.member) {
+    let queued = match request.submit(&store.member) {
         // The rejected writes may follow from a state that will never exist.
         Err(_) if is_of_this_turn && has_read_values => return Ok(None),
         queued => Some(queued?),

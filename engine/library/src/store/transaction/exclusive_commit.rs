@@ -68,7 +68,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     })?;
     // These may compact, which would wait for the transaction.
     if applied.has_deletion {
-        store.shared.compactor.after_deletion(&store.shared.member, revision);
+        store.member.compactor.after_deletion(&store.member, revision);
     }
     store.after_write(revision, applied.bytes);
     Ok(revision)

@@ -67,7 +67,7 @@ impl Store {
     /// It hides exactly the keys that the commit treats as expired.
     fn exclusive_view(&self, ownership: &Ownership) -> Result<View> {
         let expired = ownership.writer.expired().clone();
-        Ok(View::current(self.newest()?, Arc::clone(&self.shared.member), expired))
+        Ok(View::current(self.newest()?, Arc::clone(&self.member.shared), expired))
     }
 }
 
@@ -96,7 +96,7 @@ impl Transaction {
     }
 
     pub(super) fn buffer_bytes(&self) -> usize {
-        self.store.shared.sequencer.buffer_bytes
+        self.store.member.sequencer.buffer_bytes
     }
 
     /// Fails with [`Error::Conflict`] if what the transaction has read is no longer current.

@@ -59,7 +59,7 @@ use super::Store;
 use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 use ascending::AscendingPuts;
-pub(super) use commit::Sequencer;
+pub(crate) use commit::Sequencer;
 use cursor::Cursors;
 pub use iter::TransactionIter;
 pub use keys::TransactionKeys;
@@ -333,7 +333,7 @@ impl Transaction {
     }
 
     fn read_failed(&self, error: engine::Error) -> Error {
-        self.store.shared.member.read_failed(error)
+        self.store.member.read_failed(error)
     }
 
     /// The value of a key after the pending writes. The outer `None` means that they do not change the key.
@@ -344,7 +344,7 @@ impl Transaction {
 
     /// Fails if the store is unusable, or if a write has failed.
     fn checked_state(&self) -> Result<MutexGuard<'_, State>> {
-        self.store.shared.member.check()?;
+        self.store.member.check()?;
         let mut state = self.state();
         if let Mode::Exclusive(ownership) = &mut state.mode {
             ownership.guard.move_to_this_thread();

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, Scope};
 
-use graven::member::{Check, Request};
+use graven::{Check, Request};
 use graven::{Error, LeaseId, Result, Store, Transaction};
 use harness::test_support::wait_until;
 use rand::RngExt as _;

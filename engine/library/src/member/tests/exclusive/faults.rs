@@ -14,7 +14,7 @@ const NEW_KEYS: u64 = 150;
 const PAGE_BYTES: usize = 4096;
 
 /// A member whose old keys are partly in the database and partly only in the log.
-fn with_old_keys(disk: &Disk, dir: &Path) -> LocalMember {
+fn with_old_keys(disk: &Disk, dir: &Path) -> Member {
     let member = open_with_memory(disk, dir, MEMORY_BYTES_FOR_EXTENTS);
     for key in 0..OLD_KEYS {
         put(&member, &format!("old/{key}"), &incompressible(500)).unwrap();
@@ -25,7 +25,7 @@ fn with_old_keys(disk: &Disk, dir: &Path) -> LocalMember {
     member
 }
 
-fn replace_old_keys(member: &LocalMember) -> Result<i64, Error> {
+fn replace_old_keys(member: &Member) -> Result<i64, Error> {
     let mut transaction = member.begin_exclusive()?;
     transaction.delete_range(&KeyRange::prefix(b"old/"))?;
     put_many(&mut transaction, "new", 100)?;
@@ -184,7 +184,7 @@ fn fill_the_disk(memory_bytes: usize) {
 }
 
 /// Flips a bit in the newest meta page, and opens the disk.
-fn open_with_corrupt_meta_page(disk: &Disk, dir: &Path) -> Result<LocalMember, Error> {
+fn open_with_corrupt_meta_page(disk: &Disk, dir: &Path) -> Result<Member, Error> {
     let generation = engine::check(&disk.database()).unwrap().generation;
     let mut image = disk.image();
     image.file_mut(DATABASE)[generation as usize % 2 * PAGE_BYTES + 100] ^= 1;

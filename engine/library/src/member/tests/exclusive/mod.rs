@@ -23,8 +23,8 @@ const MEMORY_BYTES_FOR_EXTENTS: usize = 384 << 10;
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
 /// The clock stands still, so no checkpoint becomes due and no lease expires.
-fn options_on(disk: &Disk) -> Options {
-    let mut options = Options {
+fn options_on(disk: &Disk) -> Settings {
+    let mut options = Settings {
         wal_io: Arc::new(disk.clone()),
         database: Some(Arc::new(disk.database())),
         max_changed_bytes: Some(MEMORY_BYTES),
@@ -35,12 +35,12 @@ fn options_on(disk: &Disk) -> Options {
     options
 }
 
-fn open_on(disk: &Disk, dir: &Path) -> LocalMember {
+fn open_on(disk: &Disk, dir: &Path) -> Member {
     try_open(dir, options_on(disk)).unwrap()
 }
 
-fn open_with_memory(disk: &Disk, dir: &Path, memory_bytes: usize) -> LocalMember {
-    try_open(dir, Options { max_changed_bytes: Some(memory_bytes), ..options_on(disk) }).unwrap()
+fn open_with_memory(disk: &Disk, dir: &Path, memory_bytes: usize) -> Member {
+    try_open(dir, Settings { max_changed_bytes: Some(memory_bytes), ..options_on(disk) }).unwrap()
 }
 
 fn contents(view: &View) -> Model {
@@ -52,7 +52,7 @@ fn contents(view: &View) -> Model {
     found
 }
 
-fn count(member: &LocalMember) -> u64 {
+fn count(member: &Member) -> u64 {
     member.reader().view().count(&KeyRange::all(), 0).unwrap()
 }
 
@@ -64,35 +64,16 @@ fn put_many(transaction: &mut Exclusive, prefix: &str, keys: usize) -> Result<()
     })?
 }
 
-fn commit_many(member: &LocalMember, prefix: &str, keys: usize) -> Result<i64, Error> {
+fn commit_many(member: &Member, prefix: &str, keys: usize) -> Result<i64, Error> {
     let mut transaction = member.begin_exclusive()?;
     put_many(&mut transaction, prefix, keys)?;
     transaction.commit()
 }
 
 /// Closes the member after a further write, so that its last free map is what it has in memory, and checks the file.
-fn assert_no_leak(member: LocalMember, disk: &Disk) {
+fn assert_no_leak(member: Member, disk: &Disk) {
     put(&member, "last", b"").unwrap();
     assert_eq!(member.reader().view().audit().unwrap(), [""; 0]);
     member.close().unwrap();
     assert_eq!(engine::check(&disk.database()).unwrap().findings, []);
-}
-
-/// Records the revisions that watchers must read from the history, and the number of published changes.
-#[derive(Default)]
-struct HistorySink {
-    revisions: Mutex<Vec<i64>>,
-    changes: AtomicU64,
-}
-
-impl ChangeSink for HistorySink {
-    fn publish(&self, changes: &mut Vec<engine::Change>) {
-        self.changes.fetch_add(changes.len() as u64, Ordering::SeqCst);
-    }
-
-    fn published_in_history(&self, revision: i64) {
-        self.revisions.lock().unwrap().push(revision);
-    }
-
-    fn ended(&self, _error: &Error) {}
 }

@@ -39,7 +39,7 @@ fn write_randomly(rng: &mut ChaCha8Rng, writer: &mut KeyWriter<'_, '_>, model: &
 }
 
 /// Leaves a checkpoint, a compaction or a defragmentation in progress, or none.
-fn start_maintenance(rng: &mut ChaCha8Rng, member: &LocalMember, revision: i64) {
+fn start_maintenance(rng: &mut ChaCha8Rng, member: &Member, revision: i64) {
     match rng.random_range(0..4) {
         0 => member.compact(revision).unwrap(),
         1 => _ = member.shared.requested_checkpoints.fetch_add(1, Ordering::SeqCst),
@@ -59,19 +59,19 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
         let disk = Disk::new(Image::default());
         let dir = memory_dir();
         let mut options =
-            Options { syncs_writes: seed % 3 == 0, buffers_writes: seed % 3 == 2, ..options_on(&disk) };
+            Settings { syncs_writes: seed % 3 == 0, buffers_writes: seed % 3 == 2, ..options_on(&disk) };
         options.compression = options.compression.enabled(seed % 2 == 0);
         if seed % 4 >= 2 {
             options.max_changed_bytes = Some(MEMORY_BYTES_FOR_EXTENTS);
         }
         // Maintenance needs a clock that runs.
         options.clock = Arc::new(Instant::now);
-        let sink = Arc::<HistorySink>::default();
-        let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
-        let (lease, _) = member.grant_lease(100_000).unwrap();
+        let member = try_open(dir.path(), options).unwrap();
+        let watcher = watch(&member);
+        let (lease, _) = member.leases.grant(100_000).unwrap();
 
         let mut model = Model::new();
-        let mut commits = Vec::new();
+        let mut last_commit = 0;
         let mut held = Vec::new();
         let mut durable = None;
         for round in 0..8 {
@@ -98,22 +98,22 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
             if rng.random_bool(0.6) {
                 assert_eq!(transaction.commit().unwrap(), revision + 1);
                 durable = Some((disk.power_cut(seed), changed.clone()));
-                commits.push(revision + 1);
+                last_commit = revision + 1;
                 model = changed;
             } else {
                 drop(transaction);
             }
 
             assert!(contents(&member.reader().view()) == model, "round {round}");
-            assert_eq!(sink.changes.load(Ordering::SeqCst), round + 1);
+            assert_eq!(member.shared.hub.last_in_history(), last_commit);
             while held.len() > 3 {
                 let (view, model) = held.swap_remove(rng.random_range(0..held.len()));
                 assert!(contents(&view) == model, "round {round}");
             }
         }
-        assert_eq!(*sink.revisions.lock().unwrap(), commits);
+        drop(watcher);
 
-        member.revoke_lease(lease).unwrap();
+        member.leases.revoke(lease).unwrap();
         model.retain(|_, (_, attached)| *attached == 0);
         drop(held);
         member.wait_for_compaction().unwrap();
@@ -182,7 +182,7 @@ fn the_values_of_a_transaction_are_compressed_afterward() {
     let disk = Disk::new(Image::default());
     let dir = memory_dir();
     let options =
-        Options { max_changed_bytes: Some(8 << 20), clock: Arc::new(Instant::now), ..options_on(&disk) };
+        Settings { max_changed_bytes: Some(8 << 20), clock: Arc::new(Instant::now), ..options_on(&disk) };
     let member = try_open(dir.path(), options).unwrap();
     let mut transaction = member.begin_exclusive().unwrap();
     let value = incompressible(2000);
@@ -201,7 +201,7 @@ fn an_error_ends_the_transaction_and_leaves_nothing() {
     let disk = Disk::new(Image::default());
     let dir = memory_dir();
     let member = open_on(&disk, dir.path());
-    let (lease, _) = member.grant_lease(100).unwrap();
+    let (lease, _) = member.leases.grant(100).unwrap();
     put_with_lease(&member, "leased", b"", lease).unwrap();
 
     let too_large = vec![0; engine::MAX_PUT_BYTES];

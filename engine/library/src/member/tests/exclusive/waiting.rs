@@ -73,7 +73,7 @@ fn the_expiry_of_a_lease_waits() {
     let mut options = options_on(&Disk::new(Image::default()));
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
-    let (lease, _) = member.grant_lease(2).unwrap();
+    let (lease, _) = member.leases.grant(2).unwrap();
     put_with_lease(&member, "old", b"", lease).unwrap();
 
     let mut transaction = member.begin_exclusive().unwrap();
@@ -90,11 +90,11 @@ fn unsynced_writes_become_durable_beside_a_transaction_that_only_reads() {
     for is_store_thread_queued in [false, true] {
         let dir = memory_dir();
         let disk = Disk::new(Image::default());
-        let mut options = Options { syncs_writes: false, buffers_writes: true, ..options_on(&disk) };
+        let mut options = Settings { syncs_writes: false, buffers_writes: true, ..options_on(&disk) };
         options.tick = Duration::from_millis(100);
         let advance = manual_clock(&mut options);
         let member = try_open(dir.path(), options).unwrap();
-        member.grant_lease(1_000_000).unwrap();
+        member.leases.grant(1_000_000).unwrap();
         put(&member, "key", b"").unwrap();
         let index = member.reader().view().applied().index;
 
@@ -135,7 +135,7 @@ fn closing_discards_an_open_transaction_and_completes_the_waiting_writes() {
         let mut options = options_on(&disk);
         let advance = manual_clock(&mut options);
         let member = try_open(dir.path(), options).unwrap();
-        member.grant_lease(1_000_000).unwrap();
+        member.leases.grant(1_000_000).unwrap();
         let mut transaction = member.begin_exclusive().unwrap();
         put_many(&mut transaction, "new", keys).unwrap();
 
@@ -151,10 +151,10 @@ fn closing_discards_an_open_transaction_and_completes_the_waiting_writes() {
             assert!(matches!(second.join().unwrap(), Err(Error::Closed)));
         });
         assert!(matches!(transaction.put(b"late", b"", 0), Err(Error::Closed)));
+        assert!(matches!(transaction.commit(), Err(Error::Closed)));
         drop(member);
 
         let member = open_on(&disk, dir.path());
-        assert!(matches!(transaction.commit(), Err(Error::Closed)));
         assert_eq!(count(&member), 1);
         assert_no_leak(member, &disk);
     }

@@ -32,8 +32,8 @@ pub(super) struct Location {
 
 impl TemporaryFile {
     pub(super) fn create(store: &Store) -> Result<TemporaryFile> {
-        let file = store.shared.member.create_unlinked_file()?;
-        let path = base::files::member(&store.shared.dir);
+        let file = store.member.create_unlinked_file()?;
+        let path = base::files::member(store.path());
         Ok(TemporaryFile { file: Arc::new(file), path, written_bytes: 0, unwritten: Vec::new() })
     }
 

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use graven::member::MaintenanceStep;
 use graven::{Error, LeaseId, Options, Retention, Store};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -77,11 +76,11 @@ impl Case {
         let disk = SmallDisk::mount(dir, limits.disk_bytes);
         let peak_changed_bytes = Arc::<AtomicUsize>::default();
         let peak = Arc::clone(&peak_changed_bytes);
-        let observe = move |step: &MaintenanceStep<'_>| {
-            peak.fetch_max(step.changed_bytes, Ordering::Relaxed);
-        };
         let options = Options::new().memory_bytes(limits.memory_bytes).retention(limits.retention);
-        let options = options.member_options(|member| member.observer = Some(Arc::new(observe)));
+        let options = options.member_options(|member| {
+            member.observer =
+                Some(Arc::new(move |step| _ = peak.fetch_max(step.changed_bytes, Ordering::Relaxed)));
+        });
         let store = options.open(dir.join("store")).unwrap();
         let lease = store.grant_lease(TTL).unwrap();
         let contents = Contents::new(limits.key_bytes);

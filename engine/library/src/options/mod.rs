@@ -1,23 +1,15 @@
-//! The settings of a store.
+//! The public options of a store. `settings.rs` has their values.
+
+mod settings;
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use base::threads::CoreCount;
-
-use crate::member::{self, AutoCompaction, OpenMode};
-use crate::{Error, Result, Retention, file_modes};
-
-/// Less would mean a checkpoint for every few writes.
-const MIN_MEMORY_BYTES: usize = 4 << 20;
-/// A lower number is probably in another unit.
-const MIN_TOTAL_MEMORY_BYTES: u64 = 1 << 20;
-/// The readers of a shared store hold the writer's changes in their own memory, and the writer does not know their limits.
-const MAX_SHARED_MEMORY_BYTES: usize = 16 << 20;
-/// Longer than the usual pause between two jobs of a pool, and short enough that a deadlock does not look like a hang.
-const DEFAULT_DEADLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+#[cfg(doc)]
+use crate::Error;
+use crate::Retention;
+pub(crate) use settings::{BLOCK_BYTES, Observer, Settings, SystemClock, WriteMode};
 
 /// The settings of a [`Store`](crate::Store). They are not stored, and may differ each time it is opened.
 ///
@@ -30,48 +22,24 @@ const DEFAULT_DEADLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// ```
 #[derive(Clone)]
 #[must_use]
-pub struct Options {
-    pub(crate) retention: Retention,
-    is_read_only: bool,
-    creates: bool,
-    pub(crate) deadlock_timeout: Duration,
-    memory_bytes: Option<usize>,
-    pub(crate) buffer_bytes: Option<usize>,
-    total_memory_bytes: Option<u64>,
-    cores: Option<usize>,
-    member: member::Options,
-}
+pub struct Options(pub(crate) Settings);
 
 impl Options {
     /// The defaults, which [`Store::open`](crate::Store::open) uses.
     pub fn new() -> Options {
-        let mut member = member::Options::default();
-        member.max_request_bytes = state::limits::MAX_REQUEST_BYTES;
-        member.polls = false;
-        member.compression = member.compression.only_in_large_store();
-        Options {
-            retention: Retention::default(),
-            is_read_only: false,
-            creates: true,
-            deadlock_timeout: DEFAULT_DEADLOCK_TIMEOUT,
-            memory_bytes: None,
-            buffer_bytes: None,
-            total_memory_bytes: None,
-            cores: None,
-            member,
-        }
+        Options(Settings::new())
     }
 
     /// Sets how much history is kept.
     pub fn retention(mut self, retention: Retention) -> Options {
-        self.retention = retention;
+        self.0.retention = retention;
         self
     }
 
     /// Whether opening creates a store that does not exist, which is the default. Otherwise it fails with
     /// [`Error::NotFound`], and creates nothing.
     pub fn create_if_missing(mut self, creates: bool) -> Options {
-        self.creates = creates;
+        self.0.creates = creates;
         self
     }
 
@@ -92,7 +60,7 @@ impl Options {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn lock_timeout(mut self, timeout: Duration) -> Options {
-        self.member.lock_timeout = timeout;
+        self.0.lock_timeout = timeout;
         self
     }
 
@@ -112,7 +80,7 @@ impl Options {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn deadlock_timeout(mut self, timeout: Duration) -> Options {
-        self.deadlock_timeout = timeout;
+        self.0.deadlock_timeout = timeout;
         self
     }
 
@@ -122,7 +90,7 @@ impl Options {
     /// Several processes may read a store in this way, but none while it is open for writing, unless it is
     /// [shared](Options::shared). After a crash, the writes that only the log has are applied in memory.
     pub fn read_only(mut self, is_read_only: bool) -> Options {
-        self.is_read_only = is_read_only;
+        self.0.is_read_only = is_read_only;
         self
     }
 
@@ -161,7 +129,7 @@ impl Options {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn shared(mut self, is_shared: bool) -> Options {
-        self.member.is_shared = is_shared;
+        self.0.is_shared = is_shared;
         self
     }
 
@@ -182,7 +150,7 @@ impl Options {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn sync_writes(mut self, syncs: bool) -> Options {
-        self.member.syncs_writes = syncs;
+        self.0.syncs_writes = syncs;
         self
     }
 
@@ -190,7 +158,7 @@ impl Options {
     /// That saves a system call, but an exit without closing the store, or a kill, may then lose it too. It is off by
     /// default.
     pub fn buffer_writes(mut self, buffers: bool) -> Options {
-        self.member.buffers_writes = buffers;
+        self.0.buffers_writes = buffers;
         self
     }
 
@@ -203,7 +171,7 @@ impl Options {
     /// scrub or a later read, as [`Error::Corrupt`], and its data may be gone. Crashes and power cuts lose nothing either
     /// way, and no read returns a wrong value.
     pub fn read_back(mut self, reads_back: bool) -> Options {
-        self.member.reads_back = reads_back;
+        self.0.reads_back = reads_back;
         self
     }
 
@@ -230,7 +198,7 @@ impl Options {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn age_leases_while_closed(mut self, ages: bool) -> Options {
-        self.member.ages_leases_while_closed = ages;
+        self.0.ages_leases_while_closed = ages;
         self
     }
 
@@ -239,7 +207,7 @@ impl Options {
     ///
     /// By default new files have `0o600`, new directories `0o700`, and existing ones keep their modes.
     pub fn file_mode(mut self, mode: u32) -> Options {
-        self.member.file_mode = Some(mode);
+        self.0.file_mode = Some(mode);
         self
     }
 
@@ -252,7 +220,7 @@ impl Options {
     /// A write whose changes would take more than a quarter of the limit goes directly to the database. The limit does not
     /// count the copies of a request in progress, what views and watchers hold, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {
-        self.memory_bytes = Some(bytes);
+        self.0.memory_bytes = Some(bytes);
         self
     }
 
@@ -262,7 +230,7 @@ impl Options {
     /// It limits nothing. It decides from which size the database is compressed and is read page by page, and the default
     /// of [`Options::memory_bytes`] follows it.
     pub fn total_memory_bytes(mut self, bytes: u64) -> Options {
-        self.total_memory_bytes = Some(bytes);
+        self.0.total_memory_bytes = Some(bytes);
         self
     }
 
@@ -271,14 +239,14 @@ impl Options {
     ///
     /// The default is the cores that the process may use. The library ignores `GOMAXPROCS`.
     pub fn cores(mut self, count: usize) -> Options {
-        self.cores = Some(count);
+        self.0.cores = Some(count);
         self
     }
 
     /// Keeps the log in a directory of its own, such as on a faster disk, like the server's `--wal-dir`. It must be
     /// given each time the store is opened. The log of another store is rejected with [`Error::Unusable`].
     pub fn wal_dir(mut self, dir: impl Into<PathBuf>) -> Options {
-        self.member.wal_dir = Some(dir.into());
+        self.0.wal_dir = Some(dir.into());
         self
     }
 
@@ -290,21 +258,21 @@ impl Options {
     ///
     /// Graven 0.2.0 and earlier reject a directory that was once opened without `false`.
     pub fn compression(mut self, is_enabled: bool) -> Options {
-        self.member.compression = self.member.compression.enabled(is_enabled);
+        self.0.compression = self.0.compression.enabled(is_enabled);
         self
     }
 
     /// Never compresses the keys with this prefix, so that sizes reveal nothing about their values, like the server's
     /// `--uncompressed-prefixes`. Each call adds a prefix to `/registry/secrets/`.
     pub fn uncompressed_prefix(mut self, prefix: impl AsRef<[u8]>) -> Options {
-        self.member.compression = self.member.compression.with_uncompressed_prefix(prefix.as_ref());
+        self.0.compression = self.0.compression.with_uncompressed_prefix(prefix.as_ref());
         self
     }
 
     /// For Graven's own tests and benchmarks: replaces the disk or the clock. This is not part of the stable API.
     #[doc(hidden)]
-    pub fn member_options(mut self, change: impl FnOnce(&mut member::Options)) -> Options {
-        change(&mut self.member);
+    pub fn member_options(mut self, change: impl FnOnce(&mut Settings)) -> Options {
+        change(&mut self.0);
         self
     }
 
@@ -312,73 +280,8 @@ impl Options {
     /// stable API.
     #[doc(hidden)]
     pub fn buffer_bytes(mut self, bytes: usize) -> Options {
-        self.buffer_bytes = Some(bytes);
+        self.0.buffer_bytes = Some(bytes);
         self
-    }
-
-    /// For the calls that always create a store.
-    pub(crate) fn check_creates(&self) -> Result<()> {
-        if self.is_read_only || !self.creates {
-            return Err(Error::InvalidArgument { reason: "the options forbid creating a store".into() });
-        }
-        Ok(())
-    }
-
-    /// Validates the options, and converts them.
-    pub(crate) fn for_member(&self) -> Result<member::Options> {
-        let mut member = self.member.clone();
-        member.mode = if self.is_read_only {
-            OpenMode::ReadOnly
-        } else if self.creates {
-            OpenMode::Create
-        } else {
-            OpenMode::Existing
-        };
-        if self.is_read_only && member.is_shared && member.ages_leases_while_closed {
-            let reason =
-                "a reader of a shared store cannot age leases, because it follows the writer's choice";
-            return Err(Error::InvalidArgument { reason: reason.into() });
-        }
-        if let Some(mode) = member.file_mode {
-            file_modes::check(mode)?;
-        }
-        let mut memory_bytes = self.memory_bytes;
-        if member.is_shared && memory_bytes.is_none_or(|bytes| bytes > MAX_SHARED_MEMORY_BYTES) {
-            memory_bytes = Some(MAX_SHARED_MEMORY_BYTES);
-        }
-        if let Some(bytes) = memory_bytes {
-            if bytes < MIN_MEMORY_BYTES {
-                let reason = format!("the memory must be at least {MIN_MEMORY_BYTES} bytes, not {bytes}");
-                return Err(Error::InvalidArgument { reason });
-            }
-            // These are the ratios of the default: a checkpoint is due at an eighth of the limit, and writes that add
-            // data wait at half of it.
-            member.checkpoints.dirty_bytes = bytes / 8;
-            member.max_changed_bytes = Some(bytes / 2);
-        }
-        if let Some(bytes) = self.total_memory_bytes {
-            if bytes < MIN_TOTAL_MEMORY_BYTES {
-                let reason =
-                    format!("the total memory must be at least {MIN_TOTAL_MEMORY_BYTES} bytes, not {bytes}");
-                return Err(Error::InvalidArgument { reason });
-            }
-            let read_memory = Arc::clone(&member.read_memory);
-            member.read_memory = Arc::new(move || read_memory().min(bytes));
-        }
-        if let Some(count) = self.cores {
-            member.cores = CoreCount::new(count).ok_or_else(|| Error::InvalidArgument {
-                reason: "the number of cores must be at least 1".into(),
-            })?;
-        }
-        if let Retention::Period(period) = self.retention {
-            if period.is_zero() {
-                return Err(Error::InvalidArgument {
-                    reason: "the retention period must not be zero".into(),
-                });
-            }
-            member.auto_compaction = AutoCompaction::Periodic(period);
-        }
-        Ok(member)
     }
 }
 
@@ -391,23 +294,23 @@ impl Default for Options {
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
-            .field("retention", &self.retention)
-            .field("create_if_missing", &self.creates)
-            .field("lock_timeout", &self.member.lock_timeout)
-            .field("deadlock_timeout", &self.deadlock_timeout)
-            .field("read_only", &self.is_read_only)
-            .field("shared", &self.member.is_shared)
-            .field("sync_writes", &self.member.syncs_writes)
-            .field("buffer_writes", &self.member.buffers_writes)
-            .field("read_back", &self.member.reads_back)
-            .field("age_leases_while_closed", &self.member.ages_leases_while_closed)
-            .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))
-            .field("memory_bytes", &self.memory_bytes)
-            .field("total_memory_bytes", &self.total_memory_bytes)
-            .field("cores", &self.cores)
-            .field("wal_dir", &self.member.wal_dir)
-            .field("compression", &self.member.compression.is_enabled())
-            .field("compresses_only_large_store", &self.member.compression.waits_for_large_store())
+            .field("retention", &self.0.retention)
+            .field("create_if_missing", &self.0.creates)
+            .field("lock_timeout", &self.0.lock_timeout)
+            .field("deadlock_timeout", &self.0.deadlock_timeout)
+            .field("read_only", &self.0.is_read_only)
+            .field("shared", &self.0.is_shared)
+            .field("sync_writes", &self.0.syncs_writes)
+            .field("buffer_writes", &self.0.buffers_writes)
+            .field("read_back", &self.0.reads_back)
+            .field("age_leases_while_closed", &self.0.ages_leases_while_closed)
+            .field("file_mode", &self.0.file_mode.map(|mode| format!("{mode:#o}")))
+            .field("memory_bytes", &self.0.memory_bytes)
+            .field("total_memory_bytes", &self.0.total_memory_bytes)
+            .field("cores", &self.0.cores)
+            .field("wal_dir", &self.0.wal_dir)
+            .field("compression", &self.0.compression.is_enabled())
+            .field("compresses_only_large_store", &self.0.compression.waits_for_large_store())
             .finish_non_exhaustive()
     }
 }
