@@ -17,14 +17,18 @@ fn first_word(text: &str) -> &str {
     text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap()
 }
 
-#[test]
-fn every_option_is_listed() {
+/// The public methods of `Options` that set something.
+pub(crate) fn option_names() -> impl Iterator<Item = &'static str> {
     let items = include_str!("../../src/options/mod.rs")
         .split("\n\n")
         .filter(|item| !item.contains("#[doc(hidden)]"));
     let functions = items.filter_map(|item| item.split_once("pub fn ")).map(|(_, function)| function);
-    let options = functions.filter(|function| function.contains("mut self")).map(first_word);
-    assert_eq!(listed("| option |"), options.collect());
+    functions.filter(|function| function.contains("mut self")).map(first_word)
+}
+
+#[test]
+fn every_option_is_listed() {
+    assert_eq!(listed("| option |"), option_names().collect());
 }
 
 #[test]

@@ -10,8 +10,11 @@ use tempfile::TempDir;
 
 /// Options with small log segments, and the cores of the tests. They compress as a large store does.
 pub(crate) fn small() -> Options {
-    let options = Options::new().cores(test_support::cores()).compression(true);
-    options.member_options(|options| options.wal.segment_bytes = 1 << 20)
+    with_small_segments().cores(test_support::cores()).compression(true)
+}
+
+pub(crate) fn with_small_segments() -> Options {
+    Options::new().member_options(|options| options.wal.segment_bytes = 1 << 20)
 }
 
 /// Makes a store believe that its process has only this much memory.
@@ -46,9 +49,13 @@ pub(crate) struct Clock(Arc<AtomicU64>);
 
 impl Clock {
     pub(crate) fn options(&self) -> Options {
+        self.attach(small())
+    }
+
+    pub(crate) fn attach(&self, options: Options) -> Options {
         let seconds = Arc::clone(&self.0);
         let boot_seconds = Arc::clone(&self.0);
-        small().member_options(|options| {
+        options.member_options(|options| {
             options.boot_clock = Arc::new(move || {
                 base::threads::time_since_boot() + Duration::from_secs(boot_seconds.load(Ordering::SeqCst))
             });

@@ -91,7 +91,7 @@ impl Test<'_> {
         self.model.leases.insert(lease);
         let leased = [Write::Put(key.clone(), b"leased"[..].into(), Some(lease))];
         assert_eq!(store.put_with_lease(&key, "leased", lease), self.apply(&leased));
-        if self.environment.features.has_little_memory {
+        if self.environment.settings.limits_memory() {
             self.environment.wait_for_defragmentation();
             store.member().checkpoint().unwrap();
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use graven::{Batch, Store};
-use harness::test_size;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
@@ -14,28 +13,16 @@ use super::{TTL, Test};
 
 #[test]
 fn expiring_keys_agree_with_the_model() {
-    for seed in test_size::seeds(test_size::sized(1..2, 1..9)) {
+    for seed in harness::test_size::seeds(harness::test_size::sized(1..2, 1..9)) {
         println!("seed {seed}");
-        let dir = harness::test_support::memory_dir();
-        let mut path = dir.path().to_owned();
         let mut outcomes = BTreeSet::new();
-        let mut test = Test::new(seed, &mut outcomes);
+        let mut test = Test::new(seed, 0, &mut outcomes);
         for run in 0..3 {
             let features = Features::random(&mut test.inputs.0, run);
-            println!("{features:?}");
-            let (store, environment) = features.open(&mut path);
-            test.environment = environment;
-            for _ in 0..200 {
-                test.step(&store);
-                test.use_expiring_key(&store);
-            }
-            test.check_state(&store);
-
-            test.transactions.clear();
-            test.views.clear();
-            test.watches.clear();
-            test.environment.wait_for_defragmentation();
-            store.close().unwrap();
+            test.run(features, 200, |test, store| {
+                test.step(store);
+                test.use_expiring_key(store);
+            });
         }
     }
 }

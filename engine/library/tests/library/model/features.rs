@@ -1,13 +1,12 @@
-//! The state of the store during one run of the model, which the seed chooses.
+//! What happens to the store during one run of the model, which the seed chooses.
 //!
-//! A new feature is a field of [`Features`], and a line in `open` or a step.
+//! A new feature is a field of [`Features`], and a line in `open` or a step. Options are in `settings.rs`.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
-use graven::{Error, Retention, Store};
+use graven::{Error, Options, Store};
 use harness::fake_disk::FailingFile;
 use harness::test_support::wait_until;
 use rand::seq::IteratorRandom as _;
@@ -15,23 +14,18 @@ use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::naive::Write;
+use super::settings::Settings;
 use super::transactions::try_write_to;
 use super::{TTL, Test};
-use crate::setup::{Clock, in_memory_of, small};
+use crate::setup::{Clock, with_small_segments};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Features {
-    compresses: bool,
-    has_uncompressed_prefix: bool,
-    is_restored: bool,
-    /// Most data is then read from the file, and writes wait for checkpoints.
-    pub(super) has_little_memory: bool,
-    /// The file is then larger than the memory, so it is read and written in another way.
-    is_cold: bool,
+    pub(super) is_restored: bool,
     /// The library has no quota, so this is its only limit on size.
-    fills_disk: bool,
-    expires_leases: bool,
-    defragments_meanwhile: bool,
+    pub(super) fills_disk: bool,
+    pub(super) expires_leases: bool,
+    pub(super) defragments_meanwhile: bool,
     pub(super) uses_keyspace: bool,
     /// So low that most exclusive transactions and closures write sorted files.
     pub(super) buffer_bytes: Option<usize>,
@@ -41,6 +35,9 @@ pub(super) struct Features {
 #[derive(Default)]
 pub(super) struct Environment {
     pub(super) features: Features,
+    pub(super) settings: Settings,
+    /// For a store that checks what the writer has written.
+    pub(super) read_only: Option<Options>,
     clock: Clock,
     /// The store then writes entries of its own, with the remaining time of its leases.
     pub(super) has_advanced_clock: bool,
@@ -52,11 +49,7 @@ impl Features {
     pub(super) fn random(rng: &mut ChaCha8Rng, run: usize) -> Features {
         let store_exists = run > 0;
         Features {
-            compresses: rng.random_ratio(3, 4),
-            has_uncompressed_prefix: rng.random(),
             is_restored: store_exists && rng.random_ratio(1, 3),
-            has_little_memory: rng.random_ratio(1, 3),
-            is_cold: run % 2 == 1,
             // Even the few seeds of a small test must reach a full disk.
             fills_disk: run == 2 || (store_exists && rng.random_ratio(1, 8)),
             expires_leases: rng.random(),
@@ -65,42 +58,6 @@ impl Features {
             buffer_bytes: [None, None, Some(0), Some(300)][rng.random_range(0..4)],
         }
     }
-
-    /// A restore changes `dir`.
-    pub(super) fn open(self, dir: &mut PathBuf) -> (Store, Environment) {
-        let mut environment = Environment { features: self, ..Environment::default() };
-        let options = if self.expires_leases { environment.clock.options() } else { small() };
-        let mut options = options.retention(Retention::All).compression(self.compresses);
-        if self.has_uncompressed_prefix {
-            options = options.uncompressed_prefix("k").uncompressed_prefix([0xff, 0]);
-        }
-        if self.has_little_memory {
-            options = options.memory_bytes(4 << 20);
-        }
-        if self.is_cold {
-            options = in_memory_of(options, 16 << 10);
-        }
-        if let Some(bytes) = self.buffer_bytes {
-            options = options.buffer_bytes(bytes);
-        }
-        if self.is_restored {
-            *dir = restore(&options, dir);
-        }
-        if self.fills_disk {
-            let file = Arc::new(FailingFile::open(&base::files::database(dir)));
-            options = options.member_options(|member| member.database = Some(file.clone()));
-            environment.file = Some(file);
-        }
-        (options.open(dir).unwrap(), environment)
-    }
-}
-
-fn restore(options: &graven::Options, dir: &Path) -> PathBuf {
-    let snapshot = dir.join("snapshot");
-    let restored = dir.join("restored");
-    options.open(dir).unwrap().snapshot(&snapshot).unwrap();
-    options.restore(&snapshot, &restored).unwrap().close().unwrap();
-    restored
 }
 
 impl Environment {
@@ -121,6 +78,48 @@ impl Environment {
 }
 
 impl Test<'_> {
+    /// Opens the store under the next options.
+    #[expect(clippy::print_stdout, reason = "a failed test shows its features and options")]
+    pub(super) fn open(&mut self, features: Features) -> Store {
+        let settings = Settings::random(&mut self.settings_rng);
+        println!("{features:?}\n{settings:?}");
+        self.environment = Environment { features, settings, ..Environment::default() };
+        let mut options = with_small_segments();
+        if features.expires_leases {
+            options = self.environment.clock.attach(options);
+        }
+        if let Some(bytes) = features.buffer_bytes {
+            options = options.buffer_bytes(bytes);
+        }
+
+        let first = || settings.directories(&self.root.path().join("store"));
+        let directories = self.directories.get_or_insert_with(first);
+        if features.is_restored {
+            let snapshot = directories.data.join("snapshot");
+            let store = settings.apply(options.clone(), directories).open(&directories.data).unwrap();
+            store.snapshot(&snapshot).unwrap();
+            *directories = settings.directories(&directories.data.join("restored"));
+            let restored = settings.apply(options.clone(), directories).restore(&snapshot, &directories.data);
+            restored.unwrap().close().unwrap();
+        }
+        options = settings.apply(options, directories);
+
+        // The pages that a reader holds would keep a full disk from recovering.
+        if settings.read_only && !features.fills_disk {
+            self.environment.read_only = Some(options.clone().read_only(true).age_leases_while_closed(false));
+        }
+        if features.fills_disk {
+            let file = Arc::new(FailingFile::open(&base::files::database(&directories.data)));
+            options = options.member_options(|member| member.database = Some(file.clone()));
+            self.environment.file = Some(file);
+        }
+        options.open(&directories.data).unwrap()
+    }
+
+    pub(super) fn open_read_only(&self) -> Option<Store> {
+        Some(self.environment.read_only.as_ref()?.open(&self.directories.as_ref()?.data).unwrap())
+    }
+
     /// Lets one lease expire, and keeps the others alive.
     pub(super) fn expire_lease(&mut self, store: &Store) {
         let lease = self.model.leases.iter().copied().choose(&mut self.inputs.0);

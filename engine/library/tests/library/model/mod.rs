@@ -1,5 +1,6 @@
-//! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
-//! `large_writes/` has the writes that are too large for that model, and `clocks.rs` has deadlines.
+//! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store, and
+//! `settings.rs` its options. `large_writes/` has the writes that are too large for that model, and `clocks.rs`
+//! has deadlines.
 
 mod clocks;
 mod closures;
@@ -9,30 +10,33 @@ mod inputs;
 mod keyspaces;
 mod large_writes;
 mod naive;
+mod settings;
 mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use features::{Environment, Features};
 use graven::{Batch, Error, LeaseId, Store, View, Watcher};
-use harness::test_size;
 use harness::test_size::sized;
 use inputs::Inputs;
 use naive::{Model, Range, Record, Write};
-use rand::{RngExt as _, SeedableRng as _};
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
+use settings::{Answers, Directories, generator};
+use tempfile::TempDir;
 
 const DEFAULT_SEEDS: std::ops::Range<u64> = 1..9;
 const RUNS_PER_SEED: usize = 4;
 const STEPS_PER_RUN: usize = 650;
+/// A reader beside the writer is checked after this many steps.
+const STEPS_PER_REFRESH: usize = 25;
 const TTL: Duration = Duration::from_secs(1_000_000);
 
 #[test]
 fn the_store_agrees_with_the_model() {
     let mut outcomes = BTreeSet::new();
-    for seed in test_size::seeds(sized(1..3, DEFAULT_SEEDS)) {
+    for seed in harness::test_size::seeds(sized(1..3, DEFAULT_SEEDS)) {
         run_seed(seed, &mut outcomes);
     }
     let of_writes = ["condition false", "condition true", "unknown lease"];
@@ -41,22 +45,18 @@ fn the_store_agrees_with_the_model() {
     let of_features = ["expiry", "full disk", "keyspace", "second attempt", "third attempt"];
     let expected =
         BTreeSet::from_iter([&of_writes[..], &of_watches, &of_transactions, &of_features].concat());
-    if test_size::has_usual_seeds() {
+    if harness::test_size::has_usual_seeds() {
         assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
     }
 }
 
-#[expect(clippy::print_stdout, reason = "a failed test shows its seed and features")]
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
-    let dir = harness::test_support::memory_dir();
-    let mut test = Test::new(seed, outcomes);
-    let mut path = dir.path().to_owned();
-    let mut resumed = Vec::new();
+    let mut test = Test::new(seed, 0, outcomes);
     for run in 0..RUNS_PER_SEED {
         let features = Features::random(&mut test.inputs.0, run);
-        println!("{features:?}");
-        resumed = test.run(features, &mut path, resumed);
+        test.run(features, STEPS_PER_RUN, Test::step);
     }
 }
 
@@ -67,7 +67,17 @@ struct Test<'o> {
     views: Vec<View>,
     watches: Vec<Watch>,
     transactions: Vec<transactions::Open>,
+    /// The range and the revision of each watch of the previous run.
+    resumed: Vec<(Range, i64)>,
+    /// The options decide which watches are left, so their use must not take from `inputs`.
+    watch_rng: ChaCha8Rng,
+    settings_rng: ChaCha8Rng,
+    /// `None` until the store is created.
+    directories: Option<Directories>,
+    answers: Vec<Answers>,
     outcomes: &'o mut BTreeSet<&'static str>,
+    /// Declared last, so that it is removed after all files are closed.
+    root: TempDir,
 }
 
 struct Watch {
@@ -81,41 +91,54 @@ struct Watch {
 }
 
 impl<'o> Test<'o> {
-    fn new(seed: u64, outcomes: &'o mut BTreeSet<&'static str>) -> Test<'o> {
+    /// The seed chooses the calls, and together with `set` the options.
+    fn new(seed: u64, set: u64, outcomes: &'o mut BTreeSet<&'static str>) -> Test<'o> {
         Test {
-            inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
+            inputs: Inputs(generator(seed, 0)),
             model: Model::new(),
             environment: Environment::default(),
             views: Vec::new(),
             watches: Vec::new(),
             transactions: Vec::new(),
+            resumed: Vec::new(),
+            watch_rng: generator(seed, 1),
+            settings_rng: generator(seed, 2 + set),
+            directories: None,
+            answers: Vec::new(),
             outcomes,
+            root: harness::test_support::memory_dir(),
         }
     }
 
-    /// Opens the store, resumes watches, makes random calls and closes it. Returns the watches to resume.
-    fn run(
-        &mut self,
-        features: Features,
-        dir: &mut PathBuf,
-        resumed: Vec<(Range, i64)>,
-    ) -> Vec<(Range, i64)> {
-        let store;
-        (store, self.environment) = features.open(dir);
+    /// Opens the store, resumes watches, makes random calls and closes it.
+    fn run(&mut self, features: Features, steps: usize, step: fn(&mut Self, &Store)) {
+        let store = self.open(features);
         self.check_state(&store);
-        for (range, after) in resumed {
+        for (range, after) in std::mem::take(&mut self.resumed) {
             self.watch(&store, range, Some(after));
         }
-        for _ in 0..STEPS_PER_RUN {
-            self.step(&store);
+        let reader = if self.environment.settings.shared { self.open_read_only() } else { None };
+        for number in 1..=steps {
+            step(self, &store);
+            self.record_answers(&store);
+            if let Some(reader) = reader.as_ref().filter(|_| number.is_multiple_of(STEPS_PER_REFRESH)) {
+                store.sync().unwrap();
+                reader.refresh().unwrap();
+                self.check_contents(reader);
+            }
         }
+        self.check_contents(&store);
+
         self.transactions.clear();
         self.environment.wait_for_defragmentation();
         store.close().unwrap();
         for view in std::mem::take(&mut self.views) {
             self.check_view(&view);
         }
-        self.watches.drain(..).map(|watch| (watch.range, watch.watcher.revision())).collect()
+        self.resumed = self.watches.drain(..).map(|watch| (watch.range, watch.watcher.revision())).collect();
+        if let Some(reader) = self.open_read_only() {
+            self.check_contents(&reader);
+        }
     }
 
     fn step(&mut self, store: &Store) {
@@ -127,12 +150,12 @@ impl<'o> Test<'o> {
                 let view = self.views[self.inputs.0.random_range(0..self.views.len())].clone();
                 self.check_view(&view);
             }
-            66..71 if self.watches.len() < 8 => {
+            66..71 => {
                 let after = self.inputs.0.random_bool(0.5).then(|| self.inputs.revision(&self.model));
                 let range = self.inputs.range();
                 self.watch(store, range, after);
             }
-            71..85 if !self.watches.is_empty() => self.receive(),
+            71..85 => self.receive(),
             85..93 => self.use_lease(store),
             93..95 => self.compact(store),
             95 if self.inputs.0.random_ratio(1, 4) => self.environment.defragment(store),
@@ -148,14 +171,18 @@ impl<'o> Test<'o> {
     }
 
     fn check_state(&mut self, store: &Store) {
-        assert_eq!(store.revision(), Ok(self.model.revision()));
-        assert_eq!(store.oldest_revision(), Ok(self.model.oldest));
-        assert_eq!(store.leases().unwrap(), Vec::from_iter(self.model.leases.iter().copied()));
         let key = self.inputs.key_or_empty();
         assert_eq!(
             store.get(&key).unwrap().as_deref(),
             self.model.now().get(&key).map(|record| &*record.value)
         );
+        self.check_contents(store);
+    }
+
+    fn check_contents(&self, store: &Store) {
+        assert_eq!(store.revision(), Ok(self.model.revision()));
+        assert_eq!(store.oldest_revision(), Ok(self.model.oldest));
+        assert_eq!(store.leases().unwrap(), Vec::from_iter(self.model.leases.iter().copied()));
         let view = store.view().unwrap();
         let entries = view.range(..).map(Result::unwrap).map(|entry| (entry.key.to_vec(), Record::of(entry)));
         assert!(entries.eq(self.model.now().clone()));
@@ -275,20 +302,26 @@ impl<'o> Test<'o> {
     }
 
     fn watch(&mut self, store: &Store, range: Range, after: Option<i64>) {
+        if self.watches.len() == 8 {
+            return;
+        }
         let created = self.model.revision();
         let (after, watcher) = match after {
             Some(after) => (after, store.watch_after(range.real(), after)),
             None => (created, store.watch(range.real())),
         };
         let Some(watcher) = self.if_readable(after, watcher) else { return };
-        let with_previous = self.inputs.0.random_bool(0.5);
+        let with_previous = self.watch_rng.random_bool(0.5);
         let watcher = if with_previous { watcher.with_previous() } else { watcher };
         self.watches.push(Watch { watcher, range, after, created, with_previous });
     }
 
     fn receive(&mut self) {
-        let mut watch = self.watches.swap_remove(self.inputs.0.random_range(0..self.watches.len()));
-        for _ in 0..self.inputs.0.random_range(1..60) {
+        if self.watches.is_empty() {
+            return;
+        }
+        let mut watch = self.watches.swap_remove(self.watch_rng.random_range(0..self.watches.len()));
+        for _ in 0..self.watch_rng.random_range(1..60) {
             let expected = self.model.next_changes(&watch.range, watch.after);
             let last_quiet = expected.as_ref().map_or(self.model.revision(), |(revision, _)| revision - 1);
             assert!((watch.after..=last_quiet).contains(&watch.watcher.revision()));
@@ -322,7 +355,7 @@ impl<'o> Test<'o> {
                 (found, expected) => panic!("{found:?} instead of {expected:?}"),
             }
         }
-        if self.inputs.0.random_ratio(9, 10) {
+        if self.watch_rng.random_ratio(9, 10) {
             self.watches.push(watch);
         }
     }

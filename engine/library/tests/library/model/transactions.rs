@@ -98,7 +98,7 @@ impl Test<'_> {
             match self.inputs.0.random_range(0..30) {
                 0 => self.check_state(store),
                 1 => self.open_view(store),
-                2 if !self.watches.is_empty() => self.receive(),
+                2 => self.receive(),
                 _ => self.step_in(store, &mut txn),
             }
         }
