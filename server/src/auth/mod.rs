@@ -6,7 +6,7 @@
 //!   entry   ── apply ─────────────── authorize      again, against the policy at that log index
 //! ```
 //!
-//! An [`Access`] describes what a request needs. A user's permissions are merged from all roles (`key_ranges`). Changes
+//! An `Access` describes what a request needs. A user's permissions are merged from all roles (`key_ranges`). Changes
 //! of users and roles go through the log (`changes`). A request that was admitted under an older policy is rejected
 //! during apply, on all members alike, because its entry names the user and the auth revision.
 //!

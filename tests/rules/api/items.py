@@ -9,6 +9,7 @@ from typing import Any
 
 # The version of the JSON that this code reads. It changes with some releases of Rust.
 FORMAT_VERSION = 57
+PUBLIC_CRATE = "graven"
 TYPE_KINDS = ("struct", "enum", "union", "trait")
 
 Json = dict[str, Any]
@@ -65,10 +66,6 @@ class Item:
     def is_exhaustive(self) -> bool:
         return "non_exhaustive" not in self.data["attrs"]
 
-    @property
-    def is_hidden(self) -> bool:
-        return {"other": "#[doc(hidden)]"} in self.data["attrs"]
-
     def children(self, numbers: Iterable[int | None]) -> list["Item"]:
         """The items with these numbers. A private field of a tuple has no number."""
         return [self.crate.item(number) for number in numbers if number is not None]
@@ -104,19 +101,13 @@ class Workspace:
             return self.definitions.get((summary["kind"], *summary["path"])) or Foreign(tuple(summary["path"]))
         return crate.item(number) if str(number) in crate.document["index"] else None
 
-    def exports(self, module: Item, enclosing: tuple[Item, ...] = (), *,
-                with_hidden: bool = True) -> list[tuple[str, Item | Foreign]]:
-        """The public names of a module, or the variants of an enum. A name hides the same name from a glob.
-
-        Without `with_hidden`, the module's `#[doc(hidden)]` items and `use` lines are left out.
-        """
+    def exports(self, module: Item, enclosing: tuple[Item, ...] = ()) -> list[tuple[str, Item | Foreign]]:
+        """The public names of a module, or the variants of an enum. A name hides the same name from a glob."""
         if module.kind == "enum":
             return [(variant.name, variant) for variant in module.children(module.inner["variants"])]
         named: list[tuple[str, Item | Foreign]] = []
         from_globs: list[tuple[str, Item | Foreign]] = []
         for child in module.children(module.inner["items"]):
-            if child.is_hidden and not with_hidden:
-                continue
             if child.kind == "use":
                 target = self.find(child.crate, child.inner["id"]) if child.inner["id"] is not None else None
                 target = target or Foreign(tuple(child.inner["source"].split("::")))
@@ -125,7 +116,7 @@ class Workspace:
                 elif isinstance(target, Foreign):
                     from_globs.append(("*", target))
                 elif target not in enclosing:
-                    from_globs += self.exports(target, (*enclosing, module), with_hidden=with_hidden)
+                    from_globs += self.exports(target, (*enclosing, module))
             elif child.kind != "impl" and not (child.kind == "module" and child.inner["is_stripped"]):
                 named.append((child.name, child))
         taken = {(name, namespace(target)) for name, target in named}
@@ -154,7 +145,8 @@ class Workspace:
     def choose_names(self) -> dict[Item, str]:
         """One public path for each type and trait. A type without one is called `crate::_::Name`."""
         candidates = [
-            ((target != found, not path.startswith(f"{found.crate.name}::"), path.count("::"), path), found)
+            ((not path.startswith(f"{PUBLIC_CRATE}::"), target != found, not path.startswith(f"{found.crate.name}::"),
+              path.count("::"), path), found)
             for path, targets in self.paths.items() for target in targets if (found := self.renamed_type(target))
         ]
         names: dict[Item, str] = {}

@@ -1,5 +1,4 @@
-"""Plants changes in two small crates, and checks that the comparison reports exactly the incompatible ones, and
-that the check of internal crates reports exactly the new visible items.
+"""Plants changes in two small crates, and checks that the comparison reports exactly the incompatible ones.
 
 usage: python3 -B tests/rules/api/test_listing.py
 """
@@ -9,7 +8,6 @@ import tempfile
 import unittest
 from pathlib import Path
 
-import internals
 import listing
 from items import Crate, Workspace
 
@@ -106,38 +104,6 @@ COMPATIBLE: list[Replacements] = [
      ("pub const MAX", "pub struct Member; impl From<Member> for u8 { fn from(_: Member) -> u8 { 0 } } pub const MAX")],
 ]
 
-# Replacements, and the new visible items that they add.
-ADDITIONS: list[tuple[Replacements, list[str]]] = [
-    ([], []),
-    ([("pub struct Member;", "pub struct Member; pub fn added() {}")], ["high::added"]),
-    ([("pub struct Member;", "pub struct Member; pub mod more { pub struct Added { pub size: u8 } }")],
-     ["high::more::Added"]),
-    ([("pub const MAX", "pub const MIN: u32 = 0; pub const MAX")], ["high::log::MIN", "low::MIN"]),
-    ([("pub struct Member;", "pub struct Member; pub use std::vec::Vec as List;")], ["high::List"]),
-    ([("pub fn sync", "pub fn added(&self) {} pub const ADDED: u8 = 0; pub fn sync")],
-     ["low::Log::ADDED", "low::Log::added"]),
-    ([("pub term: u64", "pub term: u64, pub index: u64")], ["low::Status::index"]),
-    ([("Full, Closed", "Full, Closed, Busy(u8)")], ["low::Error::Busy"]),
-    ([("fn flush(&self) {}", "fn flush(&self) {} fn close(&self) {}")], ["low::Sink::close"]),
-    # An item that was hidden is in no listing.
-    ([("#[doc(hidden)] pub fn for_sibling", "pub fn for_sibling")], ["low::Log::for_sibling"]),
-    # Hidden and private items.
-    ([("pub struct Member;", """pub struct Member; #[doc(hidden)] pub fn added() {} pub(crate) fn private() {}
-       #[doc(hidden)] pub mod more { pub struct Added; } #[doc(hidden)] #[deprecated] pub struct Old;
-       mod inner { pub struct Inner; } #[doc(hidden)] pub use inner::Inner; pub use low::internal;
-       #[doc(hidden)] impl Member { pub fn added(&self) {} }"""),
-      ("pub fn sync", "#[doc(hidden)] pub fn added(&self) {} pub(crate) fn private(&self) {} pub fn sync"),
-      ("pub term: u64", "pub term: u64, #[doc(hidden)] pub index: u64, private: u8"),
-      ("Full, Closed", "Full, Closed, #[doc(hidden)] Busy(u8)"),
-      ("fn flush(&self) {}", "fn flush(&self) {} #[doc(hidden)] fn close(&self) {}")], []),
-    # Released items get new paths, a new name and a new trait.
-    ([("pub fn serve() {}", "pub use low::more::serve;"),
-      ("pub struct Member;", "pub use low::more::Member;"),
-      ("impl From<Member> for u8 { fn from(_: Member) -> u8 { 0 } }", ""),
-      ("pub const MAX", "pub mod more { #[derive(Debug)] pub struct Member; pub fn serve() {} } pub const MAX"),
-      ("pub struct Log", "pub type Log = Wal; pub struct Wal"), ("for Log", "for Wal"), ("impl Log", "impl Wal")], []),
-]
-
 
 def edited(source: str, replacements: Replacements) -> str:
     for old, new in replacements:
@@ -191,43 +157,6 @@ class Comparison(unittest.TestCase):
         for number, replacements in enumerate(COMPATIBLE, len(INCOMPATIBLE)):
             with self.subTest(replacements=replacements):
                 self.assertEqual(self.report(number), "")
-
-
-class Internals(unittest.TestCase):
-    released: listing.Listing
-    workspace: Workspace
-
-    @classmethod
-    def setUpClass(cls) -> None:
-        cls.released = listing.describe(documented([[] for _ in ADDITIONS]))
-        cls.workspace = documented([replacements for replacements, _ in ADDITIONS])
-
-    def reported(self, number: int, public_crates: tuple[str, ...] = ()) -> list[str]:
-        module = f"::case{number}::"
-        messages = internals.additions([self.released], self.workspace, public_crates)
-        return [message.split(": ")[0].replace(module, "::") for message in messages if module in message]
-
-    def test_exactly_the_new_visible_items_are_reported(self) -> None:
-        for number, (replacements, paths) in enumerate(ADDITIONS):
-            with self.subTest(replacements=replacements):
-                self.assertEqual(self.reported(number), paths)
-
-    def test_a_public_crate_may_add_items_and_re_export_them(self) -> None:
-        for number, (replacements, paths) in enumerate(ADDITIONS):
-            with self.subTest(replacements=replacements):
-                # `high` re-exports all of `low`.
-                self.assertEqual(self.reported(number, ("high",)), [])
-                only_in_high = [path for path in paths if path.startswith("high::") and "::log::" not in path]
-                self.assertEqual(self.reported(number, ("low",)), only_in_high)
-
-    def test_an_item_of_any_listing_is_released(self) -> None:
-        listings = [listing.describe(self.workspace), self.released]
-        self.assertEqual(internals.additions(listings, self.workspace, ()), [])
-
-    def test_the_message_says_what_to_do(self) -> None:
-        message = internals.additions([self.released], self.workspace, ())[0]
-        self.assertIn("`pub(crate)`", message)
-        self.assertIn("`#[doc(hidden)]`", message)
 
 
 if __name__ == "__main__":
