@@ -8,16 +8,17 @@ use crate::{members, product_members, read, root};
 
 /// The layers of the product, from the bottom. A crate belongs to the innermost of these folders that contains it.
 const LAYERS: &[&str] = &[
+    "wal/base",
     "wal",
-    "engine/base",
+    "engine/api",
     "engine",
-    "engine/formats",
     "engine/state",
     "engine/library",
     "replication",
     "server/base",
     "server/store",
     "server/net",
+    "server/peers",
     "server/features",
     "server",
     "bench",
@@ -106,14 +107,19 @@ fn crates_do_not_use_what_they_must_not_know() {
         ("replication", "tokio prometheus tonic graven-engine"),
         ("engine/state", "tokio prometheus tonic h2 rustls ring"),
         ("engine/api", "tokio raft h2 tracing"),
-        ("server/net/src/front", "raft prometheus h2 graven-api graven-state"),
-        ("server/net/src/http2", "tokio prost h2 tracing"),
-        ("tools/src", "graven-server"),
+        ("server/net", "raft prometheus graven-state"),
     ] {
         for name in forbidden.split(' ') {
             assert!(!dependencies(member).contains(name), "{member} depends on {name}");
         }
     }
+}
+
+#[test]
+fn gravenctl_builds_without_the_server() {
+    let has_server = |flags: &[&str]| features(flags).keys().any(|name| name.starts_with("graven-server "));
+    assert!(!has_server(&["--package=graven-tools", "--no-default-features", "--features=ctl"]));
+    assert!(has_server(&["--package=graven-tools"]), "the check does not find it");
 }
 
 #[test]

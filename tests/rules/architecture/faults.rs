@@ -52,7 +52,7 @@ fn unused(faults: &[(&str, &str)], production: &[&str], tests: &[&str]) -> Vec<S
 #[test]
 fn each_fault_has_a_site_and_a_test() {
     let mut subjects = with_tests(DECLARATIONS);
-    subjects.retain(|(path, _)| !path.ends_with("lib.rs") && !path.ends_with("registry.rs"));
+    subjects.retain(|(path, _)| !path.ends_with("mod.rs") && !path.ends_with("registry.rs"));
     for (path, text) in &subjects {
         assert!(!declared(text).is_empty(), "the check finds no fault in {}", relative(path));
     }

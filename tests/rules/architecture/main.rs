@@ -1,5 +1,6 @@
 //! Rules about the structure of the workspace, checked against its manifests and sources.
 
+mod budget;
 mod crates;
 mod exports;
 mod faults;
@@ -45,12 +46,16 @@ fn product_members() -> Vec<String> {
 
 /// The Rust files below a directory, which may be missing.
 fn rust_files(dir: &Path) -> Vec<PathBuf> {
+    files_ending_in("rs", dir)
+}
+
+fn files_ending_in(ending: &str, dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten() {
         let path = entry.expect("a readable entry").path();
         if path.is_dir() && !path.ends_with("target") {
-            files.extend(rust_files(&path));
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files.extend(files_ending_in(ending, &path));
+        } else if path.extension().is_some_and(|extension| extension == ending) {
             files.push(path);
         }
     }

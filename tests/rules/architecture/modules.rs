@@ -1,4 +1,4 @@
-//! The dependencies between the top-level modules of a crate.
+//! The dependencies between the top-level modules of a crate, and between those of a large module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,6 +16,18 @@ const SERVER_LAYERS: &[&[&str]] = &[
     &["auth"],
     &["kv", "watch"],
     &["metrics"],
+];
+
+/// Modules that are as large as a crate.
+const LARGE_MODULES: &[(&str, &str)] = &[
+    ("bench", "measure ssd"),
+    ("bench/disk", "honesty"),
+    ("engine/state", "bolt snapshot"),
+    ("server/base", "kubernetes protojson"),
+    ("server/features", "backup console diagnosis limiter proxy usage witness"),
+    ("server/net", "discovery front http2 tls"),
+    ("server/store", "convert etcd"),
+    ("wal/base", "files threads"),
 ];
 
 type Graph = BTreeMap<String, BTreeSet<String>>;
@@ -44,7 +56,8 @@ fn first_names<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
 }
 
 /// For each top-level module, the others that its production code names, directly or through a re-export of the root.
-fn module_graph(src: &Path) -> Graph {
+/// `root` is the path by which the code names the module in `src`.
+fn module_graph(src: &Path, root: &str) -> Graph {
     let mut module_of_name = BTreeMap::new();
     let mut used_names = Vec::new();
     let mut root_code = String::new();
@@ -53,13 +66,13 @@ fn module_graph(src: &Path) -> Graph {
         let parts: Vec<_> =
             relative.iter().filter_map(|part| part.to_str()).filter(|p| *p != "mod").collect();
         let code = code_lines(&text).collect::<Vec<_>>().join("\n");
-        match parts[0] {
+        match parts.first().copied().unwrap_or("lib") {
             "lib" | "main" => root_code += &code,
             "bin" => {}
             module => {
                 module_of_name.insert(module.to_owned(), module.to_owned());
                 let names =
-                    ["crate::".to_owned(), "super::".repeat(parts.len())].map(|to| first_names(&code, &to));
+                    [format!("{root}::"), "super::".repeat(parts.len())].map(|to| first_names(&code, &to));
                 used_names.push((
                     module.to_owned(),
                     names.concat().into_iter().map(str::to_owned).collect::<Vec<_>>(),
@@ -96,17 +109,21 @@ fn cycles(mut graph: Graph) -> Graph {
 
 #[test]
 fn no_crate_has_a_cycle_of_modules() {
-    // The sources of the package in `tests` are in `tests/src`.
-    let dirs = members().into_iter().chain(["tests/harness".to_owned()]);
-    let dirs = dirs.filter(|dir| root().join(dir).join("src").exists());
-    let found = dirs.map(|dir| (cycles(module_graph(&root().join(&dir).join("src"))), dir));
+    let mut dirs = Vec::from_iter(members().into_iter().map(|dir| (dir + "/src", "crate".to_owned())));
+    dirs.retain(|(dir, _)| root().join(dir).exists());
+    for (member, modules) in LARGE_MODULES {
+        dirs.extend(
+            modules.split(' ').map(|name| (format!("{member}/src/{name}"), format!("crate::{name}"))),
+        );
+    }
+    let found = dirs.iter().map(|(dir, path)| (cycles(module_graph(&root().join(dir), path)), dir));
     assert_eq!(found.filter(|(cycles, _)| !cycles.is_empty()).collect::<Vec<_>>(), []);
 }
 
 #[test]
 fn server_modules_use_only_lower_layers() {
     let layer = |module: &str| SERVER_LAYERS.iter().rev().position(|layer| layer.contains(&module));
-    let graph = module_graph(&root().join("server/src"));
+    let graph = module_graph(&root().join("server/src"), "crate");
     for module in SERVER_LAYERS.concat() {
         assert!(graph.contains_key(module), "server/src has no {module}");
     }
@@ -131,11 +148,15 @@ fn finds_cycles_by_every_kind_of_path() {
         "use crate::ground::{Ground, top};\n#[cfg(test)]\nmod tests {\nuse crate::left;\n}\n",
     );
     write(src, "ground.rs", "");
-    assert_eq!(module_graph(src)["top"], BTreeSet::from(["left".to_owned()]));
-    assert_eq!(cycles(module_graph(src)), Graph::new());
+    assert_eq!(module_graph(src, "crate")["top"], BTreeSet::from(["left".to_owned()]));
+    assert_eq!(cycles(module_graph(src, "crate")), Graph::new());
     for import in ["crate::left::Left", "super::left", "crate::Left", "crate::{\nground::{A, B},\nOther,\n}"]
     {
         write(src, "right.rs", &format!("use {import};\n"));
-        assert_eq!(cycles(module_graph(src)).keys().collect::<Vec<_>>(), ["left", "right"], "{import}");
+        assert_eq!(
+            cycles(module_graph(src, "crate")).keys().collect::<Vec<_>>(),
+            ["left", "right"],
+            "{import}"
+        );
     }
 }

@@ -51,7 +51,7 @@ fn reachable(roots: Vec<PathBuf>) -> BTreeSet<PathBuf> {
 
 fn orphans(packages: &[PathBuf]) -> Vec<PathBuf> {
     let reached = reachable(packages.iter().flat_map(|package| target_roots(package)).collect());
-    let dirs = ["src", "harness", "rules", "system", "tests", "benches", "examples"];
+    let dirs = ["src", "trials", "rules", "system", "tests", "benches", "examples"];
     let files = packages.iter().flat_map(|package| dirs.map(|dir| rust_files(&package.join(dir)))).flatten();
     files.filter(|path| !reached.contains(&path.canonicalize().expect("it was listed"))).collect()
 }

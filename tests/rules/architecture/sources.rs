@@ -27,9 +27,15 @@ fn raft_rs_is_used_by_four_files() {
 }
 
 #[test]
-fn the_client_port_does_not_use_h2() {
-    let sources = production_sources(&root().join("server/net/src/front"));
-    assert_eq!(files_with(&sources, |line| line.contains("h2::")), NO_FILES);
+fn the_client_port_does_not_use_what_it_must_not_know() {
+    for (module, forbidden) in [("front", "h2 api"), ("http2", "tokio prost h2 tracing")] {
+        let sources = production_sources(&root().join("server/net/src").join(module));
+        for name in forbidden.split(' ') {
+            let uses =
+                |line: &str| words(line).any(|word| word == name) && line.contains(&format!("{name}::"));
+            assert_eq!(files_with(&sources, uses), NO_FILES, "{module} uses {name}");
+        }
+    }
 }
 
 #[test]
