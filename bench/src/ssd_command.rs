@@ -1,4 +1,4 @@
-//! `ssd`: runs the measurement of the crate `graven-ssd`, and shows and saves its report.
+//! `ssd`: runs the measurement of the module `ssd`, and shows and saves its report.
 
 use crate::document::{Document, write_json, write_page};
 use crate::error::Result;

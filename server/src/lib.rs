@@ -11,7 +11,7 @@
 //!   kv  watch     long reads, and watchers
 //! ```
 //!
-//! Each layer uses only the layers below it. Connections, gRPC and HTTP are in the crate `front`, and etcd's semantics
+//! Each layer uses only the layers below it. Connections, gRPC and HTTP are in `net::front`, and etcd's semantics
 //! of keys, leases, users and members in the crate `state`.
 
 pub mod apply;

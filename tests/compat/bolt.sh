@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Reads files written by bbolt with graven-bolt, and the reverse. Both must list the same contents, and bbolt's
-# consistency check must pass on the files that graven-bolt writes.
+# Reads files written by bbolt with Graven, and the reverse. Both must list the same contents, and bbolt's
+# consistency check must pass on the files that Graven writes.
 #
-# usage: tests/compat/bolt.sh BOLT OURS        (the program of tests/compat/go/bolt, and the example of graven-bolt)
+# usage: tests/compat/bolt.sh BOLT OURS        (the program of tests/compat/go/bolt, and the example bolt)
 set -euo pipefail
 source "$(dirname "$0")/../harness/environment.sh"
 
@@ -24,6 +24,6 @@ for ((seed = first; seed < first + count; seed++)); do
 	done
 	"$ours" write "$seed" "$dir/db"
 	"$bolt" check "$dir/db"
-	compare_listings "graven-bolt's file of seed $seed"
+	compare_listings "Graven's file of seed $seed"
 done
 echo "$((5 * count)) files are read alike"

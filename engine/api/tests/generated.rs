@@ -1,4 +1,4 @@
-//! Compiles the `.proto` files of this crate and of `graven-admin-api` without protoc, and compares the result with
+//! Compiles the `.proto` files of this crate and of `graven-server-base` without protoc, and compares the result with
 //! their `generated/`. `GRAVEN_BLESS=1` updates that.
 
 #[path = "../derives.rs"]
@@ -32,7 +32,7 @@ const FILES: &[&str] = &[
     "watch",
 ];
 
-/// The packages of `graven-api` that the files of `graven-admin-api` may import.
+/// The packages of `graven-api` that the files of `graven-server-base` may import.
 const IMPORTED: [&str; 2] = ["etcdserverpb", "mvccpb"];
 
 type Generator = fn(&Path) -> Result<(), Box<dyn Error>>;
@@ -44,7 +44,7 @@ fn the_code_of_etcds_api_is_current() -> Result<(), Box<dyn Error>> {
 
 #[test]
 fn the_code_of_the_admin_api_is_current() -> Result<(), Box<dyn Error>> {
-    check("../../../server/base/generated", generate_admin_api)
+    check("../../server/base/generated", generate_admin_api)
 }
 
 fn check(checked_in: &str, generate: Generator) -> Result<(), Box<dyn Error>> {
@@ -108,7 +108,7 @@ fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 fn generate_admin_api(out: &Path) -> Result<(), Box<dyn Error>> {
-    let root = Path::new("../../../server/base/proto");
+    let root = Path::new("../../server/base/proto");
     let files: Vec<_> = files_in(root)?.into_keys().map(|name| root.join(name)).collect();
     let mut set = protox::compile(files, [root, Path::new("proto")])?;
     std::fs::write(out.join("schema.rs"), schema::generate(&set, &IMPORTED)?)?;

@@ -1,4 +1,4 @@
-//! The services `gravenpb.Keys` and `gravenpb.Kubernetes`. Their logic is in the crate `console`, and runs on the read
+//! The services `gravenpb.Keys` and `gravenpb.Kubernetes`. Their logic is in `features::console`, and runs on the read
 //! threads.
 
 use std::sync::Arc;

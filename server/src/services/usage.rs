@@ -1,4 +1,4 @@
-//! The service `gravenpb.Usage`. The crate `usage` keeps the statistics; this adds permissions and the header.
+//! The service `gravenpb.Usage`. `features::usage` keeps the statistics; this adds permissions and the header.
 
 use std::collections::HashMap;
 use std::sync::Arc;

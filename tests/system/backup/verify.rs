@@ -1,4 +1,4 @@
-//! `gravenutl verify`. The crate `backup` compares its results with restores.
+//! `gravenutl verify`. `features::backup` compares its results with restores.
 
 use std::process::Command;
 

@@ -1,5 +1,4 @@
-//! The libFuzzer target for the parsers of graven-http2. It builds in a minute, because it needs no other crate of the
-//! workspace. The variables are those of `target.rs`.
+//! The libFuzzer target for the parsers of HTTP/2. It needs neither nightly Rust nor the server.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
 //! The cluster's membership and version, the rules for changing them, and the rules for detecting corrupt members. This
-//! module sends no requests. The crate `snapshot` computes member and cluster ids.
+//! module sends no requests. The module `snapshot` computes member and cluster ids.
 
 mod changes;
 mod corruption;

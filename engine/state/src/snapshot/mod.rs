@@ -10,7 +10,7 @@
 //! | `lease`, `alarm` | granted leases, raised alarms |
 //! | `auth`, `authUsers`, `authRoles` | whether authentication is enabled, users and roles |
 //!
-//! Except for the members, `meta` and the first auth revision, the store has the same bytes as the snapshot. This crate
+//! Except for the members, `meta` and the first auth revision, the store has the same bytes as the snapshot. This module
 //! also derives ids and encodes members as JSON, because a restore creates a new cluster from them.
 
 mod auth;

@@ -2,7 +2,7 @@
 //
 //	bolt make SEED PAGE_BYTES FILE   a new file, after transactions with random operations
 //	bolt check FILE                  runs bbolt's consistency check
-//	bolt list FILE                   all buckets, keys and values, as the example of graven-bolt prints them
+//	bolt list FILE                   all buckets, keys and values, as the example bolt prints them
 package main
 
 import (

@@ -1,6 +1,6 @@
 //! The number of cores that a member or a store uses. It selects the write mode and sizes the thread pools.
 //!
-//! Only this crate asks the machine. A member or a store decides its count once, and passes the value to its parts. So
+//! Only this file asks the machine. A member or a store decides its count once, and passes the value to its parts. So
 //! two of them in one process may differ.
 
 use std::path::Path;
