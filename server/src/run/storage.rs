@@ -128,6 +128,12 @@ fn lock_directory(
         let taken = take()?;
         let first = InitialPeers::read(&taken.locked(&taken.first_peers_file())?);
         let first = first.or_else(|corrupt| repair::known_peers(&taken).map(Some).ok_or(corrupt))?;
+        // A forced member leaves its peers.
+        if let Some(known) =
+            repair::known_peers(&taken).or(first.clone()).filter(|_| !force::is_forced(config))
+        {
+            bootstrap::check_upgrade(&config.cluster, client, &taken, &known)?;
+        }
         return Ok((taken, first.unwrap_or_else(|| bootstrap::single_member(config))));
     }
     let taken = path.join("member").exists().then(take).transpose()?;

@@ -78,7 +78,13 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
         urls = first.peer_urls_of_others();
         takeover = takeover.with_first_peers(first.encode()?);
     }
-    bootstrap::reject_outdated(&config.cluster, client, &urls, 2 * config.cluster.election)?;
+    bootstrap::reject_outdated(
+        &config.cluster,
+        client,
+        identity.cluster_id,
+        &urls,
+        2 * config.cluster.election,
+    )?;
     if takeover.release().is_none() {
         if let Some(release) = release_of_peers(client, &urls, 2 * config.cluster.election) {
             takeover = takeover.with_release_of_peers(release);

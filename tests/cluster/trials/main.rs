@@ -78,9 +78,9 @@ enum Trial {
     CatchUp(drills::catch_up::Options),
     /// Measures two members with a witness: the time without writes after each kind of failure, and the cost without one
     Witness(witness::Options),
-    /// A witness is refused beside an older release, which opens a directory again once the witness is removed
-    WitnessUpgrade(witness::upgrade::Options),
-    /// Two members of an older release with a witness are upgraded one by one, also after one has gone alone
+    /// A release without witnesses opens a directory only once the witness is removed
+    WitnessRollback(witness::upgrade::Options),
+    /// Two members of the previous release with a witness are upgraded one by one, also after one has gone alone
     PairUpgrade(witness::upgrade::Options),
     /// Measures a distant replica: its lag and latencies, its effect on the voters, a planned move, and forcing
     Replica(replica::Options),
@@ -114,7 +114,7 @@ impl Trial {
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
             Self::Witness(options) => witness::run(options, rng).await,
             Self::PairUpgrade(options) => witness::upgrade::run_with_record(options).await,
-            Self::WitnessUpgrade(options) => witness::upgrade::run(options).await,
+            Self::WitnessRollback(options) => witness::upgrade::run(options).await,
             Self::Replica(options) => replica::run(options).await,
             Self::Limits(options) => limits::run(options, rng).await,
             Self::LargeWrites(options) => large_writes::run(options, rng).await,

@@ -1,12 +1,19 @@
-//! The cluster version rises with the oldest member, and falls with a downgrade.
+//! The cluster version rises with the oldest member, and falls with a downgrade. Outdated peers prevent a start.
 
-use std::path::Path;
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
-use cluster_tests::{Cluster, Plan, Role, eventually};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use harness::test_support::{server_binary, until};
+use net::front::http::HttpResponse;
+use net::front::loops::{Listener, Protocols, Security};
+use peers::{DialOptions, PageServer};
+use tests::dir_contents;
 use tonic::Status;
 
 use super::retry::{expect_error, final_outcome};
@@ -103,6 +110,82 @@ async fn an_outdated_etcd_is_joined_only_with_a_flag() -> Result<()> {
         cluster.close();
     }
     Ok(())
+}
+
+async fn wait_for_release_file(member: &Member) -> Result<PathBuf> {
+    let file = member.data_dir().join("member/release");
+    eventually("the member records its release", async || Ok(fs::metadata(&file)?)).await?;
+    Ok(file)
+}
+
+/// Stops the member, and leaves its directory as an earlier release does.
+async fn stop_for_upgrade(member: &mut Member) -> Result<()> {
+    let file = wait_for_release_file(member).await?;
+    member.terminate().await?;
+    Ok(fs::remove_file(file)?)
+}
+
+#[tokio::test]
+async fn only_an_older_graven_that_responds_prevents_the_first_start_of_this_release() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    let header = cluster[0].client().status().await?.header.context("no header")?;
+    cluster.add(server_binary(), Role::Learner).await?;
+    cluster[2].terminate().await?;
+
+    // What the third member says about itself: its cluster, and its release unless it is etcd.
+    let third = Arc::new(Mutex::new((header.cluster_id, Some("0.5.0"))));
+    let (url, stated) = (cluster[2].peer_url(), Arc::clone(&third));
+    let socket = TcpListener::bind(url.trim_start_matches("http://"))?.into();
+    let listener = Listener { socket, serves: Protocols::HTTP, security: Security::Plain };
+    let client = peers::Client::start(DialOptions::default())?;
+    let pages = PageServer::start(&client, vec![listener], move |path| {
+        let (cluster_id, release) = *stated.lock().unwrap();
+        let mut page = match path {
+            "/version" => HttpResponse::json(r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0"}"#.to_owned()),
+            _ => HttpResponse::not_found(),
+        };
+        page.headers.push(("X-Etcd-Cluster-ID", format!("{cluster_id:x}")));
+        page.headers.extend(release.map(|release| ("X-Graven-Version", release.to_owned())));
+        page
+    });
+    let expect_refusal = async |member: &mut Member| {
+        let before = dir_contents(&member.data_dir());
+        member.start()?;
+        assert_eq!(member.exited().await?.code(), Some(1));
+        member.logs(&format!("{url} runs Graven 0.5. Install 0.6.0 on all members first")).await?;
+        assert!(dir_contents(&member.data_dir()) == before, "the directory has changed");
+        anyhow::Ok(())
+    };
+    fs::create_dir(cluster[3].data_dir())?;
+    expect_refusal(&mut cluster[3]).await.context("a new member")?;
+    stop_for_upgrade(&mut cluster[0]).await?;
+    expect_refusal(&mut cluster[0]).await.context("a member with data")?;
+
+    for peer in
+        [(header.cluster_id, Some("0.6.0")), (header.cluster_id, None), (!header.cluster_id, Some("0.5.0"))]
+    {
+        *third.lock().unwrap() = peer;
+        cluster[0].start()?;
+        cluster[0].ready().await.with_context(|| format!("beside {peer:?}"))?;
+        stop_for_upgrade(&mut cluster[0]).await?;
+    }
+    cluster[0].start()?;
+    wait_for_release_file(&cluster[0]).await?;
+
+    *third.lock().unwrap() = (header.cluster_id, Some("0.5.0"));
+    cluster[0].terminate().await?;
+    cluster[0].start()?;
+    cluster[0].ready().await.context("a restart after the older member has come back")?;
+
+    drop(pages);
+    drop(client);
+    for n in [0, 1] {
+        stop_for_upgrade(&mut cluster[n]).await?;
+    }
+    for n in [0, 1] {
+        cluster[n].start()?;
+    }
+    cluster[0].ready().await.context("after a stop of all members")
 }
 
 mod long {

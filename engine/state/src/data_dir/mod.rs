@@ -8,6 +8,7 @@
 //!   member/quota         whether the default quota applies to this store
 //!   member/quota-bytes   `--quota-backend-bytes` at the last start, for an export; safe to delete
 //!   member/first-peers   the initial peers, until the database has the membership
+//!   member/release       with peers: the last version that has checked their releases; safe to delete
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
 //!   member/revision-times when revisions were applied; safe to delete

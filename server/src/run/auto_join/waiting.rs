@@ -136,7 +136,7 @@ impl Waiting<'_> {
         let mut rejection = None;
         for reply in peer_queries::remotes(self.client, &urls, QUERY_TIMEOUT) {
             let Ok(remote) = reply.response else { continue };
-            match self.join_through(&reply.url, remote.cluster_id) {
+            match self.join_through(&reply.url, &remote) {
                 Ok(first) => return Ok(first),
                 Err(error) => _ = rejection.get_or_insert(error.context(reply.url)),
             }
@@ -147,14 +147,15 @@ impl Waiting<'_> {
         }
     }
 
-    fn join_through(&self, url: &str, cluster_id: u64) -> Result<InitialPeers> {
+    fn join_through(&self, url: &str, remote: &peer_queries::RemoteCluster) -> Result<InitialPeers> {
+        let cluster_id = remote.cluster_id;
         if let Some(former) = self.removed_from.filter(|former| *former != cluster_id) {
             bail!(
                 "it is a member of cluster {cluster_id:x}, and the data directory is that of a removed member of \
                  cluster {former:x}: delete the directory to join"
             );
         }
-        bootstrap::check_versions(self.config, self.client, &[url.to_owned()])?;
+        bootstrap::check_versions(self.config, self.client, url, remote)?;
         let Candidate { id: member_id, peer_urls, .. } = lock(&self.published).candidate.clone();
         let request = Request::post(JOIN_PATH)
             .header("X-Etcd-Cluster-ID", &format!("{cluster_id:x}"))

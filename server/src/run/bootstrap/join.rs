@@ -12,7 +12,9 @@ use state::cluster::Version;
 use tracing::warn;
 
 use super::peer_queries::{self, RemoteCluster, Reply};
-use super::{InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_duplicate_urls};
+use super::{
+    InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_duplicate_urls, reject_outdated,
+};
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,16 +41,25 @@ pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Clie
     // The cluster may have members that `--initial-cluster` does not list.
     let unlisted = first.peer_urls_of_others().into_iter().filter(|url| !urls.contains(url));
     let urls: Vec<_> = urls.iter().cloned().chain(unlisted).collect();
-    super::etcd_peers::reject_outdated(&config.cluster, client, &urls, config.cluster.request_timeout())?;
+    let (cluster, cluster_id) = (&config.cluster, first.identity.cluster_id);
+    reject_outdated(cluster, client, cluster_id, &urls, cluster.request_timeout())?;
     let learners = first.members.iter().filter(|member| member.is_learner).count();
     ensure!(learners <= config.membership.max_learners, "membership: too many learner members in cluster");
     Ok(first)
 }
 
-/// Fails unless this member may join the members at `urls`.
-pub(in crate::run) fn check_versions(config: &Config, client: &peers::Client, urls: &[String]) -> Result<()> {
-    ensure!(is_compatible(config, client, urls), "the cluster version is undecided, or above this member's");
-    super::etcd_peers::reject_outdated(&config.cluster, client, urls, config.cluster.request_timeout())
+/// Fails unless this member may join the cluster that the member at `url` has listed.
+pub(in crate::run) fn check_versions(
+    config: &Config,
+    client: &peers::Client,
+    url: &str,
+    remote: &RemoteCluster,
+) -> Result<()> {
+    let is_compatible = is_compatible(config, client, &[url.to_owned()]);
+    ensure!(is_compatible, "the cluster version is undecided, or above this member's");
+    let listed = remote.members.iter().flat_map(|member| &member.peer_urls);
+    let urls: Vec<_> = listed.filter(|url| !config.cluster.peer_urls.contains(url)).cloned().collect();
+    reject_outdated(&config.cluster, client, remote.cluster_id, &urls, config.cluster.request_timeout())
 }
 
 fn successful<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {

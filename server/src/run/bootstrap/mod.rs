@@ -13,20 +13,20 @@
 //!
 //! With `--auto-join`, `auto_join/` takes the place of these sources.
 
-mod etcd_peers;
 mod first_peers;
 mod join;
 mod new_cluster;
 pub(super) mod peer_queries;
+mod peer_releases;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-pub(super) use etcd_peers::reject_outdated;
 pub(super) use first_peers::{InitialPeers, Origin};
 pub(super) use join::check_versions;
 use net::discovery::Resolver;
 pub(super) use new_cluster::{confirm, single_member};
+pub(super) use peer_releases::{check_upgrade, record_release, reject_outdated};
 
 use super::hosting::Hosting;
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};

@@ -51,7 +51,7 @@ pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
 }
 
 /// Whether this founder and the peers that confirm it never ran form a majority. Fails if a peer has seen it run, or
-/// is an outdated etcd.
+/// runs an outdated release.
 pub(in crate::run) fn confirm(
     first: &InitialPeers,
     cluster: &Cluster,
@@ -70,7 +70,7 @@ pub(in crate::run) fn confirm(
             confirming_urls.push(reply.url);
         }
     }
-    super::etcd_peers::reject_outdated(cluster, client, &confirming_urls, limit)?;
+    super::reject_outdated(cluster, client, cluster_id, &confirming_urls, limit)?;
     let has_confirmed =
         |member: &&MemberRecord| member.peer_urls.iter().any(|url| confirming_urls.contains(url));
     Ok(first.members.iter().filter(has_confirmed).count() >= first.members.len() / 2)

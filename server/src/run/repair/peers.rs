@@ -10,7 +10,7 @@ use replication::Identity;
 use state::cluster::Members;
 use state::data_dir::DataDir;
 
-use crate::run::bootstrap::{InitialPeers, Origin};
+use crate::run::bootstrap::{InitialPeers, Origin, record_release};
 
 pub(super) const FILE: &str = "peers";
 
@@ -68,6 +68,7 @@ impl PeersFileWriter {
                 );
             }
             if let Some(dir) = path.parent().filter(|_| known.members.len() > 1) {
+                record_release(dir);
                 super::reserve::keep(dir);
             }
         };

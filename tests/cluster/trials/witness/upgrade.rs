@@ -1,8 +1,8 @@
-//! A witness and an older release: the way up member by member, and the way back.
+//! A witness and earlier releases: the upgrade member by member, and the way back to a release without witnesses.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use cluster_tests::{Cluster, Plan, eventually};
 use tests::dir_contents;
 
@@ -11,28 +11,16 @@ use crate::program::{REPAIRED, close_checked};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// An older Graven binary: without witnesses for witness-upgrade, with them for pair-upgrade
+    /// An older Graven binary: without witnesses for witness-rollback, the previous release for pair-upgrade
     old: PathBuf,
     /// The binary under test, with gravenctl beside it
     new: PathBuf,
 }
 
 pub(crate) async fn run(Options { old, new }: &Options) -> anyhow::Result<()> {
-    let mut cluster = Plan::mix(&[new.as_path(), old.as_path()]).start().await?;
+    let mut cluster = Plan::mix(&[new.as_path(), new.as_path()]).start().await?;
     let mut hub = Hub::prepare(&cluster)?;
     hub.start().await?;
-    for leader in [0, 1] {
-        cluster.move_leader(leader).await?;
-        let result = cluster[0].ctl(&["witness", "add", &hub.next_url()]).await;
-        let reason = result.err().context("a witness was added beside the older release")?.to_string();
-        ensure!(reason.contains("m1") && reason.contains("older"), "the reason is {reason:?}");
-        ensure!(hub.record().await.is_err(), "the refusal has left a record");
-    }
-    println!("a witness is refused beside the older release");
-
-    cluster[1].terminate().await?;
-    cluster[1].program.clone_from(new);
-    cluster.start().await?;
     hub.add_to(&cluster).await?;
     for n in [0, 1] {
         // The member has no chance to prepare its directory, and the other one writes meanwhile.
@@ -46,11 +34,13 @@ pub(crate) async fn run(Options { old, new }: &Options) -> anyhow::Result<()> {
 
     cluster[0].ctl(&["witness", "remove"]).await?;
     cluster.put("key", "removed").await?;
+    cluster.converged().await?;
+    for member in cluster.iter_mut() {
+        member.terminate().await?;
+        member.program.clone_from(old);
+    }
+    cluster.start().await?;
     for n in [0, 1] {
-        cluster.converged().await?;
-        cluster[n].terminate().await?;
-        cluster[n].program.clone_from(old);
-        cluster.start().await?;
         let value = eventually("a read", async || Ok(cluster[n].client().get("key").await?)).await?;
         ensure!(value.as_deref() == Some("removed"), "m{n} has {value:?}");
         ensure!(!cluster[n].log().contains(REPAIRED), "m{n} has discarded its files as corrupt");
