@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::graven::MemberRecord;
 use base::mutants::fault;
-use features::diagnosis::{PeerProbe, PeerState, ReplicaState};
+use features::diagnosis::{PeerProbe, PeerState, read_previous_facts};
 use peers::{Client, Contact, Request, Response};
 use prost::Message as _;
 use server_base::admin_api::gravenpb::MemberFacts;
@@ -133,7 +133,7 @@ fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
         let state = state.get_or_insert_default();
         state.has_leader |= *path == LEADER_PATH;
         if *path == FACTS_PATH
-            && let Ok(facts) = MemberFacts::decode(&response.body[..])
+            && let Ok(mut facts) = MemberFacts::decode(&response.body[..])
             && facts.member_id != 0
         {
             let responder = facts.member_id;
@@ -142,8 +142,8 @@ fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
                 other_member = Some(responder);
                 continue;
             }
-            state.revision = Some(facts.revision);
-            state.is_diverged = ReplicaState::of(&facts).is_some_and(|replica| replica.is_diverged);
+            read_previous_facts(&mut facts);
+            *state = PeerState { has_leader: state.has_leader, ..PeerState::of(&facts) };
         }
     }
     // A leader shows that the cluster runs, also if the peer has been replaced by a member that is unknown here.

@@ -169,7 +169,7 @@ impl Node {
     fn compare_with_candidate(&mut self, request: &Message, extension: &Extension) -> bool {
         let own = self.early_pre_vote(request.from);
         let rank = |message: &Message| (message.log_term, message.index, Reverse(message.from));
-        // etcd, older releases and raft's own timer give way to nobody.
+        // etcd and raft's own timer give way to nobody.
         let goes_first =
             *extension == Extension::EarlyPreVote && rank(&own) > rank(request) && self.may_campaign();
         fault!(FailoverFault::IgnoresRank, let goes_first = false);

@@ -1,4 +1,4 @@
-//! Notices: messages from a leader to the followers that have asked for them, which etcd and older releases never do.
+//! Notices: messages from a leader to the followers that have asked for them, which etcd never does.
 //!
 //! A notice shows that the leader of its term accepts proposals that are bound to that term (`raft_core/resend.rs`). A
 //! follower asks in its responses until it has one. Further notices announce the leader's durable index

@@ -10,8 +10,8 @@
 //! | resend-within-deadline | Nothing is resent after its caller has left or the request timeout has passed. |
 //! | repeat-reads | A read that the change has interrupted asks the next leader. |
 //!
-//! A delayed copy is also harmless at another program that has taken over the leader's address. Older releases drop a
-//! proposal that has a term. etcd ignores one of an earlier term, and in the same term it has no other leader.
+//! A delayed copy is also harmless at another program that has taken over the leader's address. etcd ignores one of an
+//! earlier term, and in the same term it has no other leader.
 //!
 //! Proposals to an etcd leader and membership changes are not bound. They fail with `LeaderChanged` (`reject.rs`).
 

@@ -194,6 +194,9 @@ pub struct MemberDetails {
     /// Within `RecentFacts.window_ms`.
     #[prost(message, repeated, tag = "109")]
     pub failed_requests: ::prost::alloc::vec::Vec<FailedRequests>,
+    /// The snapshots that the member sends or receives now.
+    #[prost(message, repeated, tag = "201")]
+    pub transfers: ::prost::alloc::vec::Vec<Finding>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {
@@ -251,6 +254,61 @@ pub struct MemberReport {
     /// Why the member did not respond. Empty, and without facts, if it responds but reports none: etcd at its peer URL.
     #[prost(string, tag = "9")]
     pub error: ::prost::alloc::string::String,
+    #[prost(enumeration = "member_report::Probe", tag = "10")]
+    pub probe: i32,
+}
+/// Nested message and enum types in `MemberReport`.
+pub mod member_report {
+    /// What a new connection to the member's peer URLs has found.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Probe {
+        /// The member responds, or was not probed.
+        None = 0,
+        /// The port is closed, or nothing responds. Only such a member counts as lost.
+        Silent = 1,
+        /// Its name has no address.
+        Unresolved = 2,
+        /// The request failed in another way, such as a TLS error. The member may run.
+        Refused = 3,
+        OtherCluster = 4,
+    }
+    impl Probe {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::None => "NONE",
+                Self::Silent => "SILENT",
+                Self::Unresolved => "UNRESOLVED",
+                Self::Refused => "REFUSED",
+                Self::OtherCluster => "OTHER_CLUSTER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NONE" => Some(Self::None),
+                "SILENT" => Some(Self::Silent),
+                "UNRESOLVED" => Some(Self::Unresolved),
+                "REFUSED" => Some(Self::Refused),
+                "OTHER_CLUSTER" => Some(Self::OtherCluster),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberFacts {
@@ -351,6 +409,39 @@ pub struct MemberFacts {
     /// The clients with watchers that are behind the store, slowest first.
     #[prost(message, repeated, tag = "39")]
     pub slow_watchers: ::prost::alloc::vec::Vec<WatcherFacts>,
+    /// Only for a learner with --replica.
+    #[prost(message, optional, tag = "40")]
+    pub replica: ::core::option::Option<ReplicaFacts>,
+    /// Only in a cluster with a witness.
+    #[prost(message, optional, tag = "41")]
+    pub witness: ::core::option::Option<WitnessFacts>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaFacts {
+    /// The replica has every write that was acknowledged this long ago. Not set if it knows no such time.
+    #[prost(uint64, optional, tag = "1")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// Its hash differs from the leader's.
+    #[prost(bool, tag = "2")]
+    pub is_diverged: bool,
+    /// It rejects its own clients' writes.
+    #[prost(bool, tag = "3")]
+    pub is_over_quota: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessFacts {
+    /// The member leads, and commits without its peer.
+    #[prost(bool, tag = "1")]
+    pub is_alone: bool,
+    /// It has no leader, and gets no vote because its peer may have later writes.
+    #[prost(bool, tag = "2")]
+    pub is_refused: bool,
+    /// It cannot read or write the witness's record in time, or cannot store what it has read.
+    #[prost(bool, tag = "3")]
+    pub is_unreachable: bool,
+    /// It does not trust that record.
+    #[prost(bool, tag = "4")]
+    pub is_changed: bool,
 }
 /// What a member knows of one other member.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2344,7 +2435,7 @@ pub struct RecordedMember {
     pub id: u64,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Why there is no record: the member does not respond, or is etcd or an earlier release.
+    /// Why there is no record: the member does not respond, or is etcd.
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
     #[prost(int64, tag = "4")]
@@ -2469,8 +2560,8 @@ pub struct RecordedEvent {
     /// "clock"         The clock jumped.
     /// "call"          Sampled requests, only for root. `source` is their method and result, `detail` their sender.
     /// "warning", "error"  A log line. `source` is its file and line, `text` its message, and `detail` its fields.
-    /// Newer members end that source with a code in brackets: routine, slow-request, starting, corrupt-record or other.
-    /// Their detail of "alarms" is "active=" and the names, separated by commas.
+    /// That source ends with a code in brackets: routine, slow-request, starting, corrupt-record or other.
+    /// The detail of "alarms" is "active=" and the names, separated by commas.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -2618,7 +2709,6 @@ pub mod recorder_client {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaStatusRequest {}
-/// It has no field number in common with MemberFacts or MemberDetails, so that it can be appended to them.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatusResponse {
     #[prost(uint64, tag = "201")]
@@ -2640,6 +2730,9 @@ pub struct ReplicaStatusResponse {
     /// The replica rejects its clients' writes, because it exceeds its own quota.
     #[prost(bool, tag = "207")]
     pub is_over_quota: bool,
+    /// The member is a learner that is starting, and serves only its status until the leader's snapshot has arrived.
+    #[prost(bool, tag = "208")]
+    pub receives_snapshot: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LearnerLag {
@@ -2867,6 +2960,9 @@ pub struct WitnessView {
     /// Its directory has the format of a member with a witness.
     #[prost(bool, tag = "16")]
     pub rejects_older_releases: bool,
+    /// The problem is FOREIGN, because another copy of this cluster writes the record.
+    #[prost(bool, tag = "101")]
+    pub is_copied: bool,
 }
 /// Nested message and enum types in `WitnessView`.
 pub mod witness_view {

@@ -70,6 +70,7 @@ Field { number: 13, name: "record_age_ms", json_name: "recordAgeMs", kind: Kind:
 Field { number: 14, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 15, name: "complete_at_ms", json_name: "completeAtMs", kind: Kind::Int64, repeated: false, oneof: None },
 Field { number: 16, name: "rejects_older_releases", json_name: "rejectsOlderReleases", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 101, name: "is_copied", json_name: "isCopied", kind: Kind::Bool, repeated: false, oneof: None },
 ] };
 static GRAVENPB__WITNESSRECORD: Message = Message { name: "gravenpb.WitnessRecord", fields: &[
 Field { number: 1, name: "generation", json_name: "generation", kind: Kind::Uint64, repeated: false, oneof: None },
@@ -100,6 +101,7 @@ Field { number: 204, name: "staleness_ms", json_name: "stalenessMs", kind: Kind:
 Field { number: 205, name: "is_diverged", json_name: "isDiverged", kind: Kind::Bool, repeated: false, oneof: None },
 Field { number: 206, name: "learners", json_name: "learners", kind: Kind::Message(&GRAVENPB__LEARNERLAG), repeated: true, oneof: None },
 Field { number: 207, name: "is_over_quota", json_name: "isOverQuota", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 208, name: "receives_snapshot", json_name: "receivesSnapshot", kind: Kind::Bool, repeated: false, oneof: None },
 ] };
 static GRAVENPB__LEARNERLAG: Message = Message { name: "gravenpb.LearnerLag", fields: &[
 Field { number: 1, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
@@ -519,7 +521,9 @@ Field { number: 6, name: "is_leader", json_name: "isLeader", kind: Kind::Bool, r
 Field { number: 7, name: "lag_entries", json_name: "lagEntries", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 8, name: "facts", json_name: "facts", kind: Kind::Message(&GRAVENPB__MEMBERFACTS), repeated: false, oneof: None },
 Field { number: 9, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 10, name: "probe", json_name: "probe", kind: Kind::Enum(&GRAVENPB__MEMBERREPORT__PROBE), repeated: false, oneof: None },
 ] };
+static GRAVENPB__MEMBERREPORT__PROBE: Enum = Enum(&[("NONE", 0), ("SILENT", 1), ("UNRESOLVED", 2), ("REFUSED", 3), ("OTHER_CLUSTER", 4)]);
 static GRAVENPB__MEMBERFACTS: Message = Message { name: "gravenpb.MemberFacts", fields: &[
 Field { number: 1, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 2, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, repeated: false, oneof: None },
@@ -560,6 +564,19 @@ Field { number: 36, name: "backup", json_name: "backup", kind: Kind::Message(&GR
 Field { number: 37, name: "recent", json_name: "recent", kind: Kind::Message(&GRAVENPB__RECENTFACTS), repeated: false, oneof: None },
 Field { number: 38, name: "loads", json_name: "loads", kind: Kind::Message(&GRAVENPB__LOADFACTS), repeated: true, oneof: None },
 Field { number: 39, name: "slow_watchers", json_name: "slowWatchers", kind: Kind::Message(&GRAVENPB__WATCHERFACTS), repeated: true, oneof: None },
+Field { number: 40, name: "replica", json_name: "replica", kind: Kind::Message(&GRAVENPB__REPLICAFACTS), repeated: false, oneof: None },
+Field { number: 41, name: "witness", json_name: "witness", kind: Kind::Message(&GRAVENPB__WITNESSFACTS), repeated: false, oneof: None },
+] };
+static GRAVENPB__WITNESSFACTS: Message = Message { name: "gravenpb.WitnessFacts", fields: &[
+Field { number: 1, name: "is_alone", json_name: "isAlone", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 2, name: "is_refused", json_name: "isRefused", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 3, name: "is_unreachable", json_name: "isUnreachable", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 4, name: "is_changed", json_name: "isChanged", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__REPLICAFACTS: Message = Message { name: "gravenpb.ReplicaFacts", fields: &[
+Field { number: 1, name: "lag_ms", json_name: "lagMs", kind: Kind::Uint64, repeated: false, oneof: Some("gravenpb.ReplicaFacts._lag_ms") },
+Field { number: 2, name: "is_diverged", json_name: "isDiverged", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 3, name: "is_over_quota", json_name: "isOverQuota", kind: Kind::Bool, repeated: false, oneof: None },
 ] };
 static GRAVENPB__WATCHERFACTS: Message = Message { name: "gravenpb.WatcherFacts", fields: &[
 Field { number: 1, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
@@ -618,6 +635,14 @@ Field { number: 106, name: "paused_ms", json_name: "pausedMs", kind: Kind::Uint6
 Field { number: 107, name: "leader_losses", json_name: "leaderLosses", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 108, name: "rejected_connections", json_name: "rejectedConnections", kind: Kind::Message(&GRAVENPB__REJECTEDCONNECTIONS), repeated: true, oneof: None },
 Field { number: 109, name: "failed_requests", json_name: "failedRequests", kind: Kind::Message(&GRAVENPB__FAILEDREQUESTS), repeated: true, oneof: None },
+Field { number: 201, name: "transfers", json_name: "transfers", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
+] };
+static GRAVENPB__FINDING: Message = Message { name: "gravenpb.Finding", fields: &[
+Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },
+Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "members", json_name: "members", kind: Kind::Uint64, repeated: true, oneof: None },
+Field { number: 4, name: "cause", json_name: "cause", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__FAILEDREQUESTS: Message = Message { name: "gravenpb.FailedRequests", fields: &[
 Field { number: 1, name: "method", json_name: "method", kind: Kind::String, repeated: false, oneof: None },
@@ -634,13 +659,6 @@ static GRAVENPB__DIAGNOSERESPONSE: Message = Message { name: "gravenpb.DiagnoseR
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
 Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__MEMBERREPORT), repeated: true, oneof: None },
 Field { number: 3, name: "findings", json_name: "findings", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
-] };
-static GRAVENPB__FINDING: Message = Message { name: "gravenpb.Finding", fields: &[
-Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },
-Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 3, name: "members", json_name: "members", kind: Kind::Uint64, repeated: true, oneof: None },
-Field { number: 4, name: "cause", json_name: "cause", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__VERSIONRESPONSE: Message = Message { name: "gravenpb.VersionResponse", fields: &[
 Field { number: 1, name: "version", json_name: "version", kind: Kind::String, repeated: false, oneof: None },

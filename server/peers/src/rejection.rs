@@ -46,9 +46,7 @@ pub(crate) enum Rejection {
          the next one will have etcd's format"
     )]
     StoredForm(String),
-    #[error(
-        "the cluster has a witness, which etcd and older releases of Graven do not support; remove the witness first"
-    )]
+    #[error("the cluster has a witness, which etcd does not support; remove the witness first")]
     Witness,
     #[error("too much data is in flight")]
     Busy,

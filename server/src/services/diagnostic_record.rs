@@ -6,7 +6,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use features::diagnosis::NO_RECORDER;
 use features::usage::{Scope, restrict_record};
 use net::front::grpc::{Call, CallId, Metadata, Outcome};
 use net::front::http::HttpRequest;
@@ -95,14 +94,14 @@ async fn record_of(member: &Member, id: u64, request: Request) -> Result<Recorde
     match (response.status, RecordedMember::decode(&response.body[..])) {
         (200, Ok(record)) if record.id == id => Ok(record),
         (200, _) => Err("another program responds at its peer URL".to_owned()),
-        (404, _) => Err(format!("it is etcd or an earlier release of Graven, and {NO_RECORDER}")),
+        (404, _) => Err("it is etcd, and keeps no record".to_owned()),
         (status, _) => Err(format!("its peer URL responds with HTTP status {status}")),
     }
 }
 
 async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMember {
     let Some(recording) = member.health.recording() else {
-        return RecordedMember { id: member.member_id(), ..missing(format!("it {NO_RECORDER}")) };
+        return RecordedMember { id: member.member_id(), ..missing("it keeps no record".to_owned()) };
     };
     let read = member.read_record(recording, request);
     let (record, checks) = tokio::join!(member.within(DISK_TIMEOUT, read), async {

@@ -66,7 +66,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             Ok(response)
         }
         ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members().get().members))),
-        // etcd and older releases would stop all writes if this hash differed.
+        // etcd would stop all writes if this hash differed.
         ("GET", "/members/hashkv") if member.is_replica() => {
             Err(plain_error(503, "a replica checks its own hash"))
         }
@@ -84,7 +84,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         ("POST", RECORD_PATH) => {
             record_for_peer(member, request).await.map(encoded_protobuf).ok_or_else(bad_request)
         }
-        ("GET", WITNESS_VIEW_PATH) => Ok(encoded_protobuf(member.encoded_witness_view())),
+        ("GET", WITNESS_VIEW_PATH) => Ok(protobuf(&member.witness_view_for_peer())),
         ("GET", WITNESS_FAILOVER_PATH) => {
             let time = member.witness_failover_time().unwrap_or_default();
             Ok(HttpResponse::text(200, time.as_millis().to_string()))

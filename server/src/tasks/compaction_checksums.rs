@@ -29,7 +29,7 @@ pub(super) enum PeerChecksum {
     Difference(u64),
     /// It does not respond, or has not hashed that compaction.
     Missing,
-    /// It is etcd, or an older Graven.
+    /// It is etcd.
     Unsupported,
 }
 

@@ -21,7 +21,7 @@ pub(crate) const LIMIT_REPORT_PATH: &str = "/graven/limits";
 const INTERVAL: Duration = Duration::from_millis(20);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after a report failed: the peer is down, or is etcd or an earlier release.
+/// The pause after a report failed: the peer is down, or is etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Reports beyond this are dropped, if a peer is too slow for them.
 const MAX_QUEUED_REPORTS: usize = 64;

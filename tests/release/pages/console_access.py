@@ -135,7 +135,7 @@ def check_rights(member, alice):
         tokens[name] = json.loads(call(member, "login", {"name": name, "password": "secret"}).text)["token"]
 
     bodies = {"range": RANGE, "history": RANGE, "decode": {}, "search": {"text": b64("text")}}
-    others = ["changes", "deletions", "record", "diagnose", "explain", "space", "traffic", "slow-requests",
+    others = ["changes", "deletions", "record", "explain", "space", "traffic", "slow-requests",
               "revision-times"]
     for name in [*bodies, *others, "clients"]:
         for credentials, rejection in [

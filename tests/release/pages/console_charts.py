@@ -120,11 +120,6 @@ def test_a_survivor_shows_the_revisions_and_the_loss_of_the_leader(tab):
     assert tab.wait("$('#revisions .mark.no-leader')?.title") == "2026-01-31 13:40:00 <s>a: there is no leader"
 
 
-def test_a_member_of_an_earlier_release_is_diagnosed(tab):
-    tab.browser.evaluate(f"incident.findings = undefined; {RELOAD}")
-    tab.wait_for_text("#members", "1 of 1 member responding")
-
-
 def test_an_incident_renders_well(tab):
     tab.go(zoomed("11:39:30", "11:42:30"))
     tab.wait_until_loaded()

@@ -69,7 +69,7 @@ def test_token_host_and_origin() -> None:
             (console.path, {"Origin": f"http://{other.endpoint}"}, 403),
             (console.path, {"Origin": "null"}, 403),
         ]:
-            for request in [("GET", path), ("POST", f"{path}api/diagnose")]:
+            for request in [("GET", path), ("POST", f"{path}api/explain")]:
                 response = send(console, *request, **headers)
                 assert response.status == status, (request, headers, response.text)
                 assert "default-src 'none'" in response.getheader("Content-Security-Policy")

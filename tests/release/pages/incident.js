@@ -36,8 +36,7 @@
   window.fetch = async (url, options) => {
     if (url === "api/record") return Response.json(record((incident.request = JSON.parse(options.body))));
     if (url !== "api/explain") return send(url, options);
-    if (incident.findings) return Response.json({ findings: incident.findings });
-    return Response.json({ code: 12, message: "unknown method" }, { status: 502 });
+    return Response.json({ findings: incident.findings });
   };
   import("./lib/resources.js").then(({ reload }) => reload());
 }

@@ -6,7 +6,6 @@
 const SESSION = "graven-session";
 const TIMEOUT_MS = 30_000;
 const PERMISSION_DENIED = 7;
-const UNIMPLEMENTED = 12;
 const NOT_LOGGED_IN = /user name is empty|invalid auth token|revision of auth store is old/;
 
 export class CallError extends Error {
@@ -14,7 +13,6 @@ export class CallError extends Error {
   constructor(message, code) {
     super(message.replace(/^(etcdserver|graven): /, ""));
     this.isDenied = code === PERMISSION_DENIED;
-    this.isUnimplemented = code === UNIMPLEMENTED;
     this.needsLogin = NOT_LOGGED_IN.test(message);
   }
 }

@@ -19,7 +19,8 @@ export type MemberFacts = Message<{
   quota_bytes: Int;
   quota_used_bytes: Int;
   in_use_bytes: Int;
-  alarms: Message<{ name: string }>[];
+  replica: Message<{ lag_ms: Int; is_diverged: boolean }>;
+  witness: Message<{ is_alone: boolean; is_refused: boolean }>;
   backup: Message<{ is_restorable: boolean; age_ms: Int }>;
   recent: Message<{ syncs: Int; sync_p50_us: Int; sync_p99_us: Int }>;
 }>;
@@ -113,8 +114,7 @@ export interface Responses {
   login: Response<{ token: string }>;
   range: Response<{ kvs: Message<{ value: Base64 }>[] }>;
   decode: Message<Record<"api_version" | "kind" | "namespace" | "name" | "yaml" | "full_yaml" | "error", string>>;
-  diagnose: Response<{ members: MemberReport[]; findings: Finding[] }>;
-  explain: Responses["diagnose"];
+  explain: Response<{ members: MemberReport[]; findings: Finding[] }>;
   search: Response<{
     matches: SearchMatch[];
     next: Base64;

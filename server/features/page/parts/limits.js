@@ -43,7 +43,6 @@ function rowsOf({ id, description = "", usage = [] }, expiries) {
 
 export function limits() {
   const found = query("limits", {}, REFRESH_MS);
-  // A member of an earlier release rejects this call, and has only permanent limits.
   const expiries = found.data?.limits && query("limit-expiries", {}, REFRESH_MS).data?.expiries;
   const rows = (found.data?.limits ?? [])
     .flatMap((limit) => rowsOf(limit, expiries ?? []))

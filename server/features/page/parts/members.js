@@ -4,11 +4,11 @@ import { numberOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
 import { count, duration, id, integer, size, span } from "../lib/format.js";
-import { hasAlarm, ownMember } from "../lib/health.js";
+import { ownMember } from "../lib/health.js";
 import { badge, meter, table } from "./card.js";
 
 /** @import { Child } from "../lib/dom.js" */
-/** @import { MemberFacts, MemberReport, Responses } from "../lib/messages.js" */
+/** @import { Int, MemberFacts, MemberReport, Responses } from "../lib/messages.js" */
 
 const HEADINGS = [
   "Member",
@@ -24,7 +24,6 @@ const HEADINGS = [
   "#Uptime",
 ];
 const QUOTA_WARNING_SHARE = 0.8;
-const REPLICA_LAG_PREFIX = "REPLICA_LAG_MS=";
 
 /** @param {Pick<MemberReport, "id" | "name">} member */
 export function memberName(member) {
@@ -38,12 +37,12 @@ export function colorOf(members, member) {
 
 /** @param {MemberReport} member */
 function role(member) {
-  const { error, is_leader, is_learner } = member;
+  const { error, facts, is_leader, is_learner } = member;
   if (error) return html("span", { title: visible(error) }, badge("no response", "critical"));
-  if (hasAlarm(member, "WITNESS_ALONE")) return badge("leader, one copy", "warning");
-  if (hasAlarm(member, "WITNESS_REFUSED")) return badge("refuses to lead", "critical");
-  if (hasAlarm(member, "REPLICA_DIVERGED")) return badge("replica, diverged", "critical");
-  if (hasAlarm(member, "REPLICA")) return badge("replica");
+  if (facts?.witness?.is_alone) return badge("leader, one copy", "warning");
+  if (facts?.witness?.is_refused) return badge("refuses to lead", "critical");
+  if (facts?.replica?.is_diverged) return badge("replica, diverged", "critical");
+  if (facts?.replica) return badge("replica");
   return is_leader ? badge("leader", "accent") : badge(is_learner ? "learner" : "follower");
 }
 
@@ -67,11 +66,9 @@ function backup({ backup }) {
   return backup.is_restorable ? `${span(numberOf(backup.age_ms) / 1000)} old` : badge("none yet", "warning");
 }
 
-/** @param {MemberFacts} facts */
-function replicaLag({ alarms = [] }) {
-  const name = alarms.find((alarm) => alarm.name?.startsWith(REPLICA_LAG_PREFIX))?.name;
-  const seconds = Math.ceil(Number(name?.slice(REPLICA_LAG_PREFIX.length)) / 1000);
-  return html("small.note", {}, name ? `up to ${span(seconds)} old` : "age unknown");
+/** @param {Int | undefined} lagMs */
+function replicaLag(lagMs) {
+  return html("small.note", {}, lagMs ? `up to ${span(Math.ceil(numberOf(lagMs) / 1000))} old` : "age unknown");
 }
 
 /** @param {MemberReport} member @returns {Child[]} */
@@ -81,7 +78,7 @@ function figures({ facts, lag_entries }) {
   return [
     visible(facts.graven_version ?? "etcd"),
     integer(numberOf(facts.revision)),
-    [count(numberOf(lag_entries)), hasAlarm({ facts }, "REPLICA") && replicaLag(facts)],
+    [count(numberOf(lag_entries)), facts.replica && replicaLag(facts.replica.lag_ms)],
     ...[sync_p50_us, sync_p99_us].map((time) => (syncs ? duration(numberOf(time)) : "\u2013")),
     quota(facts),
     backup(facts),
@@ -90,7 +87,7 @@ function figures({ facts, lag_entries }) {
   ];
 }
 
-/** @param {Responses["diagnose"]} diagnosis */
+/** @param {Responses["explain"]} diagnosis */
 export function memberTable(diagnosis) {
   return table(
     HEADINGS,

@@ -3,7 +3,7 @@
 import { numberOf } from "../lib/api.js";
 import { html } from "../lib/dom.js";
 import { id, plural } from "../lib/format.js";
-import { hasAlarm, health, ownMember } from "../lib/health.js";
+import { health, ownMember } from "../lib/health.js";
 import { card, loaded } from "../parts/card.js";
 import { deletionList } from "../parts/deletions.js";
 import { findingList } from "../parts/findings.js";
@@ -14,14 +14,14 @@ import { spaceMap } from "../parts/space-map.js";
 
 /** @import { Responses } from "../lib/messages.js" */
 
-/** @param {Responses["diagnose"]} data */
+/** @param {Responses["explain"]} data */
 function summary(data) {
   const { members = [], header } = data;
   const up = `${members.filter(({ error }) => !error).length} of ${plural(members.length, "member")} responding`;
   const leader = members.some(({ is_leader }) => is_leader)
     ? `term ${numberOf(ownMember(data)?.facts?.term)}`
     : "no leader";
-  const witness = members.some((member) => hasAlarm(member, "WITNESS")) ? ["with a witness"] : [];
+  const witness = members.some(({ facts }) => facts?.witness) ? ["with a witness"] : [];
   return [up, ...witness, leader, `cluster ${id(header?.cluster_id)}`].join(" \u00b7 ");
 }
 

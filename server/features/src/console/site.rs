@@ -18,7 +18,6 @@ const CALLS: &[(&str, &str)] = &[
     ("login", "/v3/auth/authenticate"),
     ("range", "/v3/kv/range"),
     ("decode", "/v3/graven/kubernetes/decode"),
-    ("diagnose", "/v3/graven/doctor/diagnose"),
     ("explain", "/v3/graven/doctor/explain"),
     ("search", "/v3/graven/keys/search"),
     ("history", "/v3/graven/keys/history"),

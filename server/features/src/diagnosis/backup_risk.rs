@@ -1,7 +1,7 @@
 //! The risk of a backup's directory, and its encoding in [`MemberFacts`].
 //!
-//! A risk is not an alarm: it rejects no request. It is sent in the list of alarms, because released members and clients
-//! expect it there. Only this file knows that.
+//! A risk is not an alarm: it rejects no request. It is sent in the list of alarms, as `doctor.proto` documents.
+//! Only this file knows that.
 
 use server_base::admin_api::gravenpb::{AlarmFacts, MemberFacts};
 
@@ -48,7 +48,7 @@ mod tests {
     use crate::diagnosis::Scrape;
 
     #[test]
-    fn a_risk_in_the_metrics_becomes_the_alarm_that_released_clients_expect() {
+    fn a_risk_in_the_metrics_becomes_the_documented_alarm() {
         for (risk, label, name) in [
             (BackupRisk::Tmpfs, "tmpfs", "BACKUP_ON_TMPFS"),
             (BackupRisk::Overlay, "overlay", "BACKUP_ON_OVERLAY"),

@@ -8,7 +8,6 @@ use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, Memb
 use crate::diagnosis::diagnostic_record::{self, Timeline};
 use crate::diagnosis::observations::Observations;
 use crate::diagnosis::remedies::remedy;
-use crate::diagnosis::witness::has_witness;
 use crate::diagnosis::words::{display_name, names, sentence};
 
 /// What is known about a cluster.
@@ -51,6 +50,8 @@ pub enum Endpoint {
     },
     /// This address closes a new connection before the client has sent anything.
     Closing(String),
+    /// This address is a learner that serves only its status until a snapshot has arrived.
+    ReceivesSnapshot(String),
 }
 
 impl Cluster {
@@ -95,7 +96,7 @@ impl Cluster {
     }
 
     pub(crate) fn has_witness(&self) -> bool {
-        self.examined().any(|(_, facts)| has_witness(facts))
+        self.examined().any(|(_, facts)| facts.witness.is_some())
     }
 
     /// The members that reported facts.

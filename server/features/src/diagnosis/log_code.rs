@@ -33,32 +33,9 @@ impl LogCode {
     pub(crate) fn of(event: &RecordedEvent) -> (LogCode, &str) {
         let Some((caller, name)) = event.source.strip_suffix(']').and_then(|rest| rest.rsplit_once(" ["))
         else {
-            return (of_older_member(&event.text.to_lowercase()), &event.source);
+            // The stored record of an earlier release has no codes. Its routine lines are all near a start.
+            return (LogCode::Starting, &event.source);
         };
         (NAMES.iter().find(|(known, _)| *known == name).map_or(LogCode::Other, |(_, code)| *code), caller)
-    }
-}
-
-/// These are the texts of the releases without codes. The text is empty for a caller who may not read it.
-fn of_older_member(text: &str) -> LogCode {
-    let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    let routine = [
-        "a durable-write method of the log",
-        "serving client traffic insecurely",
-        "the server is using default name",
-        "the data directory is open to group",
-        "grpc service status changed",
-        "running without an optional system call",
-    ];
-    if routine.iter().any(|start| text.starts_with(start)) {
-        LogCode::Routine
-    } else if has(&["took too long", "request stats", "slow fdatasync", "slow write"]) {
-        LogCode::SlowRequest
-    } else if text.is_empty()
-        || has(&["peer", "member", "leader", "prober", "index", "health", "version", "torn"])
-    {
-        LogCode::Starting
-    } else {
-        LogCode::Other
     }
 }

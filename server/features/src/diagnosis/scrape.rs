@@ -3,10 +3,10 @@
 use base::text::Series;
 use server_base::admin_api::gravenpb::witness_view::Problem;
 use server_base::admin_api::gravenpb::{
-    AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView,
+    AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, ReplicaFacts, WitnessView,
 };
 
-use crate::diagnosis::{BackupRisk, Counters, FailureCounts, Overload, ReplicaState, WitnessState};
+use crate::diagnosis::{BackupRisk, Counters, FailureCounts, Overload, witness_facts};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -132,7 +132,7 @@ impl Scrape {
         });
         let mut facts = MemberFacts {
             member_id,
-            graven_version: self.graven_version(),
+            graven_version: self.label("graven_build_info", "version"),
             etcd_version: self.label("etcd_server_version", "server_version"),
             cluster_version: self.label("etcd_cluster_version", "cluster_version"),
             time_ms,
@@ -165,15 +165,12 @@ impl Scrape {
         if let Some(risk) = BackupRisk::from_label(&self.label("graven_backup_at_risk", "file_system")) {
             risk.add_to(&mut facts);
         }
-        if let Some(view) = self.witness_view() {
-            WitnessState::add_to(&WitnessState::of(&view), &mut facts);
-        }
-        if let Some(seconds) = self.value("graven_replica_staleness_seconds") {
-            let lag_ms = seconds.is_finite().then_some((seconds * 1000.0) as u64);
-            let is_diverged = self.count("graven_replica_diverged") > 0;
-            let is_over_quota = (1..facts.quota_used_bytes).contains(&facts.quota_bytes);
-            ReplicaState { lag_ms, is_diverged, is_over_quota }.add_to(&mut facts);
-        }
+        facts.witness = self.witness_view().as_ref().map(witness_facts);
+        facts.replica = self.value("graven_replica_staleness_seconds").map(|seconds| ReplicaFacts {
+            lag_ms: seconds.is_finite().then_some((seconds * 1000.0) as u64),
+            is_diverged: self.count("graven_replica_diverged") > 0,
+            is_over_quota: (1..facts.quota_used_bytes).contains(&facts.quota_bytes),
+        });
         facts
     }
 
@@ -209,16 +206,6 @@ impl Scrape {
             complete_at_ms: self.value("graven_witness_complete_at_seconds").map_or(0, millis),
             ..WitnessView::default()
         })
-    }
-
-    /// Releases before 0.2 do not report their version.
-    fn graven_version(&self) -> String {
-        match self.label("graven_build_info", "version") {
-            version if version.is_empty() && self.value("graven_disk_stalls_total").is_some() => {
-                "?".to_owned()
-            }
-            version => version,
-        }
     }
 
     fn peers(&self, is_leader: bool) -> Vec<PeerFacts> {

@@ -1,11 +1,8 @@
 //! What a member reports about its witness, in the words that all tools and the log use.
-//!
-//! Released messages can get no field, so [`MemberFacts`] has these states in its list of alarms. They reject no
-//! request.
 
 use chrono::DateTime;
 use server_base::admin_api::gravenpb::witness_view::Problem;
-use server_base::admin_api::gravenpb::{AlarmFacts, MemberFacts, WitnessView};
+use server_base::admin_api::gravenpb::{MemberFacts, WitnessFacts, WitnessView};
 
 use crate::diagnosis::words::sentence;
 
@@ -22,42 +19,24 @@ pub enum WitnessState {
     Changed,
 }
 
-/// The alarm of every member that has a witness.
-const HAS_WITNESS: &str = "WITNESS";
-
 impl WitnessState {
-    pub(crate) const ALL: [WitnessState; 4] = [Self::Alone, Self::Refused, Self::Unreachable, Self::Changed];
+    const ALL: [WitnessState; 4] = [Self::Alone, Self::Refused, Self::Unreachable, Self::Changed];
 
     /// The states that hold.
     pub fn of(view: &WitnessView) -> Vec<WitnessState> {
-        let holds = |state: &WitnessState| match state {
-            Self::Alone => view.is_alone,
-            Self::Refused => view.waits_for != 0,
-            Self::Unreachable => matches!(view.problem(), Problem::Unreachable | Problem::LocalDisk),
-            Self::Changed => {
-                !matches!(view.problem(), Problem::None | Problem::Unreachable | Problem::LocalDisk)
-            }
-        };
-        Self::ALL.into_iter().filter(holds).collect()
-    }
-
-    /// Records that the member has a witness, and these states.
-    pub fn add_to(states: &[WitnessState], facts: &mut MemberFacts) {
-        let member_id = facts.member_id;
-        let names = states.iter().map(|state| state.alarm()).chain([HAS_WITNESS]);
-        facts.alarms.extend(names.map(|name| AlarmFacts { member_id, name: name.to_owned() }));
+        Self::ALL.into_iter().filter(|state| state.holds(witness_facts(view))).collect()
     }
 
     pub(crate) fn is_in(self, facts: &MemberFacts) -> bool {
-        facts.alarms.iter().any(|alarm| alarm.name == self.alarm())
+        facts.witness.is_some_and(|witness| self.holds(witness))
     }
 
-    fn alarm(self) -> &'static str {
+    fn holds(self, witness: WitnessFacts) -> bool {
         match self {
-            Self::Alone => "WITNESS_ALONE",
-            Self::Refused => "WITNESS_REFUSED",
-            Self::Unreachable => "WITNESS_UNREACHABLE",
-            Self::Changed => "WITNESS_CHANGED",
+            Self::Alone => witness.is_alone,
+            Self::Refused => witness.is_refused,
+            Self::Unreachable => witness.is_unreachable,
+            Self::Changed => witness.is_changed,
         }
     }
 
@@ -115,6 +94,17 @@ impl WitnessState {
     }
 }
 
+/// The part of a member's view that its facts have.
+pub fn witness_facts(view: &WitnessView) -> WitnessFacts {
+    let is_unreachable = matches!(view.problem(), Problem::Unreachable | Problem::LocalDisk);
+    WitnessFacts {
+        is_alone: view.is_alone,
+        is_refused: view.waits_for != 0,
+        is_unreachable,
+        is_changed: view.problem() != Problem::None && !is_unreachable,
+    }
+}
+
 /// The copies of a new write. 0 if no member has a leader.
 pub fn witness_copies(members: &[WitnessView]) -> u8 {
     let records_alone = |view: &WitnessView| view.record.is_some_and(|record| record.alone != 0);
@@ -135,10 +125,6 @@ pub fn witness_copies(members: &[WitnessView]) -> u8 {
 /// Whether each of these members has tested the witness, and can use it. With two copies, either may then be lost.
 pub fn is_witness_ok(members: &[WitnessView]) -> bool {
     members.iter().all(|view| view.problem() == Problem::None && view.record_age_ms > 0)
-}
-
-pub(crate) fn has_witness(facts: &MemberFacts) -> bool {
-    facts.alarms.iter().any(|alarm| alarm.name == HAS_WITNESS)
 }
 
 /// Up to where a member without a leader has the data. The end of its log may have a few more writes.

@@ -26,13 +26,13 @@ struct Entry {
     role: String,
     #[prost(bytes = "bytes", tag = "2")]
     child: Bytes,
-    /// By bucket. Earlier releases skip the last two.
+    /// By bucket.
     #[prost(uint64, repeated, tag = "3")]
     taken: Vec<u64>,
     /// By measure, for all children.
     #[prost(uint64, repeated, tag = "4")]
     rejected: Vec<u64>,
-    /// An entry about a list has no role, so earlier releases skip it.
+    /// An entry about a list has no role.
     #[prost(message, optional, tag = "5")]
     added_page: Option<NextPage>,
     #[prost(message, optional, tag = "6")]

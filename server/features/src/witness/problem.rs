@@ -48,7 +48,7 @@ pub enum Problem {
     /// The record is, or once was, older than one that this member has seen.
     #[error("the witness's record was older than one that this member has seen, so it is not trusted")]
     Older,
-    /// A clone writes the record too, or this cluster comes from restored disks. Older members compare this text.
+    /// A clone writes the record too, or this cluster comes from restored disks.
     #[error("the witness's record was written by another copy of this cluster")]
     Copied,
     /// The witness was removed, or a member was forced to run without it or has found it older.

@@ -224,11 +224,8 @@ impl Peer {
         lock(&self.state).writers.iter().flatten().next().cloned()
     }
 
-    /// Raft may ask for a snapshot before the peer has requested a stream. Earlier releases name their form only in that
-    /// request.
     pub(crate) fn accepts_stored_form(&self) -> bool {
-        self.writer()
-            .map_or_else(|| lock(&self.state).accepts_stored_form, |writer| writer.accepts_stored_form)
+        lock(&self.state).accepts_stored_form
     }
 
     pub(crate) fn set_accepts_stored_form(&self, accepts: bool) {

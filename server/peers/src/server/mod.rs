@@ -92,7 +92,7 @@ impl Server {
         {
             return;
         }
-        if let Some((wire, Stream { peer, kind, compression, accepts_blocks, accepts_stored_form })) =
+        if let Some((wire, Stream { peer, kind, compression, accepts_blocks })) =
             Box::pin(Arc::clone(&self).serve_requests(wire)).await
         {
             let max_unsent_bytes = match kind {
@@ -115,7 +115,6 @@ impl Server {
                 peer.sent_bytes.clone(),
             );
             writer.compression = compression;
-            writer.accepts_stored_form = accepts_stored_form;
             peer.serve(kind, writer, write_timeout).await;
             self.shared.unreachable(peer.id);
         }

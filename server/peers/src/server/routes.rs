@@ -40,7 +40,6 @@ pub(crate) struct Stream {
     pub(crate) compression: Compression,
     /// The peer can read a compressed stream.
     pub(crate) accepts_blocks: bool,
-    pub(crate) accepts_stored_form: bool,
 }
 
 pub(crate) enum Outcome {
@@ -108,9 +107,8 @@ impl Server {
             true => compression(head, headers::ACCEPT_COMPRESSION),
             false => Compression::None,
         };
-        let accepts_stored_form = self.shared.is_own_stored_form(&head.headers);
         let accepts_blocks = headers::has_stream_compression(&head.headers);
-        Ok(Stream { peer, kind, compression, accepts_blocks, accepts_stored_form })
+        Ok(Stream { peer, kind, compression, accepts_blocks })
     }
 
     async fn receive(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Rejection> {

@@ -85,7 +85,7 @@ enum Report {
     /// With the bytes that have arrived.
     Receiving(u64),
     NotReceiving,
-    /// The peer is etcd or an earlier release, or has not responded.
+    /// The peer is etcd, or has not responded.
     Unknown,
 }
 

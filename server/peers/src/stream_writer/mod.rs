@@ -71,8 +71,6 @@ pub(crate) enum Compression {
 
 pub(crate) struct StreamWriter {
     pub(crate) compression: Compression,
-    /// The peer has named the same stored form as this member.
-    pub(crate) accepts_stored_form: bool,
     /// It carries appends, and may compress them.
     measures_link: bool,
     sent_bytes: IntCounter,
@@ -115,7 +113,6 @@ impl StreamWriter {
         let queue = SendQueue::new(max_unsent_bytes);
         StreamWriter {
             compression: Compression::None,
-            accepts_stored_form: false,
             measures_link,
             sent_bytes,
             link_heartbeat: encoder.link_heartbeat(),

@@ -104,6 +104,7 @@ impl Reader<'_> {
             Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
             None => request,
         };
+        // 0.6.0 takes the form from this request.
         let request = shared.with_stored_form(request);
         let wire = shared.client.connect(&url).await?;
         let mut stream =

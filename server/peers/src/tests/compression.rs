@@ -145,7 +145,7 @@ fn the_stored_form_is_used_only_if_both_ends_name_the_same() {
             name.into_iter().for_each(|name| member.peers.set_stored_form(name.to_owned()));
         }
         one.connect_to(&two);
-        wait_until("both streams are open", || one.peers.has_both_streams_to(2));
+        wait_until("the peer is active", || one.peers.active_since(2).is_some());
         assert_eq!(one.peers.accepts_stored_form(2), names == [Some("a"); 2], "{names:?}");
     }
 }

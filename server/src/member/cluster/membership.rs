@@ -57,7 +57,7 @@ impl Member {
     }
 
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
-        // etcd and older releases would apply this entry if they joined later, so it must stay out of the log.
+        // etcd would apply this entry if it joined later, so it must stay out of the log.
         if self.members().witness().is_some() {
             self.catch_up().await?;
             check_room(&self.members().get(), self.members().witness().as_deref())?;

@@ -27,7 +27,7 @@ type Waiting = (i64, oneshot::Sender<Option<i64>>);
 
 pub(super) struct RenewalQueue {
     sender: mpsc::UnboundedSender<Waiting>,
-    /// The last term whose leader was etcd or an older release.
+    /// The last term whose leader was etcd.
     unsupported_term: AtomicU64,
 }
 

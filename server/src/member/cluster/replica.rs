@@ -21,6 +21,7 @@ use server_base::admin_api::gravenpb::ReplicaStatusResponse;
 
 use super::renewal_batches::RenewalQueue;
 use crate::Member;
+use crate::member::StartPhase;
 use crate::member::environment::Environment;
 
 /// The peer endpoint that returns a [`ReplicaStatusResponse`].
@@ -160,6 +161,7 @@ impl Member {
             is_diverged: self.is_diverged(),
             learners: self.measure_learners(),
             is_over_quota: is_replica && !self.quota().has_capacity(1),
+            receives_snapshot: self.health.availability().start_phase() == StartPhase::ReceivesSnapshot,
         }
     }
 }

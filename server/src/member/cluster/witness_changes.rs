@@ -12,7 +12,7 @@ use peers::Request;
 use replication::Position;
 use replication::witness::WitnessRecord;
 use server_base::admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
-use state::cluster::{GRAVEN_HEADER, Witness, validate_with_witness};
+use state::cluster::{Witness, validate_with_witness};
 
 use super::witness_status::WITNESS_VIEW_PATH;
 use crate::Member;
@@ -104,18 +104,12 @@ impl Member {
     }
 
     async fn check_peer_release(&self, peer: u64) -> Result<(), Status> {
-        let get = |path| self.request_peer(peer, Request::get(path), 2 * self.members().options().election);
-        let is_graven = match get(WITNESS_VIEW_PATH).await {
-            Some(response) if response.status == 200 => return Ok(()),
-            Some(response) if response.status == 404 => {
-                get("/version").await.map(|version| version.header(GRAVEN_HEADER).is_some())
-            }
-            _ => None,
-        };
-        let reason = match is_graven {
-            Some(true) => "runs an older Graven, which knows no witness; upgrade it first",
-            Some(false) => "runs etcd, which knows no witness; replace it with Graven first",
-            None => "does not respond; both members must run",
+        let timeout = 2 * self.members().options().election;
+        let response = self.request_peer(peer, Request::get(WITNESS_VIEW_PATH), timeout).await;
+        let reason = match response.map(|response| response.status) {
+            Some(200) => return Ok(()),
+            Some(404) => "runs etcd, which knows no witness; replace it with Graven first",
+            _ => "does not respond; both members must run",
         };
         Err(refusal(format_args!("{} {reason}", self.describe_member(peer))))
     }

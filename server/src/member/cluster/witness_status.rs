@@ -19,31 +19,10 @@ pub(crate) const WITNESS_VIEW_PATH: &str = "/graven/witness";
 /// The peer endpoint that returns [`Member::witness_failover_time`] in milliseconds, or 0.
 pub(crate) const WITNESS_FAILOVER_PATH: &str = "/graven/witness/failover";
 
-/// Follows the [`WitnessView`] on the peer port, because that has one code for several problems.
-#[derive(Clone, PartialEq, prost::Message)]
-struct ProblemCode {
-    #[prost(bool, optional, tag = "101")]
-    is_copied: Option<bool>,
-}
-
 impl Member {
-    /// The body of [`WITNESS_VIEW_PATH`].
-    pub(crate) fn encoded_witness_view(&self) -> Vec<u8> {
-        let WitnessReport { health, access, .. } = self.witness().report().clone();
-        let is_copied = Some(health.problem.or_else(|| access.problem(self.now())) == Some(Problem::Copied));
-        [self.witness_view_for_peer().encode_to_vec(), ProblemCode { is_copied }.encode_to_vec()].concat()
-    }
-
     /// Whether any member has found that another copy of this cluster writes the record.
     pub(crate) async fn is_witness_copied(&self) -> bool {
-        let request = Request::get(WITNESS_VIEW_PATH);
-        let timeout = self.members().options().election;
-        for (id, response) in self.request_all_peers(&request, timeout).await {
-            if response.is_some_and(|response| response.status == 200 && reports_copy(id, &response.body)) {
-                return true;
-            }
-        }
-        reports_copy(self.member_id(), &self.encoded_witness_view())
+        self.witness_views().await.iter().any(|view| view.is_copied)
     }
 
     /// This member's view. `None` if the cluster has no witness.
@@ -58,6 +37,7 @@ impl Member {
         let membership = self.members().get();
         let leader = self.status.leader();
         let problem = health.problem.clone().or_else(|| access.problem(self.now()));
+        let is_copied = problem == Some(Problem::Copied);
         let (problem, problem_text, remedy) = match (&problem, disk_error) {
             (Some(problem), _) => (kind_of(problem), problem.to_string(), problem.remedy()),
             (None, Some(error)) => (
@@ -93,6 +73,7 @@ impl Member {
             writes,
             complete_at_ms: if leader == 0 { self.earliest_time_of(revision + 1) } else { 0 },
             rejects_older_releases: has_format,
+            is_copied,
         }
     }
 
@@ -161,13 +142,6 @@ impl Member {
     }
 }
 
-/// An older member sends only the text.
-fn reports_copy(id: u64, body: &[u8]) -> bool {
-    let (Ok(view), Ok(code)) = (WitnessView::decode(body), ProblemCode::decode(body)) else { return false };
-    view.member_id == id
-        && code.is_copied.unwrap_or_else(|| view.problem_text.ends_with("another copy of this cluster"))
-}
-
 fn kind_of(problem: &Problem) -> ProblemKind {
     match problem {
         Problem::Invalid(_)
@@ -200,26 +174,5 @@ fn record_of(document: Document) -> WitnessRecord {
         mark_term: record.mark.term,
         mark_index: record.mark.index,
         changed_at: changed.as_secs(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_code_reports_a_copy_and_the_text_only_without_one() {
-        let released = "the witness's record was written by another copy of this cluster";
-        assert_eq!(Problem::Copied.to_string(), released, "older members compare the text");
-        for (text, is_copied, expected) in [
-            ("new words", Some(true), true),
-            (released, Some(false), false),
-            (released, None, true),
-            ("", None, false),
-        ] {
-            let view = WitnessView { member_id: 2, problem_text: text.to_owned(), ..WitnessView::default() };
-            let body = [view.encode_to_vec(), ProblemCode { is_copied }.encode_to_vec()].concat();
-            assert_eq!([reports_copy(2, &body), reports_copy(3, &body)], [expected, false]);
-        }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use api::graven::MemberRecord;
 use base::mutants::{OperatorFault, ProbeFault};
-use features::diagnosis::{PeerState, ReplicaState};
+use features::diagnosis::PeerState;
 use harness::test_support::Port;
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
@@ -20,7 +20,7 @@ use prost::Message as _;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use server_base::admin_api::gravenpb::MemberFacts;
+use server_base::admin_api::gravenpb::{MemberFacts, ReplicaFacts};
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinHandle;
 
@@ -179,7 +179,7 @@ impl Peer {
             Condition::Runs { revision, has_leader, is_diverged } => {
                 facts.revision = revision;
                 is_led = has_leader;
-                ReplicaState { is_diverged, ..ReplicaState::default() }.add_to(&mut facts);
+                facts.replica = Some(ReplicaFacts { is_diverged, ..ReplicaFacts::default() });
             }
             _ => {}
         }

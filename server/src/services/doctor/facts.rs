@@ -1,11 +1,11 @@
 //! This member's own facts. A figure that is also a metric must agree with `diagnosis::Scrape`, which reads it from the
-//! metrics of etcd and of older members.
+//! metrics of etcd, and for a caller without a login.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use features::backup::{Health, Risk};
-use features::diagnosis::{BackupRisk, ReplicaState, WitnessState, summarize_loads};
+use features::diagnosis::{BackupRisk, replica_facts, summarize_loads, witness_facts};
 use features::usage::Scope;
 use prometheus::IntGauge;
 use replication::Lag;
@@ -61,6 +61,8 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
         recent: member.recent_facts(),
         loads,
         slow_watchers: slow_watchers(member),
+        replica: replica_facts(&member.replica_status()),
+        witness: member.witness_view().as_ref().map(witness_facts),
         ..figures(member.metrics())
     };
     if let Some((health, risk)) = member.metrics().backup() {
@@ -71,12 +73,6 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
             Some(Risk::Data) => BackupRisk::Data.add_to(&mut facts),
             None => {}
         }
-    }
-    if let Some(view) = member.witness_view() {
-        WitnessState::add_to(&WitnessState::of(&view), &mut facts);
-    }
-    if let Some(replica) = ReplicaState::from_status(&member.replica_status()) {
-        replica.add_to(&mut facts);
     }
     facts
 }

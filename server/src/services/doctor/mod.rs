@@ -8,16 +8,14 @@ mod facts;
 mod field_manager;
 mod peer_facts;
 mod repeated_reads;
-mod transfers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::graven::MemberRecord;
-use details::{hide_rejected_clients, own_details};
+use details::{hide_rejected_clients, own_details, transfer_notes};
 use facts::own_facts;
-use features::diagnosis;
-use features::diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
+use features::diagnosis::{self, Cluster, DEFAULT_SINCE, Observations, Trouble};
 use features::usage::Scope;
 use net::front::grpc::{Call, Outcome};
 use net::front::http::HttpRequest;
@@ -25,12 +23,11 @@ use peer_facts::{Failure, facts_of};
 use peers::Request;
 use prost::Message;
 use server_base::admin_api::gravenpb::{
-    DiagnoseRequest, DiagnoseResponse, ExamineResponse, ExplainResponse, Finding, MemberDetails, MemberFacts,
+    DiagnoseRequest, DiagnoseResponse, ExamineResponse, ExplainResponse, MemberDetails, MemberFacts,
     MemberReport,
 };
 use state::auth::Access;
 use tokio::task::JoinSet;
-use transfers::{own_transfers, transfer_notes};
 
 use super::admission::Admitted;
 use crate::Member;
@@ -70,7 +67,7 @@ async fn collect(
     let was_root = is_root() && member.health.availability().may_show_names();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
     let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
-    let ((mut members, mut details, transfers), mut records) = tokio::join!(
+    let ((mut members, mut details), mut records) = tokio::join!(
         reports(member, token),
         super::diagnostic_record::records(member, &request, &scope, token)
     );
@@ -86,7 +83,7 @@ async fn collect(
         Observations { details: details.clone(), records, since: DEFAULT_SINCE, ..Observations::default() };
     let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
     let (members, mut troubles) = (cluster.members().to_vec(), cluster.troubles(None, &[]));
-    diagnosis::add_transfers(&mut troubles, transfer_notes(transfers, &members));
+    diagnosis::add_transfers(&mut troubles, transfer_notes(&details, &members));
     let findings = troubles.iter().map(|trouble| trouble.finding.clone()).collect();
     (DiagnoseResponse { header: Some(member.header_now()), members, findings }, details, troubles)
 }
@@ -99,14 +96,11 @@ pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Ve
         hide_names(&mut facts);
         hide_rejected_clients(&mut details);
     }
-    let transfers = own_transfers(&member.metrics().transfers, member.now());
-    [facts.encode_to_vec(), details.encode_to_vec(), transfers.encode_to_vec()].concat()
+    diagnosis::add_previous_form(&mut facts);
+    [facts.encode_to_vec(), details.encode_to_vec()].concat()
 }
 
-async fn reports(
-    member: &Arc<Member>,
-    root_token: Option<&str>,
-) -> (Vec<MemberReport>, Vec<MemberDetails>, Vec<(u64, Finding)>) {
+async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> (Vec<MemberReport>, Vec<MemberDetails>) {
     let (membership, mut requests) = (member.members().get(), JoinSet::new());
     for peer in membership.others(member.member_id()).cloned() {
         let id = peer.id;
@@ -127,24 +121,21 @@ async fn reports(
             peer.url_error.clone_from(error);
         }
     }
-    let transfers = own_transfers(&member.metrics().transfers, member.now());
-    responses.insert(member.member_id(), Ok(Some((own, own_details(member), transfers))));
-    let (mut all_details, mut all_transfers) = (Vec::new(), Vec::new());
+    responses.insert(member.member_id(), Ok(Some((own, own_details(member)))));
+    let mut all_details = Vec::new();
     let reports = membership.members.iter().cloned().map(|record| {
         let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
-        let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
-            Ok(Some((facts, details, transfers))) => {
-                all_transfers.extend(transfers.findings.into_iter().map(|finding| (id, finding)));
-                // An earlier release sends none.
-                all_details.extend((details.member_id == id).then_some(details));
-                (Some(facts), String::new())
+        let listed = MemberReport { id, name, peer_urls, client_urls, is_learner, ..MemberReport::default() };
+        match responses.remove(&id).unwrap_or(Ok(None)) {
+            Ok(Some((facts, details))) => {
+                all_details.push(MemberDetails { member_id: id, ..details });
+                MemberReport { facts: Some(facts), ..listed }
             }
-            Ok(None) => (None, String::new()),
-            Err(Failure { error, .. }) => (None, error),
-        };
-        MemberReport { id, name, peer_urls, client_urls, is_learner, facts, error, ..MemberReport::default() }
+            Ok(None) => listed,
+            Err(Failure { error, probe, .. }) => MemberReport { error, probe: probe.into(), ..listed },
+        }
     });
-    (reports.collect(), all_details, all_transfers)
+    (reports.collect(), all_details)
 }
 
 /// Clients and prefixes are only for the root role.

@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use features::diagnosis::PeerProbe;
+use features::diagnosis::{PeerProbe, read_previous_facts};
 use peers::Request;
 use prost::Message as _;
+use server_base::admin_api::gravenpb::member_report::Probe;
 use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts};
 
-use super::transfers::TransferFindings;
 use crate::Member;
 use crate::peer_probe::{Depth, PendingProbe};
 
@@ -17,16 +17,23 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A slow request is not awaited before the probe starts, so that both end within `PEER_TIMEOUT`.
 const PROBE_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) type PeerReport = (MemberFacts, MemberDetails, TransferFindings);
+pub(super) type PeerReport = (MemberFacts, MemberDetails);
 
 /// Why a peer reported no facts.
 pub(super) struct Failure {
     pub(super) error: String,
+    pub(super) probe: Probe,
     /// Set if the peer does not listen at its URL.
     pub(super) url_error: Option<String>,
 }
 
-/// `None` for etcd and for earlier releases of Graven.
+impl Failure {
+    fn of_probe(probe: &PeerProbe, url_error: Option<String>) -> Failure {
+        Failure { error: probe.to_string(), probe: probe.kind(), url_error }
+    }
+}
+
+/// `None` for etcd.
 pub(super) async fn facts_of(
     member: &Member,
     peer: &MemberRecord,
@@ -41,7 +48,7 @@ pub(super) async fn facts_of(
     facts.map_err(|failure| match probe {
         // The request's own failure says why a peer that responds has no facts.
         None | Some(PeerProbe::State(_)) => failure,
-        Some(probe) => Failure { error: probe.to_string(), ..failure },
+        Some(probe) => Failure::of_probe(&probe, failure.url_error),
     })
 }
 
@@ -54,24 +61,26 @@ async fn probe(member: &Member, peer: &MemberRecord) -> Option<PeerProbe> {
 }
 
 async fn request_facts(member: &Member, id: u64, request: Request) -> Result<Option<PeerReport>, Failure> {
-    let wrong_url = |error: String| Failure { url_error: Some(error.clone()), error };
-    let other = |error: String| Failure { error, url_error: None };
+    let other = |error: String| Failure { error, probe: Probe::None, url_error: None };
+    let wrong_url = |error: String| Failure { url_error: Some(error.clone()), ..other(error) };
     let response = match member.request_peer_or_error(id, request, PEER_TIMEOUT).await {
         Ok(response) => response,
         Err(error @ peers::Error::Dial { .. }) => return Err(wrong_url(error.to_string())),
         Err(error) => return Err(other(error.to_string())),
     };
     match (response.status, MemberFacts::decode(&response.body[..])) {
-        (200, Ok(facts)) if facts.member_id == id => {
-            let transfers = TransferFindings::decode(&response.body[..]).unwrap_or_default();
-            Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default(), transfers)))
+        (200, Ok(mut facts)) if facts.member_id == id => {
+            read_previous_facts(&mut facts);
+            Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default())))
         }
         (200, Ok(facts)) => {
             let reason = format!("the member {:x} responds at that URL", facts.member_id);
-            Err(Failure { error: PeerProbe::Refused(reason.clone()).to_string(), url_error: Some(reason) })
+            Err(Failure::of_probe(&PeerProbe::Refused(reason.clone()), Some(reason)))
         }
         (404, _) if member.is_connected_to(id) => Ok(None),
-        (412, _) => Err(wrong_url(PeerProbe::OtherCluster(0).to_string())),
+        (412, _) => {
+            Err(Failure { probe: Probe::OtherCluster, ..wrong_url(PeerProbe::OtherCluster(0).to_string()) })
+        }
         (status, _) => Err(other(format!("its peer URL responds with HTTP status {status}"))),
     }
 }

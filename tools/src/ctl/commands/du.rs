@@ -130,7 +130,7 @@ pub(super) fn is_json(session: &Session) -> Result<bool, Exit> {
 pub(super) fn explain(failure: &CallError) -> String {
     match failure {
         CallError::Status(status) if status.code == tonic::Code::Unimplemented => {
-            "the server keeps no accounts: it is etcd, a proxy, or an earlier release of Graven".to_owned()
+            "the server keeps no accounts: it is etcd or a proxy".to_owned()
         }
         failure => printable(failure.to_string()),
     }

@@ -8,11 +8,11 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use base::text::format_duration;
 use bytes::Bytes;
-use features::diagnosis::ReplicaState;
+use features::diagnosis::{age_of_data, replica_facts};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use server_base::admin_api::gravenpb::about_client::AboutClient;
 use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
-use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest};
+use server_base::admin_api::gravenpb::{ReplicaFacts, ReplicaStatusRequest, VersionRequest};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -129,7 +129,7 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 let may_be_replica = session.style.mode == Mode::Native && response.is_learner;
                 let replica = if may_be_replica { replica_state(&session, &endpoint)? } else { None };
                 if let Some(replica) = replica.filter(is_stale) {
-                    note(&format!("{endpoint}: {}", replica.age_of_data()));
+                    note(&format!("{endpoint}: {}", age_of_data(replica)));
                 }
                 let replica = replica.filter(|_| !is_for_script);
                 all.push(EndpointStatus { endpoint, response, graven_version, replica });
@@ -157,9 +157,9 @@ fn graven_version(session: &Session, endpoint: &str) -> Result<Option<String>, E
 }
 
 /// `None` for a plain learner, and if the call fails.
-fn replica_state(session: &Session, endpoint: &str) -> Result<Option<ReplicaState>, Exit> {
+fn replica_state(session: &Session, endpoint: &str) -> Result<Option<ReplicaFacts>, Exit> {
     let outcome = call_endpoint(session, endpoint, ReplicaClient::status, &ReplicaStatusRequest {})?;
-    Ok(outcome.ok().and_then(|status| ReplicaState::from_status(&status)))
+    Ok(outcome.ok().and_then(|status| replica_facts(&status)))
 }
 
 pub(super) fn status_of(

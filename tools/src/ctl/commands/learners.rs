@@ -1,6 +1,7 @@
 //! The gRPC metadata that Graven's learners and replicas add to etcd's calls.
 
-use features::diagnosis::ReplicaState;
+use features::diagnosis::age_of_data;
+use server_base::admin_api::gravenpb::ReplicaFacts;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
 
@@ -18,7 +19,7 @@ pub(super) fn allow_learner<M>(mut request: Request<M>, mode: Mode) -> Request<M
     request
 }
 
-pub(super) fn is_stale(replica: &ReplicaState) -> bool {
+pub(super) fn is_stale(replica: &ReplicaFacts) -> bool {
     replica.lag_ms.is_none_or(|lag_ms| lag_ms >= NOTED_LAG_MS)
 }
 
@@ -26,8 +27,8 @@ pub(super) fn is_stale(replica: &ReplicaState) -> bool {
 pub(super) fn note_staleness<T>(response: &Response<T>, mode: Mode) {
     let Some(value) = response.metadata().get("graven-staleness-ms") else { return };
     let lag_ms = value.to_str().ok().and_then(|text| text.parse().ok());
-    let replica = ReplicaState { lag_ms, ..ReplicaState::default() };
+    let replica = ReplicaFacts { lag_ms, ..ReplicaFacts::default() };
     if mode == Mode::Native && is_stale(&replica) {
-        note(&replica.age_of_data());
+        note(&age_of_data(replica));
     }
 }

@@ -116,7 +116,7 @@ fn can_fail_over(members: &[pb::WitnessView]) -> bool {
     is_witness_ok(members) && witness_copies(members) == 2
 }
 
-/// `None` if a member runs a release without this call.
+/// `None` unless both members can tell.
 fn request_failover_ms(session: &Session) -> Option<u64> {
     let response = session.unary(Retry::Yes, WitnessClient::failover, &pb::WitnessFailoverRequest {});
     Some(response.ok()?.expected_ms).filter(|ms| *ms > 0)
@@ -251,9 +251,9 @@ fn print(text: String) {
 fn explain(failure: CallError) -> Exit {
     let CallError::Status(status) = &failure else { return Exit::error(printable(failure.to_string())) };
     match (status.code, status.message.strip_prefix("etcdserver: ")) {
-        (tonic::Code::Unimplemented, _) => Exit::error(
-            "the server supports no witness: it is etcd, a proxy, or an earlier release of Graven",
-        ),
+        (tonic::Code::Unimplemented, _) => {
+            Exit::error("the server supports no witness: it is etcd or a proxy")
+        }
         (_, Some(reason)) => Exit::error(printable(reason)),
         _ => Exit::error(printable(failure.to_string())),
     }

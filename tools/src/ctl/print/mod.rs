@@ -93,7 +93,7 @@ pub(crate) struct EndpointStatus {
     /// `None` if the member is not Graven, does not tell its version, or was not asked.
     pub(crate) graven_version: Option<String>,
     /// `None` if the member is no replica, or was not asked.
-    pub(crate) replica: Option<features::diagnosis::ReplicaState>,
+    pub(crate) replica: Option<server_base::admin_api::gravenpb::ReplicaFacts>,
 }
 
 /// Everything a command may print.
@@ -206,7 +206,7 @@ mod cells {
             let mut row = status(&one.endpoint, &one.response);
             let version = one.graven_version.as_ref().map(|version| format!("Graven {version}"));
             row.extend(has_graven.then(|| version.unwrap_or_default()));
-            let lag = one.replica.map(features::diagnosis::ReplicaState::lag_text);
+            let lag = one.replica.map(features::diagnosis::lag_text);
             row.extend(has_replica.then(|| lag.unwrap_or_default()));
             row
         };

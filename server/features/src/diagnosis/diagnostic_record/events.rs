@@ -94,12 +94,7 @@ fn times(timeline: &Timeline<'_>, event: &RecordedEvent) -> (i64, i64) {
 
 /// `ends` is not empty.
 fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
-    // An older member reports any end during its start as a crash with a text.
-    let is_of = |event: &RecordedEvent, kind: &str| match event.kind.as_str() {
-        "crash" if !event.text.is_empty() => kind == "end",
-        own => own == kind,
-    };
-    let count = |kind: &str| ends.iter().filter(|event| is_of(event, kind)).count() as u64;
+    let count = |kind: &str| ends.iter().filter(|event| event.kind == kind).count() as u64;
     let kinds = ENDS.iter().filter(|(kind, _)| count(kind) > 0);
     let parts = kinds.map(|(kind, verb)| format!("{verb}{}", how_often(count(kind))));
     let mut text = format!("the process {}", parts.collect::<Vec<_>>().join(", "));
@@ -132,11 +127,8 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
 fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     let RecordedEvent { kind, source, text, detail, count, .. } = event;
     let (log_code, caller) = LogCode::of(event);
-    // An older member names the active alarms only in the text.
-    let (has_no_space, has_no_alarm) = match event.detail.strip_prefix("active=") {
-        Some(names) => (names.split(',').any(|name| name == "NOSPACE"), names.is_empty()),
-        None => (text.contains("NOSPACE"), text.ends_with("none")),
-    };
+    let active_alarms = detail.strip_prefix("active=");
+    let has_no_space = active_alarms.is_some_and(|names| names.split(',').any(|name| name == "NOSPACE"));
     let is_log_line = ["warning", "error"].contains(&kind.as_str());
     let shown = if is_log_line { error_among(detail) } else { detail.replace(": ", " ") };
     let is_shown =
@@ -150,7 +142,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         "change" if source == "alarms" && has_no_space => {
             (Rank::Event, "quota-exceeded", "the NOSPACE alarm was raised, which stops writes".to_owned())
         }
-        "change" if source == "alarms" && has_no_alarm => {
+        "change" if source == "alarms" && active_alarms == Some("") => {
             (Rank::Context, "cluster-changed", "the alarms were disarmed".to_owned())
         }
         "change" if source == "auth" => {

@@ -25,8 +25,6 @@ use crate::diagnosis::Observations;
 pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);
 /// The length of a member's record.
 pub const MAX_SINCE: Duration = Duration::from_secs(48 * 3600);
-/// Ends the error of a member that has no recorder. Earlier releases of `gravenctl` compare it.
-pub const NO_RECORDER: &str = "keeps no record";
 /// Symptoms that are at most this far apart belong together.
 pub(crate) const GAP_MS: i64 = 30_000;
 pub(crate) const MILD: f64 = 0.5;

@@ -4,13 +4,13 @@
 //! hears the leader, and posts its responses: it is active, although no peer is connected to it.
 
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use server_base::admin_api::gravenpb::member_report::Probe;
 use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
+use crate::diagnosis::WitnessState;
 use crate::diagnosis::cluster::{Cluster, Endpoint, Findings, Problem, recent};
 use crate::diagnosis::peer_probe::is_replaced;
-use crate::diagnosis::replica::is_replica;
 use crate::diagnosis::words::{display_name, millis, names};
-use crate::diagnosis::{PeerProbe, WitnessState};
 
 /// A rolling restart of three members causes up to three.
 const MANY_LEADER_CHANGES: u64 = 4;
@@ -23,8 +23,6 @@ const PAUSED_PERCENT: u64 = 20;
 const LEARNER_UPTIME_MS: u64 = 10 * 60 * 1000;
 const CLOSING_REASONS: &str =
     "connections may have used up the member's limit of open files, or a proxy has no backend";
-/// A part of the error with which a learner rejects calls while it receives a snapshot.
-const RECEIVES_SNAPSHOT: &str = "it is receiving the leader's data";
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     endpoints(cluster, findings);
@@ -81,7 +79,7 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
     for endpoint in &cluster.endpoints {
         let problem = match endpoint {
             Endpoint::Unreachable { .. } | Endpoint::Closing(_) if are_explained => continue,
-            Endpoint::Unreachable { address, error } if error.contains(RECEIVES_SNAPSHOT) => Problem::new(
+            Endpoint::ReceivesSnapshot(address) => Problem::new(
                 if severity == Critical { Critical } else { Note },
                 "snapshot-transfer",
                 format!(
@@ -137,7 +135,7 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
     }
     let (count, all) = (running.len(), running.len() + down.len());
     let quorum = all / 2 + 1;
-    let problem = if count == 0 && cluster.examined().any(|(_, facts)| is_replica(facts)) {
+    let problem = if count == 0 && cluster.examined().any(|(_, facts)| facts.replica.is_some()) {
         replica_without_voters(&down)
     } else if count < quorum {
         let cause = format!(
@@ -160,7 +158,7 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
 
 /// Only silent voters may be lost, so only then is forcing the remedy.
 fn replica_without_voters(voters: &[&MemberReport]) -> Problem {
-    let is_refusing = |voter: &&MemberReport| matches!(PeerProbe::of(voter), Some(PeerProbe::Refused(_)));
+    let is_refusing = |voter: &&MemberReport| voter.probe() == Probe::Refused;
     let replaced: Vec<_> = voters.iter().copied().filter(|voter| is_replaced(voter)).collect();
     let (cause, remedy) = if !replaced.is_empty() {
         let cause = format!(
@@ -263,7 +261,7 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
 fn partition(cluster: &Cluster, misaddressed: &[u64], findings: &mut Findings) {
     let settled = || {
         cluster.examined().filter(|(_, facts)| {
-            facts.uptime_ms >= MIN_UPTIME_MS && (facts.leader != 0 || !is_replica(facts))
+            facts.uptime_ms >= MIN_UPTIME_MS && (facts.leader != 0 || facts.replica.is_none())
         })
     };
     let mut cuts = Vec::new();
@@ -322,7 +320,7 @@ fn paused(facts: &MemberFacts, details: &MemberDetails) -> Option<Problem> {
 
 fn learners(cluster: &Cluster, findings: &mut Findings) {
     for (member, facts) in cluster.examined().filter(|(member, _)| member.is_learner) {
-        if facts.uptime_ms >= LEARNER_UPTIME_MS && !facts.is_lagging && !is_replica(facts) {
+        if facts.uptime_ms >= LEARNER_UPTIME_MS && !facts.is_lagging && facts.replica.is_none() {
             let cause = "the member is still a learner, so it does not count for the quorum";
             let remedy = format!("Unless that is intended, run `gravenctl member promote {:x}`.", member.id);
             findings.add(&[member], Problem::new(Note, "learner-not-promoted", cause, remedy));

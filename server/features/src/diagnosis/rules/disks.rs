@@ -79,23 +79,14 @@ fn slow(facts: &MemberFacts) -> Option<Problem> {
 }
 
 fn overloaded(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
-    let recent = recent(facts);
-    let problem = |code, why: &str, count: u64, remedy: &'static str| {
-        let cause =
-            format!("{why}, so {count} writes were rejected in the last {}", millis(recent.window_ms));
-        Problem::new(Warning, code, cause, remedy)
-    };
+    let window = millis(recent(facts).window_ms);
     let failed = cluster.details(facts.member_id).into_iter().flat_map(|details| &details.failed_requests);
     let problems = failed.filter(|failed| failed.method == Overload::METHOD).filter_map(|failed| {
         let cause = Overload::ALL.into_iter().find(|cause| cause.label() == failed.code)?;
         let code = if cause.is_of_database() { "checkpoints-behind" } else { "too-many-writes" };
-        (failed.count > 0).then(|| problem(code, cause.summary(), failed.count, cause.remedy()))
+        let text =
+            format!("{}, so {} writes were rejected in the last {window}", cause.summary(), failed.count);
+        (failed.count > 0).then(|| Problem::new(Warning, code, text, cause.remedy()))
     });
-    let mut problems = Vec::from_iter(problems);
-    // An older member does not report the cause. The remedy for a compaction helps with both.
-    if problems.is_empty() && recent.rejected_for_memory > 0 {
-        let (why, remedy) = ("checkpoints or a compaction do not keep up", Overload::Compaction.remedy());
-        problems.push(problem("checkpoints-behind", why, recent.rejected_for_memory, remedy));
-    }
-    problems
+    problems.collect()
 }

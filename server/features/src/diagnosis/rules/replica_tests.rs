@@ -1,13 +1,13 @@
 //! All rules on a cluster of one voter and two replicas.
 
 use server_base::admin_api::gravenpb::{
-    BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, Setting,
+    BackupFacts, Finding, MemberDetails, MemberFacts, MemberReport, ReplicaFacts, Setting,
 };
 
 use super::tests::healthy;
-use crate::diagnosis::{Cluster, DataReading, Observations, ReplicaState, Scrape};
+use crate::diagnosis::{Cluster, DataReading, Observations, Scrape};
 
-const CURRENT: ReplicaState = ReplicaState { lag_ms: Some(500), is_diverged: false, is_over_quota: false };
+const CURRENT: ReplicaFacts = ReplicaFacts { lag_ms: Some(500), is_diverged: false, is_over_quota: false };
 
 struct Case {
     members: Vec<MemberReport>,
@@ -19,9 +19,8 @@ impl Case {
         self.members[id - 1].facts.as_mut().unwrap()
     }
 
-    fn report(&mut self, id: usize, state: ReplicaState) {
-        self.facts(id).alarms.clear();
-        state.add_to(self.facts(id));
+    fn report(&mut self, id: usize, state: ReplicaFacts) {
+        self.facts(id).replica = Some(state);
     }
 
     fn set_flag(&mut self, flag: &str, value: &str) {
@@ -49,7 +48,7 @@ impl Case {
 
     fn make_second_a_voter(&mut self) {
         self.members[1].is_learner = false;
-        self.facts(2).alarms.clear();
+        self.facts(2).replica = None;
     }
 }
 
@@ -70,15 +69,15 @@ fn diagnose(change: Change) -> Vec<Finding> {
 fn a_replicas_troubles_are_its_own() {
     let cases: &[(&str, &str, Change)] = &[
         ("", "", |_| {}),
-        ("", "", |c| c.report(3, ReplicaState { lag_ms: Some(10_000), ..CURRENT })),
+        ("", "", |c| c.report(3, ReplicaFacts { lag_ms: Some(10_000), ..CURRENT })),
         ("replica-stale [3]", "up to 10 s old", |c| {
-            c.report(3, ReplicaState { lag_ms: Some(10_001), ..CURRENT })
+            c.report(3, ReplicaFacts { lag_ms: Some(10_001), ..CURRENT })
         }),
         ("", "", |c| {
-            c.report(3, ReplicaState { lag_ms: Some(15_000), ..CURRENT });
+            c.report(3, ReplicaFacts { lag_ms: Some(15_000), ..CURRENT });
             c.set_flag("election-timeout", "30000");
         }),
-        ("replica-stale [3]", "unknown age", |c| c.report(3, ReplicaState::default())),
+        ("replica-stale [3]", "unknown age", |c| c.report(3, ReplicaFacts::default())),
         ("replica-stale [3]", "no leader", |c| {
             c.cut_off(3);
             c.facts(3).is_lagging = true;
@@ -91,9 +90,9 @@ fn a_replicas_troubles_are_its_own() {
             c.stop(1);
             (2..=3).for_each(|id| c.facts(id).leader = 0);
         }),
-        ("replica-diverged [3]", "", |c| c.report(3, ReplicaState { is_diverged: true, ..CURRENT })),
+        ("replica-diverged [3]", "", |c| c.report(3, ReplicaFacts { is_diverged: true, ..CURRENT })),
         ("replica-over-quota [3]", "", |c| {
-            c.report(3, ReplicaState { is_over_quota: true, ..CURRENT });
+            c.report(3, ReplicaFacts { is_over_quota: true, ..CURRENT });
             c.facts(3).quota_bytes = 1000;
         }),
         ("data-differs [2, 3]", "The voters", |c| {
@@ -146,12 +145,12 @@ fn only_the_leader_says_where_the_backup_ends() {
 
 #[test]
 fn metrics_show_a_replica() {
-    let state = |text: &str| ReplicaState::of(&Scrape::parse(text).facts(0));
+    let state = |text: &str| Scrape::parse(text).facts(0).replica;
     assert_eq!(state("etcd_server_is_learner 1"), None);
     assert_eq!(state("graven_replica_staleness_seconds 0.5"), Some(CURRENT));
     assert_eq!(
         state("graven_replica_staleness_seconds +Inf\ngraven_replica_diverged 1"),
-        Some(ReplicaState { is_diverged: true, ..ReplicaState::default() })
+        Some(ReplicaFacts { is_diverged: true, ..ReplicaFacts::default() })
     );
 }
 
@@ -162,6 +161,7 @@ fn forcing_is_advised_only_if_the_voters_are_silent() {
     fn probed(case: &mut Case, probe: PeerProbe) {
         case.stop(1);
         case.members[0].error = probe.to_string();
+        case.members[0].set_probe(probe.kind());
         (2..=3).for_each(|id| case.facts(id).leader = 0);
     }
     let cases: [(&str, &str, Change); 3] = [

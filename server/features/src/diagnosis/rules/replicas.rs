@@ -6,7 +6,7 @@ use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::peer_probe::is_replaced;
-use crate::diagnosis::replica::{ReplicaState, is_replica};
+use crate::diagnosis::replica::age_of_data;
 
 /// A longer election timeout takes its place, because a replica measures its lag only twice in that time.
 const MAX_LAG_MS: u64 = 10_000;
@@ -26,7 +26,7 @@ fn setting(cluster: &Cluster, id: u64, flag: &str) -> Option<u64> {
 }
 
 fn diverged(facts: &MemberFacts) -> Option<Problem> {
-    ReplicaState::of(facts)?.is_diverged.then(|| {
+    facts.replica?.is_diverged.then(|| {
         let cause = "the replica's data differs from the leader's, so it rejects its clients";
         let remedy = "Check its disk and memory. Then remove it, and add it again without data.";
         Problem::new(Critical, "replica-diverged", cause, remedy)
@@ -34,9 +34,9 @@ fn diverged(facts: &MemberFacts) -> Option<Problem> {
 }
 
 fn stale(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
-    let replica = ReplicaState::of(facts)?;
+    let replica = facts.replica?;
     let max_lag_ms = setting(cluster, facts.member_id, "election-timeout").unwrap_or(0).max(MAX_LAG_MS);
-    let mut cause = replica.age_of_data();
+    let mut cause = age_of_data(replica);
     if facts.leader == 0 {
         cause += ". It has no leader, so it serves only serializable reads";
     } else if replica.lag_ms.unwrap_or(facts.uptime_ms) <= max_lag_ms {
@@ -52,7 +52,7 @@ fn stale(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
 }
 
 fn over_quota(facts: &MemberFacts) -> Option<Problem> {
-    ReplicaState::of(facts)?.is_over_quota.then(|| {
+    facts.replica?.is_over_quota.then(|| {
         let quota = byte_size(facts.quota_bytes);
         let cause = format!("the replica is over its quota of {quota}, so it rejects its clients' writes");
         Problem::new(Warning, "replica-over-quota", cause, "Give it the voters' --quota-backend-bytes.")
@@ -62,7 +62,7 @@ fn over_quota(facts: &MemberFacts) -> Option<Problem> {
 /// Each member checks its own flag, so the lowest counts.
 fn learner_limit(cluster: &Cluster, findings: &mut Findings) {
     let replicas: Vec<_> =
-        cluster.examined().filter(|(_, facts)| is_replica(facts)).map(|(member, _)| member).collect();
+        cluster.examined().filter(|(_, facts)| facts.replica.is_some()).map(|(member, _)| member).collect();
     let max_learners =
         cluster.members().iter().filter_map(|member| setting(cluster, member.id, "max-learners")).min();
     if !replicas.is_empty() && max_learners.is_some_and(|max| max <= replicas.len() as u64) {

@@ -7,7 +7,7 @@ use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warnin
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
-use crate::diagnosis::replica::{is_replica, may_be_replica};
+use crate::diagnosis::replica::may_be_replica;
 use crate::diagnosis::words::{millis, names};
 use crate::diagnosis::{BackupRisk, DEFAULT_SINCE};
 
@@ -49,12 +49,10 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
 /// The checks of what the next start needs, and a note if the record is missing or unsaved.
 fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let record = cluster.observations.records.iter().find(|record| record.id == facts.member_id);
-    let release = facts.graven_version.rsplit_once('.').map(|(release, _)| release);
-    let has_recorder = !matches!(release, None | Some("0.1" | "0.2"));
+    let has_recorder = !facts.graven_version.is_empty();
     let Some(record) = record.filter(|record| has_recorder || record.error.is_empty()) else {
         let is_asked = !cluster.observations.since.is_zero() && cluster.observations.since != DEFAULT_SINCE;
-        let (cause, remedy) =
-            ("there is no record, so only the present was examined", "etcd and earlier releases keep none.");
+        let (cause, remedy) = ("there is no record, so only the present was examined", "etcd keeps none.");
         return Vec::from_iter(is_asked.then(|| Problem::new(Note, "no-record", cause, remedy)));
     };
     let unread = |record: &RecordedMember, examined: &str| {
@@ -177,7 +175,7 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
     };
     let quota = |facts: &MemberFacts| {
         let quota = if facts.quota_bytes == 0 { "none".to_owned() } else { byte_size(facts.quota_bytes) };
-        (!is_replica(facts)).then_some(quota)
+        facts.replica.is_none().then_some(quota)
     };
     if let Some(quotas) = distinct(quota) {
         let cause =

@@ -5,7 +5,6 @@ use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warnin
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
-use crate::diagnosis::replica::is_replica;
 
 const NEAR_QUOTA_PERCENT: u64 = 80;
 /// History matters from a tenth of the quota or from this size on, if there are this many revisions for each key.
@@ -31,7 +30,9 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     }
     // A replica's quota does not limit the cluster.
     let all = || cluster.examined().map(|(_, facts)| facts);
-    let Some(fullest) = all().max_by_key(|facts| (!is_replica(facts), quota_percent(facts))) else { return };
+    let Some(fullest) = all().max_by_key(|facts| (facts.replica.is_none(), quota_percent(facts))) else {
+        return;
+    };
     let history = all().all(is_history_unbounded).then(|| history(fullest));
     for problem in [history, quota(fullest, with_alarm(cluster, "NOSPACE").is_some())].into_iter().flatten() {
         findings.add(&[], problem);

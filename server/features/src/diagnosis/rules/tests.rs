@@ -94,7 +94,6 @@ fn thresholds() {
         ("disk-full", |f, _| f.is_disk_full = true),
         ("disk-corrupt", |f, _| f.repaired_at_ms = NOW_MS - 1),
         ("", |f, _| f.repaired_at_ms = NOW_MS - DAY_MS),
-        ("checkpoints-behind", |_, r| r.rejected_for_memory = 1),
         ("wrong-passwords", |_, r| r.rejected_logins = 1),
         ("", |_, r| r.leader_changes = 3),
         ("leader-changes", |_, r| r.leader_changes = 4),
@@ -192,10 +191,8 @@ fn a_member_that_is_down_explains_one_unreachable_endpoint() {
 
 #[test]
 fn a_learner_that_receives_a_snapshot_is_critical_only_if_no_member_is_examined() {
-    let error =
-        "etcdserver: this learner is not ready: it is receiving the leader's data; use another member";
     for (members, severity) in [(Vec::new(), Severity::Critical), (healthy(), Severity::Note)] {
-        let endpoint = Endpoint::Unreachable { address: "a".into(), error: error.into() };
+        let endpoint = Endpoint::ReceivesSnapshot("a".into());
         let findings = Cluster::new(members, vec![endpoint]).diagnose();
         let found: Vec<_> = findings.iter().map(|found| (found.code.as_str(), found.severity())).collect();
         assert_eq!(found, [("snapshot-transfer", severity)]);

@@ -46,7 +46,7 @@ pub(super) fn without_leader(cluster: &Cluster, down: &[&MemberReport], findings
 
 #[cfg(test)]
 mod tests {
-    use server_base::admin_api::gravenpb::Finding;
+    use server_base::admin_api::gravenpb::{Finding, WitnessFacts};
 
     use super::*;
     use crate::diagnosis::Scrape;
@@ -60,9 +60,12 @@ mod tests {
             facts.leader = leader;
             facts.peers.retain(|peer| peer.id != 3 && !is_peer_down);
         }
-        if let Some(states) = states {
-            WitnessState::add_to(states, members[0].facts.as_mut().unwrap());
-        }
+        members[0].facts.as_mut().unwrap().witness = states.map(|states| WitnessFacts {
+            is_alone: states.contains(&Alone),
+            is_refused: states.contains(&Refused),
+            is_unreachable: states.contains(&Unreachable),
+            is_changed: states.contains(&Changed),
+        });
         if is_peer_down {
             (members[1].facts, members[1].error) = (None, "refused".to_owned());
         }
@@ -101,8 +104,9 @@ mod tests {
     fn the_metrics_give_the_same_states() {
         let states = |text: &str| {
             let facts = Scrape::parse(text).facts(0);
-            let states = WitnessState::ALL.into_iter().filter(|state| state.is_in(&facts));
-            crate::diagnosis::witness::has_witness(&facts).then(|| states.collect::<Vec<_>>())
+            let states =
+                [Alone, Refused, Unreachable, Changed].into_iter().filter(|state| state.is_in(&facts));
+            facts.witness.map(|_| states.collect::<Vec<_>>())
         };
         assert_eq!(states("etcd_server_has_leader 1\n"), None);
         assert_eq!(states("graven_witness_reachable 1\ngraven_witness_alone 1\n"), Some(vec![Alone]));

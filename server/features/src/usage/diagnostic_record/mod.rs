@@ -200,7 +200,7 @@ impl DiagnosticRecord {
             (known.event.last_ms, known.is_changed) = (now_ms, true);
             return;
         }
-        // A member of an earlier release that passes the record on hides only `detail` from users other than root.
+        // The sender of a call is its `detail`, which only root may read.
         let (text, detail) = if kind == CALL { (String::new(), text) } else { (text, detail()) };
         let (kind, detail) = (kind.to_owned(), shortened(&detail, MAX_DETAIL_BYTES));
         let event = RecordedEvent { time_ms: now_ms, last_ms: now_ms, count: 1, kind, source, text, detail };

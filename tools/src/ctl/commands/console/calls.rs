@@ -29,9 +29,9 @@ const MIN_SPACE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn check_access(session: &Session) -> Result<(), Exit> {
     match send(session, "/gravenpb.Usage/RevisionTimes", Bytes::new()).await {
         Ok(_) => Ok(()),
-        Err(CallError::Status(status)) if status.code == Code::Unimplemented => Err(Exit::error(
-            "the console needs a member of Graven: the server is etcd, a proxy, or an earlier release",
-        )),
+        Err(CallError::Status(status)) if status.code == Code::Unimplemented => {
+            Err(Exit::error("the console needs a member of Graven: the server is etcd or a proxy"))
+        }
         Err(failure) => Err(Exit::error(printable(failure.to_string()))),
     }
 }
@@ -75,7 +75,7 @@ async fn exchange(session: &Session, call: &Call, body: Bytes) -> Result<String,
         protojson::Values::default().next(&mut body.into(), true).map_err(Status::invalid_argument)?;
     let request =
         protojson::read(value.as_deref().unwrap_or(b"{}"), call.request).map_err(Status::invalid_argument)?;
-    // Decoding here costs the member nothing, and also works with members of earlier releases.
+    // Decoding here costs the member nothing.
     let response = if call.path == "/gravenpb.Kubernetes/Decode" {
         let request = DecodeRequest::decode(&request[..])
             .map_err(|error| Status::invalid_argument(error.to_string()))?;

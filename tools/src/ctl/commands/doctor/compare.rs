@@ -14,7 +14,6 @@ use super::super::super::client::Client;
 use super::super::super::dial::Connection;
 use super::super::super::tree::Mode;
 use super::super::learners::allow_learner;
-use super::probe::Probe;
 
 /// A write or a compaction during an attempt can make the hashes incomparable.
 const ATTEMPTS: usize = 3;
@@ -40,11 +39,6 @@ impl MemberConnection {
         let mut opened = MemberConnection { client, connection, timeout, code, header };
         opened.header = opened.status().await?.header.unwrap_or_default();
         Ok(opened)
-    }
-
-    pub(super) fn probe(&self) -> Option<Probe> {
-        let client = self.client.to_endpoint(self.client.endpoints().first()?).ok()?;
-        Some(Probe::new(client, self.timeout))
     }
 
     async fn call<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {

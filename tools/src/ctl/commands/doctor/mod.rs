@@ -6,7 +6,6 @@
 mod compare;
 pub(super) mod http;
 mod observe;
-mod peer_results;
 mod print;
 mod probe;
 mod survey;
@@ -95,15 +94,10 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         let client = survey.logged_in().unwrap_or(&session.client);
         let ports =
             ClientPorts::open(client, survey.responding_addresses(), cluster.members(), timeout).await;
-        let others = ports.graven_probes();
         let observations = Observations {
             details: survey.details(&settings),
-            records: survey.records(since.min(DEFAULT_SINCE), &others).await,
-            long_records: if since > DEFAULT_SINCE {
-                survey.records(since, &others).await
-            } else {
-                Vec::new()
-            },
+            records: survey.records(since.min(DEFAULT_SINCE)).await,
+            long_records: if since > DEFAULT_SINCE { survey.records(since).await } else { Vec::new() },
             since,
             client_urls: ports.url_checks(),
             data: if compares_data { ports.read_data().await } else { Default::default() },

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use features::diagnosis::{ClientUrlCheck, DataReading};
 use futures_util::future::join_all;
-use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
+use server_base::admin_api::gravenpb::MemberReport;
 
 use super::super::super::client::Client;
 use super::compare::{MemberConnection, read_data};
-use super::probe::{Probe, is_about_permission};
+use super::probe::is_about_permission;
 
 /// Connections to the members that have reported facts.
 pub(super) struct ClientPorts<'a> {
@@ -57,13 +57,6 @@ impl<'a> ClientPorts<'a> {
     fn connection_to(&self, member: &MemberReport) -> Option<&MemberConnection> {
         let ids = (member.facts.as_ref()?.cluster_id, member.id);
         self.by_address.values().flatten().find(|one| (one.header.cluster_id, one.header.member_id) == ids)
-    }
-
-    /// A probe for each member of Graven that responds, with its id.
-    pub(super) fn graven_probes(&self) -> Vec<(u64, Probe)> {
-        let is_graven = |facts: &MemberFacts| !facts.graven_version.is_empty();
-        let members = self.members.iter().filter(|member| member.facts.as_ref().is_some_and(is_graven));
-        members.filter_map(|member| Some((member.id, self.connection_to(member)?.probe()?))).collect()
     }
 
     pub(super) async fn read_data(&self) -> BTreeMap<u64, Result<DataReading, String>> {

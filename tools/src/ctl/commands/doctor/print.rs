@@ -1,9 +1,10 @@
 //! The table and the findings, for a terminal and as JSON.
 
 use base::text::byte_size;
-use features::diagnosis::{Coverage, ReplicaState, Trouble, display_name, duration};
+use features::diagnosis::{Coverage, PeerProbe, PeerState, Trouble, display_name, duration, lag_text};
 use serde_json::{Value, json};
 use server_base::admin_api::gravenpb::finding::Severity;
+use server_base::admin_api::gravenpb::member_report::Probe;
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
 use crate::cli::output::printable;
@@ -49,11 +50,38 @@ pub(super) fn text(
             out += &format!("    - {}\n", printable(line));
         }
     }
-    out += &super::peer_results::text(members);
+    out += &probe_lines(members);
     if !with_evidence && troubles.iter().any(|trouble| !trouble.brief().evidence.is_empty()) {
         out += "\nAdd --evidence for the details and further advice.\n";
     }
     out
+}
+
+/// What the probe of each member has found. Empty if all respond, because the table then describes them.
+fn probe_lines(members: &[MemberReport]) -> String {
+    if members.iter().all(|member| member.error.is_empty()) {
+        return String::new();
+    }
+    let mut out = "\n".to_owned();
+    for member in members {
+        let responds =
+            PeerProbe::State(member.facts.as_ref().map(PeerState::of).unwrap_or_default()).to_string();
+        let result = if member.error.is_empty() { &responds } else { &member.error };
+        out += &printable(format!("Member {}: {result}", display_name(member)));
+        out += "\n";
+    }
+    out
+}
+
+/// A stable name for scripts. `None` if no peer has probed the member.
+fn probe_code(member: &MemberReport) -> Option<&'static str> {
+    match member.probe() {
+        Probe::None => member.error.is_empty().then_some("responds"),
+        Probe::Silent => Some("silent"),
+        Probe::Unresolved => Some("unresolved"),
+        Probe::Refused => Some("refused"),
+        Probe::OtherCluster => Some("other-cluster"),
+    }
 }
 
 fn list(title: &str, items: &[String]) -> String {
@@ -65,7 +93,7 @@ fn role(member: &MemberReport) -> &'static str {
     match &member.facts {
         _ if member.is_leader => "leader",
         None => "unknown",
-        Some(facts) if ReplicaState::of(facts).is_some() => "replica",
+        Some(facts) if facts.replica.is_some() => "replica",
         Some(_) if member.is_learner => "learner",
         Some(facts) if facts.leader == 0 => "no leader",
         Some(_) => "follower",
@@ -88,8 +116,8 @@ fn row(member: &MemberReport) -> Vec<String> {
                 "" => format!("etcd {}", facts.etcd_version),
                 version => format!("Graven {version}"),
             }),
-            Some(match ReplicaState::of(facts) {
-                Some(replica) => format!("{} ({})", member.lag_entries, replica.lag_text()),
+            Some(match facts.replica {
+                Some(replica) => format!("{} ({})", member.lag_entries, lag_text(replica)),
                 None => member.lag_entries.to_string(),
             }),
             syncs.map(|recent| duration(recent.sync_p50_us)),
@@ -117,7 +145,7 @@ pub(super) fn json(members: &[MemberReport], troubles: &[Trouble], coverage: &Co
             "peer_urls": member.peer_urls,
             "client_urls": member.client_urls,
             "error": Some(&member.error).filter(|error| !error.is_empty()),
-            "probe": super::peer_results::code(member),
+            "probe": probe_code(member),
             "facts": member.facts.as_ref().map(|facts| facts_json(facts, member.lag_entries)),
         })
     });
@@ -160,7 +188,7 @@ fn facts_json(facts: &MemberFacts, lag_entries: u64) -> Value {
         "term": facts.term,
         "applied_index": facts.applied_index,
         "lag_entries": lag_entries,
-        "replica_lag_ms": ReplicaState::of(facts).and_then(|replica| replica.lag_ms),
+        "replica_lag_ms": facts.replica.and_then(|replica| replica.lag_ms),
         "revision": facts.revision,
         "compact_revision": facts.compact_revision.max(0),
         "keys": facts.keys,

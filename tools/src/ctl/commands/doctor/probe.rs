@@ -1,6 +1,6 @@
 //! Asks one endpoint, in the best way that it allows:
 //!
-//! 1. `Examine`, or `Diagnose` on an earlier release, for which Graven reports the facts of all members.
+//! 1. `Examine`, for which Graven reports the facts of all members.
 //! 2. `Status`, `MemberList` and `/metrics`, which etcd serves without a quorum. `Status` includes the alarms, whereas
 //!    the `Alarm` RPC would go through the log.
 //! 3. Only `/metrics`, if the caller is not authenticated. A login needs a quorum.
@@ -12,13 +12,14 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
-use features::diagnosis::{Endpoint, EtcdSettings, Scrape};
+use features::diagnosis::{self, Endpoint, EtcdSettings, Scrape};
 use futures_util::future::join;
 use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
 use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
+use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
 use server_base::admin_api::gravenpb::{
     AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
-    RecordedMember,
+    RecordedMember, ReplicaStatusRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -78,14 +79,15 @@ pub(super) struct Probe {
     /// The term in the previous status.
     earlier_term: u64,
     pub(super) view: Result<View, String>,
-    pub(super) is_closing: bool,
+    /// What is wrong with an endpoint that has given no view, if more is known than the error.
+    pub(super) diagnosis: Option<Endpoint>,
 }
 
 impl Probe {
     pub(super) fn new(client: Client, timeout: Duration) -> Probe {
         let (view, long_timeout) = (Err("not asked".to_owned()), timeout.saturating_mul(3));
-        let (login_error, earlier, earlier_term, is_closing) = Default::default();
-        Probe { client, timeout, long_timeout, login_error, earlier, earlier_term, view, is_closing }
+        let (login_error, earlier, earlier_term, diagnosis) = Default::default();
+        Probe { client, timeout, long_timeout, login_error, earlier, earlier_term, view, diagnosis }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -108,8 +110,11 @@ impl Probe {
     }
 
     pub(super) async fn ask(&mut self) {
+        self.diagnosis = None;
         self.view = self.try_ask().await;
-        self.is_closing = self.view.is_err() && http::closes_at_once(self.address()).await;
+        if self.view.is_err() && http::closes_at_once(self.address()).await {
+            self.diagnosis = Some(Endpoint::Closing(self.address().to_owned()));
+        }
     }
 
     async fn try_ask(&mut self) -> Result<View, String> {
@@ -134,6 +139,9 @@ impl Probe {
             Err(status) => status,
         };
         if !is_about_permission(rejection.message()) {
+            if self.receives_snapshot(channel).await {
+                self.diagnosis = Some(Endpoint::ReceivesSnapshot(self.address().to_owned()));
+            }
             return Err(connection.rejection().unwrap_or_else(|| CallError::from(rejection).to_string()));
         }
         let error = self.login_error.clone().unwrap_or_else(|| rejection.message().to_owned());
@@ -152,20 +160,21 @@ impl Probe {
     }
 
     async fn diagnose(&self, channel: &Channel) -> Result<Result<View, Status>, String> {
-        let request = || self.client.request(DiagnoseRequest {}, None);
-        let mut doctor = DoctorClient::new(channel.clone());
-        let mut response = self.within(doctor.examine(request())).await?.map(Response::into_inner);
-        if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-            let diagnosis = self.within(doctor.diagnose(request())).await?;
-            response = diagnosis
-                .map(|found| ExamineResponse { diagnosis: Some(found.into_inner()), details: Vec::new() });
-        }
-        Ok(response.map(|ExamineResponse { diagnosis, details }| {
-            let response = diagnosis.unwrap_or_default();
+        let request = self.client.request(DiagnoseRequest {}, None);
+        let response = self.within(DoctorClient::new(channel.clone()).examine(request)).await?;
+        Ok(response.map(Response::into_inner).map(|ExamineResponse { diagnosis, details }| {
+            let mut response = diagnosis.unwrap_or_default();
+            response.members.iter_mut().for_each(diagnosis::read_previous_report);
             let header = response.header.unwrap_or_default();
             let (member_id, cluster_id, members) = (header.member_id, header.cluster_id, response.members);
             View { member_id, cluster_id, members, details, findings: response.findings, ..View::default() }
         }))
+    }
+
+    async fn receives_snapshot(&self, channel: &Channel) -> bool {
+        let request = self.client.request(ReplicaStatusRequest {}, None);
+        let response = self.within(ReplicaClient::new(channel.clone()).status(request)).await;
+        matches!(response, Ok(Ok(status)) if status.get_ref().receives_snapshot)
     }
 
     /// A learner of etcd does not list the members.
@@ -243,17 +252,13 @@ impl Probe {
         View { source: Source::Status, cluster_id, ..view }
     }
 
-    /// Empty if the member keeps no record.
     pub(super) async fn records(&self, since: Duration) -> Result<Vec<RecordedMember>, String> {
         let connection = self.client.dial().await?;
         let mut recorder =
             RecorderClient::new(connection.channel.clone()).max_decoding_message_size(self.client.limits().1);
-        let request = self.client.request(features::diagnosis::record_request(since), None);
-        match self.within(recorder.read(request)).await? {
-            Ok(response) => Ok(response.into_inner().members),
-            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-            Err(status) => Err(status.message().to_owned()),
-        }
+        let request = self.client.request(diagnosis::record_request(since), None);
+        let response = self.within(recorder.read(request)).await?;
+        Ok(response.map_err(|status| status.message().to_owned())?.into_inner().members)
     }
 
     /// Whether the metrics show that there have never been users.

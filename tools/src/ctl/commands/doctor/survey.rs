@@ -56,7 +56,7 @@ impl Survey {
         for probe in &self.probes[..self.given] {
             let address = probe.address().to_owned();
             endpoints.extend(match &probe.view {
-                Err(_) if probe.is_closing => Some(Endpoint::Closing(address)),
+                Err(_) if probe.diagnosis.is_some() => probe.diagnosis.clone(),
                 Err(error) => Some(Endpoint::Unreachable { address, error: error.clone() }),
                 Ok(view) if self.is_foreign(view) => {
                     Some(Endpoint::Foreign { address, cluster_id: view.cluster_id })
@@ -72,17 +72,16 @@ impl Survey {
     }
 
     /// Each member collects the records of its peers, so a second one is asked only for those that are missing.
-    /// A record that could not be read has only its error. An earlier release collects none, so then the members that
-    /// no response has mentioned are asked through `others`.
-    pub(super) async fn records(&self, since: Duration, others: &[(u64, Probe)]) -> Vec<RecordedMember> {
+    /// A record that could not be read has only its error.
+    pub(super) async fn records(&self, since: Duration) -> Vec<RecordedMember> {
         let mut records = BTreeMap::<u64, RecordedMember>::new();
         let is_read = |record: &RecordedMember| record.error.is_empty();
         let asked = self.responding().filter_map(|probe| {
             let view = probe.view.as_ref().ok().filter(|view| view.source == Source::Diagnose)?;
-            Some((view.member_id, probe, true))
+            Some((view.member_id, probe))
         });
-        for (id, probe, is_endpoint) in asked.chain(others.iter().map(|(id, probe)| (*id, probe, false))) {
-            if records.get(&id).is_some_and(|record| is_read(record) || !is_endpoint) {
+        for (id, probe) in asked {
+            if records.get(&id).is_some_and(is_read) {
                 continue;
             }
             let new = probe.records(since).await.unwrap_or_else(|error| {
@@ -160,8 +159,8 @@ impl Survey {
         });
         let complete = |listed: &MemberReport| {
             let facts = self.facts(listed.id);
-            let error = if facts.is_some() { String::new() } else { self.error(listed) };
-            MemberReport { facts, error, ..listed.clone() }
+            let (error, probe) = if facts.is_some() { Default::default() } else { self.failure(listed) };
+            MemberReport { facts, error, probe, ..listed.clone() }
         };
         newest.map(|view| view.members.iter().map(complete).collect()).unwrap_or_default()
     }
@@ -181,12 +180,16 @@ impl Survey {
         Some(facts)
     }
 
-    /// Why a member has no facts. Empty if it responds to its peers.
-    fn error(&self, member: &MemberReport) -> String {
+    /// The error and the probe of a member without facts. The error is empty if it responds to its peers.
+    fn failure(&self, member: &MemberReport) -> (String, i32) {
         let peers = self.views().filter(|view| view.source == Source::Diagnose);
-        let of_peers = peers.filter_map(|view| Some(&view.member(member.id)?.error)).min();
+        // A member is silent only if no peer has found more.
+        let rank = |report: &&MemberReport| (!report.error.is_empty(), Reverse(report.probe));
+        if let Some(report) = peers.filter_map(|view| view.member(member.id)).min_by_key(rank) {
+            return (report.error.clone(), report.probe);
+        }
         let direct = member.client_urls.iter().find_map(|url| self.probe_at(url)?.view.as_ref().err());
-        of_peers.or(direct).cloned().unwrap_or_else(|| "its client URL is unknown".to_owned())
+        (direct.cloned().unwrap_or_else(|| "its client URL is unknown".to_owned()), 0)
     }
 }
 

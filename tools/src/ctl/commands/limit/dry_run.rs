@@ -1,26 +1,26 @@
 //! `limit set --dry-run`: who would be affected by a limit, from the recent requests of all members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::text;
 use features::limiter;
 use features::limiter::{Affected, Limit};
+use futures_util::future::join_all;
 use serde_json::json;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limits_client::LimitsClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::super::client::{CallError, Client, Deadline, Retry};
+use super::super::super::client::{CallError, Client, Retry};
 use super::super::super::exit::Exit;
 use super::super::super::print::write_out;
 use super::super::super::session::Session;
-use super::members::ask_all;
-use super::{amount, explain, is_unimplemented};
+use super::super::member;
+use super::{amount, explain};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
 
 const MAX_ROWS: usize = 20;
-const UNSUPPORTED: &str = "it is etcd, a proxy, or an earlier release of Graven";
 
 struct Report {
     /// The requests are from this many seconds.
@@ -43,23 +43,10 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
     let limit = Limit::new(request.target.as_ref(), &request.bounds)
         .map_err(|status| Exit::bad_args(printable(status.message.trim_start_matches("graven: "))))?;
     let request = pb::DryRunLimitRequest { target: request.target, bounds: request.bounds, with_sizes: true };
-    let first =
-        session.unary(Retry::Yes, LimitsClient::dry_run, &request).map_err(|failure| match &failure {
-            _ if is_unimplemented(&failure) => {
-                Exit::error(format!("the server has no dry run of limits: {UNSUPPORTED}"))
-            }
-            _ => explain(failure),
-        })?;
+    let first = session.unary(Retry::Yes, LimitsClient::dry_run, &request).map_err(explain)?;
     let request = pb::DryRunLimitRequest { with_sizes: false, ..request };
-    let all = ask_all(session, None, async |client: &Client, deadline: Deadline| {
-        let response = client.unary(Retry::Yes, deadline, LimitsClient::dry_run, &request).await?;
-        Ok((response.header.unwrap_or_default().member_id, response.steps))
-    })?;
-    let steps = merge(all.received.into_values().collect());
-    let reason = |failure: CallError| match is_unimplemented(&failure) {
-        true => UNSUPPORTED.to_owned(),
-        false => printable(failure.to_string()),
-    };
+    let Responses { received, missing } = ask_all(session, &request)?;
+    let steps = merge(received.into_values().collect());
     let requests = steps.iter().flatten().map(|load| load.reads.saturating_add(load.writes));
     let report = Report {
         seconds: first.step_seconds.saturating_mul(steps.len().saturating_sub(1).max(1) as u64),
@@ -74,11 +61,56 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
         writes: steps.iter().flatten().filter(|load| load.writes > 0).cloned().collect(),
         sizes: first.sizes,
         risk: printable(first.risk.trim_start_matches("graven: ")),
-        missing: all.missing.into_iter().map(|(name, failure)| (name, reason(failure))).collect(),
+        missing,
     };
     let text = if is_json { report.json().to_string() } else { report.lines().join("\n") };
     write_out(format!("{text}\n").as_bytes());
     Ok(())
+}
+
+struct Responses {
+    /// By member ID.
+    received: BTreeMap<u64, Vec<pb::LimitStep>>,
+    /// The escaped name of each other member, and the reason.
+    missing: Vec<(String, String)>,
+}
+
+/// Asks the given endpoints, and then the remaining members at their first client URL, which may be unreachable from
+/// here.
+fn ask_all(session: &Session, request: &pb::DryRunLimitRequest) -> Result<Responses, Exit> {
+    let ask_each = |endpoints: Vec<&String>| -> Result<Vec<_>, Exit> {
+        let clients = endpoints.into_iter().map(|endpoint| session.client.to_endpoint(endpoint));
+        let (clients, deadline) = (clients.collect::<Result<Vec<_>, _>>()?, session.deadline());
+        let ask = async |client: &Client| {
+            let response = client.unary(Retry::Yes, deadline, LimitsClient::dry_run, request).await?;
+            Ok((response.header.unwrap_or_default().member_id, response.steps))
+        };
+        Ok(session.run(join_all(clients.iter().map(ask))))
+    };
+    let members =
+        member::fetch_list(session, false).map_err(|failure| Exit::error(printable(failure.to_string())))?;
+    let mut received: BTreeMap<_, _> =
+        ask_each(session.client.endpoints().iter().collect())?.into_iter().flatten().collect();
+    // A member without a client URL has never served a request.
+    let others = members.members.iter().filter(|member| !received.contains_key(&member.id));
+    let (others, urls): (Vec<_>, Vec<_>) =
+        others.filter_map(|member| Some((member, member.client_urls.first()?))).unzip();
+    let mut missing = Vec::new();
+    for (member, response) in others.into_iter().zip(ask_each(urls)?) {
+        let reason = match response {
+            Ok((id, steps)) if id == member.id => {
+                received.insert(id, steps);
+                continue;
+            }
+            Ok(_) => "its client URL leads to another member".to_owned(),
+            Err(CallError::Status(status)) if status.code == tonic::Code::Unimplemented => {
+                "it is etcd".to_owned()
+            }
+            Err(failure) => printable(failure.to_string()),
+        };
+        missing.push((printable(&member.name), reason));
+    }
+    Ok(Responses { received, missing })
 }
 
 /// The steps of all members end now, but a member that has just started has fewer.

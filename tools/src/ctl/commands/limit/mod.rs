@@ -2,7 +2,6 @@
 
 mod amount;
 mod dry_run;
-mod members;
 mod rows;
 
 use std::time::Duration;
@@ -112,12 +111,7 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let request = pb::SetExpiringLimitRequest { limit: Some(request), seconds };
         limits.set_expiring(client.request(request, deadline)).await
     };
-    let response = session.call(Retry::Yes, deadline, send).map_err(|failure| match seconds {
-        Some(_) if is_unimplemented(&failure) => Exit::error(
-            "the server has no limits that expire: it is etcd, a proxy, or an earlier release of Graven. Nothing was set",
-        ),
-        _ => explain(failure),
-    })?;
+    let response = session.call(Retry::Yes, deadline, send).map_err(explain)?;
     let request = pb::LimitExpiriesRequest { linearizable: true };
     match session.run(fetch_expiries(client, request, session.deadline())) {
         Ok(expiries) => print(&rows(response.limit.as_slice(), &expiries), is_json),
@@ -128,10 +122,6 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 printable(failure.to_string())
             ));
         }
-    }
-    match seconds {
-        Some(_) => note_earlier_releases(&session),
-        None => note_hidden_bounds(&session),
     }
     if response.accepts_unnamed_clients {
         note(
@@ -144,44 +134,10 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Such members store a temporary bound, but do not enforce it.
-fn note_earlier_releases(session: &Session) {
-    let Ok(all) = count_expiries(session) else { return };
-    for (name, _) in all.missing.iter().filter(|(_, failure)| is_unimplemented(failure)) {
-        note(&format!(
-            "member {name} does not enforce limits that expire: it is etcd or an earlier release of Graven"
-        ));
-    }
-}
-
-/// An earlier release does not list, replace or remove the temporary bounds that other members enforce.
-fn note_hidden_bounds(session: &Session) {
-    let own = session.unary(Retry::Yes, LimitsClient::expiries, &pb::LimitExpiriesRequest::default());
-    if own.is_err_and(|failure| is_unimplemented(&failure))
-        && count_expiries(session).is_ok_and(|all| all.received.values().any(|count| *count > 0))
-    {
-        note(
-            "other members enforce limits that expire, which this earlier release cannot list, replace or remove: \
-             repeat the command with a newer member as the endpoint",
-        );
-    }
-}
-
-/// The number of temporary bounds that each member enforces.
-fn count_expiries(session: &Session) -> Result<members::Responses<usize>, Exit> {
-    let ask = async |client: &Client, deadline: Deadline| {
-        let request = pb::LimitExpiriesRequest::default();
-        let response = client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await?;
-        Ok((response.header.unwrap_or_default().member_id, response.expiries.len()))
-    };
-    members::ask_all(session, Some(members::PROBE_TIMEOUT), ask)
-}
-
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
     print(&session.run(fetch(&session.client, session.deadline())).map_err(explain)?, is_json);
-    note_hidden_bounds(&session);
     Ok(())
 }
 
@@ -189,7 +145,6 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let target = target(&invocation)?;
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
-    note_hidden_bounds(&session);
     let may_be_id = target.scope() == Scope::Prefix
         && target.name.len() == ID_DIGITS
         && target.name.iter().all(u8::is_ascii_hexdigit);
@@ -229,16 +184,12 @@ async fn fetch_limits(client: &Client, deadline: Deadline) -> Result<Vec<pb::Lim
     Ok(client.unary(Retry::Yes, deadline, LimitsClient::list, &pb::ListLimitsRequest {}).await?.limits)
 }
 
-/// An earlier release has only permanent limits.
 async fn fetch_expiries(
     client: &Client,
     request: pb::LimitExpiriesRequest,
     deadline: Deadline,
 ) -> Result<Vec<pb::LimitExpiry>, CallError> {
-    match client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await {
-        Err(failure) if is_unimplemented(&failure) => Ok(Vec::new()),
-        response => Ok(response?.expiries),
-    }
+    Ok(client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await?.expiries)
 }
 
 fn expiry_seconds(flags: &Flags) -> Result<Option<u64>, Exit> {
@@ -312,16 +263,10 @@ fn print(rows: &[Row], is_json: bool) {
     write_out(format!("{text}\n").as_bytes());
 }
 
-fn is_unimplemented(failure: &CallError) -> bool {
-    matches!(failure, CallError::Status(status) if status.code == tonic::Code::Unimplemented)
-}
-
 fn explain(failure: CallError) -> Exit {
     let CallError::Status(status) = &failure else { return Exit::error(printable(failure.to_string())) };
     match (status.code, status.message.strip_prefix("graven: ").map(printable)) {
-        (tonic::Code::Unimplemented, _) => {
-            Exit::error("the server has no limits: it is etcd, a proxy, or an earlier release of Graven")
-        }
+        (tonic::Code::Unimplemented, _) => Exit::error("the server has no limits: it is etcd or a proxy"),
         (tonic::Code::FailedPrecondition, Some(reason)) => {
             Exit::error(format!("{reason}. Add --yes to set it anyway"))
         }

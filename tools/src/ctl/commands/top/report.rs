@@ -187,16 +187,8 @@ async fn ask(client: &Client, query: Query, deadline: Deadline) -> Result<Respon
     };
     let request = pb::SlowRequestsRequest { limit };
     let slow = client.unary(Retry::Yes, deadline, UsageClient::slow_requests, &request).await?;
-    let limits = match clients {
-        Some(_) => limit::fetch(client, deadline).await,
-        None => Ok(Vec::new()),
-    };
-    match limits {
-        Err(CallError::Status(status)) if status.code == tonic::Code::Unimplemented => {
-            Ok((traffic, clients, slow, Vec::new()))
-        }
-        limits => Ok((traffic, clients, slow, limits?)),
-    }
+    let limits = if clients.is_some() { limit::fetch(client, deadline).await? } else { Vec::new() };
+    Ok((traffic, clients, slow, limits))
 }
 
 fn largest<T>(all: impl Iterator<Item = T>, size: impl Fn(&T) -> f64, limit: u32) -> Vec<T> {

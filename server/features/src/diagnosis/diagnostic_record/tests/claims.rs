@@ -71,10 +71,8 @@ fn the_peers_tell_when_an_idle_member_crashed() {
 
 #[test]
 fn an_end_during_a_start_is_no_crash() {
-    for kind in ["end", "crash"] {
-        let found = lines(|record, _| record.event(100, kind, "during its start")).concat();
-        assert!(found.starts_with("member-restarted") && !found.contains("killed"), "{found}");
-    }
+    let found = lines(|record, _| record.event(100, "end", "during its start")).concat();
+    assert!(found.starts_with("member-restarted") && !found.contains("killed"), "{found}");
 }
 
 #[test]

@@ -9,11 +9,11 @@ use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::recorded_series::Kind;
 use server_base::admin_api::gravenpb::{
     ClientName, FailedRequests, MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember,
-    RecordedSeries, StartCheck, TrafficSums,
+    RecordedSeries, ReplicaFacts, StartCheck, TrafficSums,
 };
 
 use crate::diagnosis::rules::tests::healthy;
-use crate::diagnosis::{Cluster, DEFAULT_SINCE, Observations, ReplicaState, Trouble};
+use crate::diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
 
 /// Steps of 5 s since midnight. The members start in step 20, and the last step ends at 00:16:40.
 const STEPS: usize = 200;
@@ -307,7 +307,8 @@ fn the_distance_of_a_replica_is_no_trouble() {
     let mut members = healthy();
     assert!(summary(&diagnose(members.clone(), DEFAULT_SINCE, far)).contains("Warning slow-network"));
     members[2].is_learner = true;
-    ReplicaState { lag_ms: Some(800), ..ReplicaState::default() }.add_to(members[2].facts.as_mut().unwrap());
+    members[2].facts.as_mut().unwrap().replica =
+        Some(ReplicaFacts { lag_ms: Some(800), ..Default::default() });
     assert_eq!(summary(&diagnose(members, DEFAULT_SINCE, far)), "Note even-voters");
 }
 
@@ -423,7 +424,8 @@ fn mild_latencies_hide_no_trouble() {
         }),
         ("quota-exceeded", "NOSPACE", |r| {
             r.event(68, "change", "NOSPACE on 1");
-            r.0.events.last_mut().unwrap().source = "alarms".into();
+            let event = r.0.events.last_mut().unwrap();
+            (event.source, event.detail) = ("alarms".into(), "active=NOSPACE".into());
         }),
         ("usage-changed", "connections rose from 0 to 830", |r| r.set("connections", 100..110, |_| 830)),
     ];
@@ -465,6 +467,8 @@ fn the_ordinary_work_of_a_control_plane_causes_no_warning() {
         record.set("errors/Watch Unavailable", 194..195, |_| 300);
         record.set("read_latency", 197..STEPS, |_| 300_000);
         record.event(198, "warning", "apply request took too long");
+        record.0.events.last_mut().unwrap().source =
+            crate::diagnosis::LogCode::source("a.rs:1", "slow-request");
     });
     assert!(
         !troubles.is_empty() && troubles.iter().all(|one| one.finding.severity() == Severity::Note),
@@ -482,7 +486,7 @@ fn the_next_start_and_a_missing_record_are_reported() {
     let late = vec![StartCheck { name: "timeout".into(), ..StartCheck::default() }];
     let troubles = diagnose(healthy(), Duration::ZERO, |record| record.0.start_checks.clone_from(&late));
     assert_eq!(summary(&troubles), "Note not-examined");
-    for (version, expected) in [("0.3.0", "Note no-record"), ("0.2.1", ""), ("", "")] {
+    for (version, expected) in [("0.7.0", "Note no-record"), ("", "")] {
         let mut members = healthy();
         members.iter_mut().for_each(|one| one.facts.as_mut().unwrap().graven_version = version.into());
         let unread = |record: &mut Record| {
