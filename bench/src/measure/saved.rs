@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use base::text::Encoding;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use server_base::encoding;
 
 use crate::measure::error::{Error, Result};
 
@@ -79,15 +79,14 @@ impl SavedReport {
     }
 }
 
-/// Reads a text file in UTF-8 or UTF-16, with or without a byte order mark.
+/// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
 ///
 /// # Errors
 /// [`Error::Usage`] if the file is unreadable or has another encoding.
 pub fn read_text(path: &Path) -> Result<String> {
     let rejected = |what: String| Error::Usage(format!("{} {what}", path.display()));
     let bytes = fs::read(path).map_err(|error| rejected(format!("cannot be read: {error}")))?;
-    let text = Encoding::detect(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
-    text.ok_or_else(|| rejected("is neither in UTF-8 nor in UTF-16: save it as UTF-8".to_owned()))
+    encoding::decode(&bytes).map_err(|why| rejected(format!("cannot be read: {why}")))
 }
 
 #[cfg(test)]
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_utf8_and_utf16_with_or_without_bom() {
+    fn reads_utf8_and_utf16() {
         #[derive(Deserialize)]
         struct Document {
             dir: String,
@@ -117,8 +116,6 @@ mod tests {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [b"\xff\xfe", little.as_slice()].concat(),
             [b"\xfe\xff", big.as_slice()].concat(),
-            little,
-            big,
         ] {
             let found = saved(&bytes).unwrap();
             assert_eq!(found.kind(), Some("put"));
@@ -131,8 +128,9 @@ mod tests {
         for (bytes, expected) in [
             (
                 &b"{\"format\":\"prog\",\"version\":1,\"dir\":\"/donn\xe9es\"}"[..],
-                "neither in UTF-8 nor in UTF-16",
+                "line 1: the text is not UTF-8",
             ),
+            (b"{\0}\0", "UTF-16 without a byte order mark"),
             (b"", "is not a report: give a file that prog wrote with --json"),
             (b"{\"format\":\"other\",\"version\":9}", "is not a report"),
             (b"{\"format\":\"prog\",\"version\":3}", "use a newer prog"),

@@ -1,7 +1,8 @@
-//! What the server and its tools share: Graven's own RPCs, JSON, flags, Kubernetes' objects and the allocator.
+//! What the server and its tools share: Graven's own RPCs, JSON, flags, text files, Kubernetes' objects and the allocator.
 
 pub mod admin_api;
 pub mod allocator;
+pub mod encoding;
 pub mod kubernetes;
 pub mod pflag;
 pub mod protojson;

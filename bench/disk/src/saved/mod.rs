@@ -48,7 +48,7 @@ pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> std::result::Result
     if bytes.len() as u64 > MAX_BYTES {
         return Err("is larger than 64 MiB: give fio's output, not its test file".to_owned());
     }
-    let text = paste::plain_text(bytes);
+    let text = paste::plain_text(bytes).map_err(|why| format!("cannot be read: {why}"))?;
     let (results, is_graven) = (read(&text)?, metrics::is_of_graven(&text));
     let [graven, etcd] = Program::ALL.map(|program| judge::judge(&results, program, is_graven));
     let (guidance, doubts) = (judge::guidance(&results), show::left_out(&results));

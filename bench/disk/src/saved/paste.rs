@@ -1,11 +1,12 @@
 //! Undoes what saving and pasting do: encodings, line ends, escapes, quotation, colors, and typographic characters.
 
-use base::text::Encoding;
+use server_base::encoding::{NotText, decode_lossy};
 
-pub(super) fn plain_text(bytes: &[u8]) -> String {
-    let mut text = decode(bytes)
-        .replace(['\u{a0}', '\u{feff}', '\u{200b}'], " ")
-        .replace(['\u{201c}', '\u{201d}', '\u{93}', '\u{94}'], "\"")
+pub(super) fn plain_text(bytes: &[u8]) -> Result<String, NotText> {
+    // A malformed byte is most often Latin-1's no-break space.
+    let mut text = decode_lossy(bytes)?
+        .replace(['\u{a0}', '\u{feff}', '\u{200b}', char::REPLACEMENT_CHARACTER], " ")
+        .replace(['\u{201c}', '\u{201d}'], "\"")
         .replace(['\u{b5}', '\u{3bc}'], "u");
     // Mail in the quoted-printable encoding.
     if ["min=3D", "th=3D[", "le=3D"].iter().any(|escaped| text.contains(escaped)) {
@@ -32,22 +33,8 @@ pub(super) fn plain_text(bytes: &[u8]) -> String {
             _ => part,
         });
     let text: String = uncolored.collect();
-    text.split(['\n', '\r'])
-        .flat_map(|line| [without_time(line.trim_start_matches(['>', ' '])), "\n"])
-        .collect()
-}
-
-/// Takes bytes that are not UTF-8 as Latin-1.
-fn decode(bytes: &[u8]) -> String {
-    // UTF-16 can be cut inside a character, or be joined with UTF-8. Without its zeros, its ASCII is readable too.
-    let has_utf8 = || bytes.split(|byte| *byte == 0).any(|run| run.windows(4).any(|word| word == b"sync"));
-    let decoded = Encoding::detect(bytes).decode(bytes).filter(|_| !has_utf8());
-    let mut text = String::new();
-    for chunk in decoded.as_deref().unwrap_or(bytes).utf8_chunks() {
-        text.extend(chunk.valid().split('\0'));
-        text.extend(chunk.invalid().iter().copied().map(char::from));
-    }
-    text
+    let lines = text.split(['\n', '\r']);
+    Ok(lines.flat_map(|line| [without_time(line.trim_start_matches(['>', ' '])), "\n"]).collect())
 }
 
 /// Removes a time such as `2025-01-02T03:04:05.678Z`, which the logs of containers put before each line.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use base::text::Encoding;
+use server_base::encoding;
 
 use crate::backup::error::{Error, Result};
 
@@ -88,13 +88,12 @@ pub(crate) fn read(variables: Variables<'_>) -> Result<Vec<(String, String)>> {
 /// A missing file is empty.
 fn read_sections(path: &Path) -> Result<BTreeMap<String, Section>> {
     let mut saved = Vec::new();
+    let unreadable = |why: &dyn std::fmt::Display| {
+        Error::Setting(format!("cannot read the AWS profiles in {}: {why}", path.display()))
+    };
     match std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut saved)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(Error::Setting(format!("cannot read the AWS profiles in {}: {error}", path.display())))
-        }
-        _ => {
-            Ok(parse(&String::from_utf8_lossy(&Encoding::detect(&saved).decode(&saved).unwrap_or_default())))
-        }
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(unreadable(&error)),
+        _ => Ok(parse(&encoding::decode_lossy(&saved).map_err(|why| unreadable(&why))?)),
     }
 }
 

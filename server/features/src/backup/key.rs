@@ -4,15 +4,16 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-use base::text::Encoding;
 use ring::aead::{AES_256_GCM, LessSafeKey};
 use ring::{hkdf, hmac};
+use server_base::encoding;
 
 use crate::backup::error::Error;
 
 const KEY_BYTES: usize = 32;
 /// Larger than a key in any encoding.
 const MAX_FILE_BYTES: u64 = 1024;
+const EXPECTED: &str = "expected 64 hexadecimal digits, as `openssl rand -hex 32` prints them";
 
 /// A 256-bit secret key. It cannot be printed.
 #[derive(Clone)]
@@ -25,12 +26,11 @@ impl Key {
         let mut saved = Vec::new();
         let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut saved));
         read.map_err(|error| invalid(&error))?;
-        Key::parse(&saved)
-            .ok_or_else(|| invalid(&"expected 64 hexadecimal digits, as `openssl rand -hex 32` prints them"))
+        let text = encoding::decode(&saved).map_err(|why| invalid(&format!("{EXPECTED}; {why}")))?;
+        Key::parse(text.as_bytes()).ok_or_else(|| invalid(&EXPECTED))
     }
 
-    pub(crate) fn parse(saved: &[u8]) -> Option<Key> {
-        let text = Encoding::detect(saved).decode(saved)?;
+    pub(crate) fn parse(text: &[u8]) -> Option<Key> {
         let (pairs, []) = text.trim_ascii().as_chunks::<2>() else { return None };
         let digit = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
         let bytes: Option<Vec<u8>> =

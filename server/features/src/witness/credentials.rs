@@ -73,9 +73,8 @@ fn read_password(file: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = |file: std::fs::File| file.take(MAX_PASSWORD_FILE_BYTES + 1).read_to_end(&mut bytes);
     let length = std::fs::File::open(file).and_then(read).map_err(|error| error.to_string())?;
-    let decoded =
-        base::text::Encoding::detect(&bytes).decode(&bytes).and_then(|bytes| String::from_utf8(bytes).ok());
-    let password = decoded.as_deref().unwrap_or_default().trim_end_matches(['\r', '\n']);
+    let text = server_base::encoding::decode(&bytes).map_err(|why| why.to_string())?;
+    let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.contains('\n') || length as u64 > MAX_PASSWORD_FILE_BYTES {
         return Err("it must have one line of text, the password".to_owned());
     }

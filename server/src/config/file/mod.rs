@@ -16,8 +16,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use base::text::Encoding;
 pub(super) use keys::{flag_of_flat_key, key_of};
+use server_base::encoding;
 
 use self::keys::Key;
 use self::yaml::{Entry, Value};
@@ -56,12 +56,8 @@ pub(super) fn text(path: &Path) -> Result<String, FlagError> {
             path.display()
         )));
     }
-    let decoded = Encoding::detect(&bytes).decode(&bytes).unwrap_or(bytes);
-    String::from_utf8(decoded).map_err(|error| {
-        let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = 1 + good.iter().filter(|byte| **byte == b'\n').count();
-        FlagError::Refused(format!("{}:{line}: the text is not UTF-8: save it as such", path.display()))
-    })
+    encoding::decode(&bytes)
+        .map_err(|why| FlagError::Refused(format!("{}:{}: {}", path.display(), why.line, why.cause)))
 }
 
 struct Reader<'p> {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api::authpb::{Permission, permission};
-use base::text::Encoding;
 use serde::Deserialize;
+use server_base::encoding;
 
 use super::ROOT;
 use crate::auth::check_password;
@@ -121,8 +121,7 @@ fn read_text(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     fs::File::open(path)?.take(MAX_FILE_BYTES as u64).read_to_end(&mut bytes)?;
     ensure!(bytes.len() < MAX_FILE_BYTES, "it is too large");
-    let text = Encoding::detect(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
-    text.context("it is neither UTF-8 nor UTF-16")
+    Ok(encoding::decode(&bytes)?)
 }
 
 fn read_password(path: &Path) -> Result<String> {
@@ -224,6 +223,6 @@ mod tests {
         }
         fs::write(&password, b"s\xe9cret").unwrap();
         let error = format!("{:#}", read(&users).err().unwrap());
-        assert!(error.ends_with("password: it is neither UTF-8 nor UTF-16"), "{error}");
+        assert!(error.ends_with("password: line 1: the text is not UTF-8: save it as such"), "{error}");
     }
 }

@@ -1,6 +1,6 @@
 //! Go's syntax of numbers, durations and quoted strings, and the text encodings of files.
 
-use base::text::{Encoding, format_duration, parse_bool, parse_duration, parse_int, quote, unquote};
+use base::text::{format_duration, parse_bool, parse_duration, parse_int, quote, unquote};
 
 pub(super) fn words() -> Vec<Vec<u8>> {
     [
@@ -29,7 +29,7 @@ pub(super) fn numbers(bytes: &[u8]) {
     let _ = (parse_bool(bytes), unquote(bytes));
     let quoted = quote(bytes);
     assert_eq!(unquote(quoted.as_bytes()), Some((bytes.to_vec(), &b""[..])));
-    if let Some(decoded) = Encoding::detect(bytes).decode(bytes) {
+    if let Ok(decoded) = server_base::encoding::decode(bytes) {
         assert!(decoded.len() <= 2 * bytes.len());
     }
 }

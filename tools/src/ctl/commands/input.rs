@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, IsTerminal, Read};
 use std::os::fd::AsFd;
 
-use base::text::Encoding;
+use server_base::encoding::{self, Encoding, UTF_8};
 
 use super::super::exit::{Code, Exit};
 use super::super::print::write_err;
@@ -57,20 +57,16 @@ impl Lines {
         Ok(Some(line).filter(|line| !line.is_empty() && self.mode == Mode::Native))
     }
 
-    /// Strips a byte-order mark from the first line. If the input is UTF-16, converts all of it to UTF-8.
+    /// Strips a byte-order mark from the first line. UTF-16 is converted as a whole, and other input stays bytes.
     fn decoded(&mut self, mut line: Vec<u8>) -> io::Result<Vec<u8>> {
-        let encoding = Encoding::detect(&line);
-        if encoding != Encoding::Utf8 {
-            self.source.read_to_end(&mut line)?;
-        }
-        let Some(text) = encoding.decode(&line) else {
-            return Err(io::Error::other(
-                "the text starts as UTF-16 but is not valid UTF-16: save it as UTF-8",
-            ));
+        match Encoding::for_bom(&line) {
+            Some((found, mark)) if found == UTF_8 => return Ok(line.split_off(mark)),
+            Some(_) => self.source.read_to_end(&mut line)?,
+            // No request has a zero byte so early. Decoding fails, and names the cause.
+            None if line.iter().take(2).any(|byte| *byte == 0) => 0,
+            None => return Ok(line),
         };
-        if encoding == Encoding::Utf8 {
-            return Ok(text);
-        }
+        let text = encoding::decode(&line).map_err(io::Error::other)?;
         self.source = Box::new(Cursor::new(text));
         let mut line = Vec::new();
         self.source.read_until(b'\n', &mut line)?;
@@ -88,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_utf8_and_utf16_with_or_without_a_bom() {
+    fn reads_utf8_and_marked_utf16() {
         let text = "put k \u{e9}\n\nput j w";
         let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
@@ -97,13 +93,15 @@ mod tests {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [b"\xff\xfe", little.as_slice()].concat(),
             [b"\xfe\xff", big.as_slice()].concat(),
-            little,
-            big,
         ] {
             assert_eq!(lines(&bytes, Mode::Native), ["put k \u{e9}", "", "put j w"], "{bytes:?}");
         }
-        let broken = Lines::of(Cursor::new(b"\xff\xfea\0b".to_vec()), Mode::Native).next();
-        assert!(broken.unwrap_err().to_string().contains("save it as UTF-8"));
+        let first = |bytes: &[u8]| Lines::of(Cursor::new(bytes.to_vec()), Mode::Native).next();
+        assert!(first(b"\xff\xfea\0b").unwrap_err().to_string().contains("not UTF-8"));
+        for unmarked in [little, big] {
+            assert!(first(&unmarked).unwrap_err().to_string().contains("without a byte order mark"));
+        }
+        assert_eq!(first(b"put k \xe9\0\n").unwrap().unwrap(), b"put k \xe9\0");
     }
 
     #[test]

@@ -1,8 +1,7 @@
-//! Text formats: file encodings, Prometheus' metrics, and Go's syntax for strings, numbers and durations, which etcd's
-//! flags and output use.
+//! Text formats: Prometheus' metrics, and Go's syntax for strings, numbers and durations, which etcd's flags and
+//! output use.
 
 mod duration;
-mod encoding;
 mod log_limit;
 mod metrics;
 mod number;
@@ -11,7 +10,6 @@ mod quote;
 mod redact;
 
 pub use duration::{format_duration, parse_duration, since_epoch};
-pub use encoding::Encoding;
 pub use log_limit::LogRateLimiter;
 pub use metrics::{Series, metric_value};
 pub use number::{byte_size, parse_bool, parse_int, parse_uint};

@@ -57,7 +57,11 @@ fn an_object_needs_the_right_key_and_every_byte_is_verified() {
 
 #[test]
 fn parses_keys_in_common_text_encodings() {
-    let (digits, id) = ("0aF9".repeat(16), |saved: &[u8]| Key::parse(saved).map(|key| key.id()));
+    let (digits, file) = ("0aF9".repeat(16), tempfile::NamedTempFile::new().unwrap());
+    let id = |saved: &[u8]| {
+        std::fs::write(file.path(), saved).unwrap();
+        Key::read(file.path()).ok().map(|key| key.id())
+    };
     let marked = format!("\u{feff}{digits}\r\n");
     let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_eq!([id(marked.as_bytes()), id(&wide)], [Some(id(digits.as_bytes()).unwrap()); 2]);
