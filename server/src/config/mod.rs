@@ -363,19 +363,16 @@ mod tests {
     #[test]
     fn a_collector_is_a_host_and_a_port() {
         let line = "--enable-distributed-tracing --distributed-tracing-address";
-        for (given, address, warns) in [
-            ("collector:4317", "collector:4317", false),
-            ("http://[::1]:4317/", "[::1]:4317", false),
-            ("collector", "collector", true),
-            ("https://collector:4317", "https://collector:4317", true),
+        for (given, address) in [
+            ("collector:4317", Some("collector:4317")),
+            ("http://[::1]:4317/", Some("[::1]:4317")),
+            ("collector", None),
+            ("https://collector:4317", None),
         ] {
             let config = config(&format!("{line} {given}")).unwrap();
-            assert_eq!(config.traces.unwrap().address, address);
-            assert_eq!(
-                config.warnings.iter().any(|warning| warning.contains("traces go nowhere")),
-                warns,
-                "{given}"
-            );
+            assert_eq!(config.traces.map(|traces| traces.address).as_deref(), address);
+            let warns = config.warnings.iter().any(|warning| warning.contains("traces go nowhere"));
+            assert_eq!(warns, address.is_none(), "{given}");
         }
         assert_eq!(config("--distributed-tracing-sampling-rate=-1").unwrap().traces, None);
     }

@@ -31,6 +31,7 @@ pub(super) fn from_flags(
     if !is_address {
         // etcd also starts, and never reaches its collector.
         warnings.push(format!("traces go nowhere: --distributed-tracing-address {given:?} is no host:port"));
+        return Ok(None);
     }
     let instance_id = flags.text("distributed-tracing-instance-id");
     Ok(Some(spans::Options {

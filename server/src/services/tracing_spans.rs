@@ -5,7 +5,7 @@ use api::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
 };
-use net::spans::{Attributes, Span, Value};
+use net::spans::{Attributes, Span, Value, text_value};
 use prost::Message;
 
 pub(super) fn begin(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
@@ -22,8 +22,8 @@ pub(super) fn range(request: &RangeRequest) -> Attributes {
 
 pub(super) fn range_stream(request: &RangeRequest) -> Attributes {
     vec![
-        ("range_begin", Value::text(&request.key)),
-        ("range_end", Value::text(&request.range_end)),
+        ("range_begin", text_value(&request.key)),
+        ("range_end", text_value(&request.range_end)),
         ("rev", request.revision.into()),
         ("limit", request.limit.into()),
         ("count_only", request.count_only.into()),
@@ -31,11 +31,11 @@ pub(super) fn range_stream(request: &RangeRequest) -> Attributes {
 }
 
 pub(super) fn put(request: &PutRequest) -> Attributes {
-    vec![("key", Value::text(&request.key))]
+    vec![("key", text_value(&request.key))]
 }
 
 pub(super) fn delete_range(request: &DeleteRangeRequest) -> Attributes {
-    vec![("range_begin", Value::text(&request.key)), ("range_end", Value::text(&request.range_end))]
+    vec![("range_begin", text_value(&request.key)), ("range_end", text_value(&request.range_end))]
 }
 
 pub(super) fn compact(request: &CompactionRequest) -> Attributes {
@@ -59,11 +59,11 @@ pub(super) fn txn(request: &[u8], read_only: bool) -> Attributes {
         Some(Request::RequestPut(put)) => Some(put.lease),
         _ => None,
     });
-    let length = |count: usize| Value::Int(count as i64);
+    let length = |count: usize| Value::I64(count as i64);
     vec![
-        ("compare_first_key", Value::text(first_compared.map_or(&[], |key| key))),
-        ("success_first_key", Value::text(first_key.unwrap_or_default())),
-        ("success_first_type", Value::text(success.iter().find_map(kind).unwrap_or_default().as_bytes())),
+        ("compare_first_key", text_value(first_compared.map_or(&[], |key| key))),
+        ("success_first_key", text_value(first_key.unwrap_or_default())),
+        ("success_first_type", text_value(success.iter().find_map(kind).unwrap_or_default().as_bytes())),
         ("success_first_lease", first_lease.unwrap_or(-1).into()),
         ("compare_len", length(compare.len())),
         ("success_len", length(success.len())),

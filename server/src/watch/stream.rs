@@ -11,7 +11,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 use net::front::grpc::{Code, Status, StreamOut};
 use net::front::loops::LoopId;
-use net::spans::{Span, Value};
+use net::spans::{Span, text_value};
 
 use super::client::WatchClient;
 use super::delivery::deliver;
@@ -298,8 +298,8 @@ fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
 /// A watcher's span, with etcd's attributes.
 fn describe(stream: &Span, request: &WatchCreateRequest) -> Span {
     let attributes = vec![
-        ("key", Value::text(&request.key)),
-        ("range_end", Value::text(&request.range_end)),
+        ("key", text_value(&request.key)),
+        ("range_end", text_value(&request.range_end)),
         ("start_rev", request.start_revision.into()),
         ("progress_notify", request.progress_notify.into()),
         ("prev_kv", request.prev_kv.into()),

@@ -147,6 +147,7 @@ fn collect() -> (SocketAddr, Receiver<Bytes>) {
                     request.uri().path(),
                     "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
                 );
+                assert_eq!(request.headers()["tenant"], "a");
                 let send = send.clone();
                 tokio::spawn(async move {
                     let (mut body, mut message) = (request.into_body(), Vec::new());
@@ -174,7 +175,9 @@ fn start_traced(data: &Path, collector: SocketAddr) -> Process {
     let mut command = member_command(data);
     command
         .args(["--enable-distributed-tracing", "--distributed-tracing-address", &collector.to_string()])
-        .args(["--distributed-tracing-service-name", "store", "--distributed-tracing-instance-id", "m1"]);
+        .args(["--distributed-tracing-service-name", "store", "--distributed-tracing-instance-id", "m1"])
+        .env("OTEL_RESOURCE_ATTRIBUTES", "zone=east,service.name=overridden")
+        .env("OTEL_EXPORTER_OTLP_HEADERS", "tenant=a");
     Process::start(command)
 }
 
@@ -203,7 +206,7 @@ fn decode_request(request: &[u8]) -> Vec<Span> {
     let mut spans = Vec::new();
     for resource in all(request, 1).map(Field::bytes) {
         let resource_attributes = attributes(one(resource, 1).unwrap().bytes(), 1);
-        let expected = [("service.name", "store"), ("service.instance.id", "m1")];
+        let expected = [("service.name", "store"), ("service.instance.id", "m1"), ("zone", "east")];
         assert_eq!(
             resource_attributes,
             expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into()

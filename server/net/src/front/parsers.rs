@@ -5,7 +5,6 @@ use http::request::Parts;
 
 use crate::front::call::{Code, Services};
 use crate::front::http2::{Deframer, Encoding, parse_head};
-pub use crate::spans::is_trace_parent;
 
 /// The length of an HTTP/1 request head if it is complete, or the status with which it is rejected.
 pub fn http_head(bytes: &[u8]) -> Result<Option<usize>, u16> {

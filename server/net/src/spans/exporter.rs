@@ -1,28 +1,39 @@
-//! The thread that exports spans to the collector.
+//! The queue of finished spans, and the thread that exports them to the collector.
+//!
+//! The SDK's own batch processor is not used: it starts a thread that `threads` does not own, and aborts if it cannot.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use base::threads;
+use base::threads::{self, lock};
+use hyper_util::rt::TokioIo;
+use opentelemetry::{Context, KeyValue};
+use opentelemetry_otlp::{RetryPolicy, WithExportConfig, WithTonicConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::resource::EnvResourceDetector;
+use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider, Span, SpanData, SpanExporter, SpanProcessor};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+use tonic::transport::Endpoint;
 
-use crate::spans::collector::{Collector, ExportError};
-use crate::spans::context::Sampler;
-use crate::spans::otlp::{self, Any, AnyValue, ExportRequest, KeyValue};
-use crate::spans::queue::{Batch, Queue};
-use crate::spans::record::{Origin, Record, Value};
-use crate::spans::span::Tracer;
+use super::Tracer;
+use crate::dial;
 
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default of OpenTelemetry's own exporters.
+const MAX_QUEUED_SPANS: usize = 2048;
+const MAX_BATCH_SPANS: usize = 512;
+/// How long the first span of a batch waits for more.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// A batch is retried for this long, and then dropped.
-const MAX_RETRY_TIME: Duration = Duration::from_secs(60);
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(16);
+const MAX_RETRY_TIME: Duration = Duration::from_secs(10);
+/// Includes the retries, and time for the last of them.
+const EXPORT_TIMEOUT: Duration = MAX_RETRY_TIME.saturating_mul(2);
 /// Time to export the last spans at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
-/// The minimum time between two warnings.
+/// The minimum time between two warnings, because an unreachable collector fails every batch.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The configuration of tracing.
@@ -40,19 +51,23 @@ pub struct Options {
 
 /// Exports finished spans until it is dropped.
 pub struct Exporter {
-    queue: Arc<Queue>,
+    queue: Queue,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Exporter {
     /// Starts the export thread. It connects to the collector when the first spans arrive.
     pub fn start(options: Options) -> io::Result<(Tracer, Exporter)> {
-        let queue = Arc::<Queue>::default();
-        let tracer = Tracer::new(Sampler::per_million(options.samples_per_million), Arc::clone(&queue));
+        let queue = Queue::default();
+        let tracer = queue.tracer(options.samples_per_million);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
-        let spans = Arc::clone(&queue);
+        let collector = {
+            let _inside = runtime.enter();
+            collector(&options)?
+        };
+        let spans = queue.clone();
         let thread = threads::spawn(threads::Kind::Cluster, move || {
-            runtime.block_on(ExportTask::new(options, spans).run())
+            runtime.block_on(export_all(&spans, &collector, &options.address));
         })?;
         Ok((tracer, Exporter { queue, thread: Some(thread) }))
     }
@@ -70,161 +85,152 @@ impl Drop for Exporter {
     }
 }
 
-struct ExportTask {
-    queue: Arc<Queue>,
-    collector: Collector,
-    resource: otlp::Resource,
-    address: String,
-    /// Spans lost since the last warning.
-    lost: u64,
-    last_warning: Option<Instant>,
+/// OTLP over gRPC, without TLS.
+fn collector(options: &Options) -> io::Result<opentelemetry_otlp::SpanExporter> {
+    let address = options.address.clone();
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(io::Error::other)?;
+    let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+        let address = address.clone();
+        async move { dial::connect(&address).await.map(TokioIo::new) }
+    }));
+    let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_channel(channel);
+    let retries = RetryPolicy::recommended().with_max_retries(usize::MAX);
+    let builder = builder.with_retry_policy(retries).with_timeout(MAX_RETRY_TIME);
+    let mut collector = builder.build().map_err(io::Error::other)?;
+    let resource = Resource::builder_empty()
+        .with_detector(Box::new(EnvResourceDetector::new()))
+        .with_service_name(options.service_name.clone())
+        .with_attributes(options.instance_id.clone().map(|id| KeyValue::new("service.instance.id", id)));
+    collector.set_resource(&resource.build());
+    Ok(collector)
 }
 
-impl ExportTask {
-    fn new(options: Options, queue: Arc<Queue>) -> ExportTask {
-        let named =
-            [("service.name", Some(options.service_name)), ("service.instance.id", options.instance_id)];
-        let attributes =
-            named.into_iter().filter_map(|(key, value)| Some(attribute(key, Value::Text(value?)))).collect();
-        ExportTask {
-            queue,
-            collector: Collector::new(options.address.clone()),
-            resource: otlp::Resource { attributes },
-            address: options.address,
-            lost: 0,
-            last_warning: None,
+async fn export_all(queue: &Queue, collector: &impl SpanExporter, address: &str) {
+    let (mut lost, mut last_warning) = (0, None::<Instant>);
+    while let Some(Batch { spans, dropped }) = queue.next().await {
+        let count = spans.len();
+        let failure = tokio::select! {
+            result = timeout(EXPORT_TIMEOUT, collector.export(spans)) => match result {
+                Ok(result) => result.err().map(|error| error.to_string()),
+                Err(_) => Some("the export timed out".to_owned()),
+            },
+            () = queue.grace_expired() => Some("the member stops".to_owned()),
+        };
+        lost += dropped + if failure.is_some() { count } else { 0 };
+        if lost > 0 && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            let error = failure.as_deref().unwrap_or("the collector was too slow or unreachable");
+            tracing::warn!(address, error, lost, "failed to export traces");
+            (lost, last_warning) = (0, Some(Instant::now()));
         }
-    }
-
-    async fn run(mut self) {
-        while let Some(Batch { spans, dropped }) = self.queue.next().await {
-            self.lost += dropped;
-            if dropped > 0 {
-                self.warn("the span queue is full");
-            }
-            let count = spans.len() as u64;
-            let request = request(&self.resource, spans);
-            if let Err(error) = self.export_with_retry(&request).await {
-                self.lost += count;
-                self.warn(&error.to_string());
-                if self.queue.is_closed() {
-                    return;
-                }
-            }
-        }
-    }
-
-    /// Retries until the export succeeds, the error is permanent, or the time is up.
-    async fn export_with_retry(&mut self, request: &ExportRequest) -> Result<(), ExportError> {
-        let (started, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
-        loop {
-            let response = tokio::select! {
-                response = timeout(EXPORT_TIMEOUT, self.collector.export(request)) => response,
-                () = shutdown_grace_expired(&self.queue) => return Err(ExportError::Timeout),
-            };
-            let error = match response.unwrap_or(Err(ExportError::Timeout)) {
-                Ok(response) => {
-                    self.note_rejected(response);
-                    return Ok(());
-                }
-                Err(error) => error,
-            };
-            if !error.is_retryable() || started.elapsed() + backoff > MAX_RETRY_TIME || self.queue.is_closed()
-            {
-                return Err(error);
-            }
-            self.warn(&error.to_string());
-            // A shutdown interrupts the backoff.
-            let _ = timeout(backoff, self.queue.closed()).await;
-            backoff = (2 * backoff).min(MAX_BACKOFF);
-        }
-    }
-
-    fn note_rejected(&mut self, response: otlp::ExportResponse) {
-        if let Some(partial) = response.partial_success.filter(|partial| partial.rejected_spans > 0) {
-            self.lost += partial.rejected_spans.unsigned_abs();
-            self.warn(&format!("the collector rejected some spans: {}", partial.error_message));
-        }
-    }
-
-    /// Logs at most one line per minute, because an unreachable collector fails every batch.
-    fn warn(&mut self, error: &str) {
-        if self.last_warning.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+        if failure.is_some() && lock(&queue.state).closed {
             return;
         }
-        self.last_warning = Some(Instant::now());
-        let lost = std::mem::take(&mut self.lost);
-        tracing::warn!(address = self.address, error, lost, "failed to export traces");
     }
 }
 
-async fn shutdown_grace_expired(queue: &Queue) {
-    queue.closed().await;
-    sleep(SHUTDOWN_GRACE).await;
+#[derive(Clone, Debug, Default)]
+struct Queue {
+    state: Arc<Mutex<QueueState>>,
+    /// Notified for the first span, for a full batch, and on close. The receiver rechecks the state.
+    notify: Arc<Notify>,
 }
 
-fn request(resource: &otlp::Resource, spans: Vec<Record>) -> ExportRequest {
-    // Convert monotonic times to wall-clock times.
-    let (now, wall) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-    let nanos = |at: Instant| (wall.saturating_sub(now.saturating_duration_since(at))).as_nanos() as u64;
-    let (calls, internal): (Vec<_>, Vec<_>) = spans.into_iter().partition(|span| span.origin == Origin::Call);
-    let scopes = [(GRPC_SCOPE, calls), (ETCD_SCOPE, internal)];
-    let scope_spans = scopes.into_iter().filter(|(_, spans)| !spans.is_empty()).map(|(name, spans)| {
-        let scope = Some(otlp::Scope { name: name.to_owned() });
-        otlp::ScopeSpans { scope, spans: spans.into_iter().map(|span| to_otlp(span, nanos)).collect() }
-    });
-    let resource_spans =
-        vec![otlp::ResourceSpans { resource: Some(resource.clone()), scope_spans: scope_spans.collect() }];
-    ExportRequest { resource_spans }
+#[derive(Debug, Default)]
+struct QueueState {
+    spans: Vec<SpanData>,
+    dropped: usize,
+    closed: bool,
 }
 
-/// The instrumentation scopes that etcd uses.
-const GRPC_SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
-const ETCD_SCOPE: &str = "go.etcd.io/etcd";
+struct Batch {
+    spans: Vec<SpanData>,
+    /// Spans dropped since the previous batch because the queue was full.
+    dropped: usize,
+}
 
-fn to_otlp(span: Record, nanos: impl Fn(Instant) -> u64) -> otlp::Span {
-    let context = span.context;
-    let remote = context.parent.is_some_and(|parent| parent.remote);
-    let events = span.events.into_iter().map(|event| otlp::Event {
-        time_unix_nano: nanos(event.at),
-        name: event.name.to_owned(),
-        attributes: event
-            .seconds
-            .map(|seconds| attribute("seconds", Value::Double(seconds)))
-            .into_iter()
-            .collect(),
-    });
-    let status = match span.failure {
-        Some(failure) => otlp::Status { message: failure.0, code: otlp::FAILED },
-        None => otlp::Status::default(),
-    };
-    otlp::Span {
-        trace_id: context.trace_id.to_vec(),
-        span_id: context.span_id.to_vec(),
-        trace_state: context.state,
-        parent_span_id: context.parent.map(|parent| parent.span_id.to_vec()).unwrap_or_default(),
-        name: span.name,
-        kind: match span.origin {
-            Origin::Call => otlp::Kind::Server,
-            Origin::Internal => otlp::Kind::Internal,
-        } as i32,
-        start_time_unix_nano: nanos(span.started),
-        end_time_unix_nano: nanos(span.ended),
-        attributes: span.attributes.into_iter().map(|(key, value)| attribute(key, value)).collect(),
-        events: events.collect(),
-        status: Some(status),
-        flags: u32::from(context.flags)
-            | otlp::HAS_IS_REMOTE
-            | if remote { otlp::PARENT_IS_REMOTE } else { 0 },
+impl SpanProcessor for Queue {
+    fn on_start(&self, _: &mut Span, _: &Context) {}
+
+    /// Never waits for the collector: drops the span if the queue is full or closed.
+    fn on_end(&self, span: SpanData) {
+        let mut state = lock(&self.state);
+        if state.closed || state.spans.len() == MAX_QUEUED_SPANS {
+            state.dropped += 1;
+            return;
+        }
+        state.spans.push(span);
+        let count = state.spans.len();
+        drop(state);
+        if count == 1 || count == MAX_BATCH_SPANS {
+            self.notify.notify_one();
+        }
+    }
+
+    fn force_flush(&self) -> OTelSdkResult {
+        Ok(())
+    }
+
+    fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
+        Ok(())
     }
 }
 
-fn attribute(key: &str, value: Value) -> KeyValue {
-    let value = match value {
-        Value::Text(text) => Any::Text(text),
-        Value::Int(number) => Any::Int(number),
-        Value::Bool(flag) => Any::Bool(flag),
-        Value::Double(number) => Any::Double(number),
-    };
-    KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }) }
+impl Queue {
+    /// A tracer whose spans end in this queue.
+    fn tracer(&self, samples_per_million: u32) -> Tracer {
+        let provider = SdkTracerProvider::builder().with_sampler(Sampler::AlwaysOn);
+        Tracer::new(&provider.with_span_processor(self.clone()).build(), samples_per_million)
+    }
+
+    fn close(&self) {
+        lock(&self.state).closed = true;
+        self.notify.notify_one();
+    }
+
+    async fn grace_expired(&self) {
+        self.wait_for_spans(usize::MAX).await;
+        sleep(SHUTDOWN_GRACE).await;
+    }
+
+    /// Returns a batch when it is full or `BATCH_DELAY` has passed. Returns `None` when the queue is closed and empty.
+    async fn next(&self) -> Option<Batch> {
+        self.wait_for_spans(1).await;
+        // A timeout only means a smaller batch.
+        let _ = timeout(BATCH_DELAY, self.wait_for_spans(MAX_BATCH_SPANS)).await;
+        let mut state = lock(&self.state);
+        let count = state.spans.len().min(MAX_BATCH_SPANS);
+        let spans = state.spans.drain(..count).collect();
+        (count > 0).then(|| Batch { spans, dropped: std::mem::take(&mut state.dropped) })
+    }
+
+    /// Also returns when the queue is closed.
+    async fn wait_for_spans(&self, count: usize) {
+        let must_wait = |state: &QueueState| state.spans.len() < count && !state.closed;
+        while must_wait(&lock(&self.state)) {
+            self.notify.notified().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn drops_and_counts_spans_when_full() {
+        let queue = Queue::default();
+        let tracer = queue.tracer(1_000_000);
+        for _ in 0..MAX_QUEUED_SPANS + 10 {
+            drop(tracer.begin(&http::HeaderMap::new(), Instant::now(), || ("call".to_owned(), Vec::new())));
+        }
+        queue.close();
+        let mut batches = Vec::new();
+        while let Some(batch) = queue.next().await {
+            batches.push((batch.spans.len(), batch.dropped));
+        }
+        assert_eq!(
+            batches,
+            [(MAX_BATCH_SPANS, 10), (MAX_BATCH_SPANS, 0), (MAX_BATCH_SPANS, 0), (MAX_BATCH_SPANS, 0)]
+        );
+    }
 }

@@ -24,7 +24,6 @@ mod scripts;
 mod settings;
 mod text;
 mod tls;
-mod traces;
 mod witnesses;
 
 pub use database::seal_meta;
@@ -53,7 +52,6 @@ pub const ALL: &[Target] = &[
     Target { name: "peer_snapshot", feed: peers::head, examples: peers::heads, rounds: 100_000 },
     Target { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
     Target { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
-    Target { name: "trace_parent", feed: traces::parent, examples: traces::parents, rounds: 50_000 },
     Target { name: "pem", feed: tls::pem, examples: tls::texts, rounds: 50_000 },
     Target { name: "config_file", feed: settings::file, examples: settings::files, rounds: 20_000 },
     Target { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },

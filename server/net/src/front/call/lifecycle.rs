@@ -32,7 +32,7 @@ use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, Stre
 use super::timer::CallTimer;
 use super::unsent::UnsentBytes;
 use crate::front::net::{LocalAddress, Origin};
-use crate::spans::{Failure, Span, Tracer, Value};
+use crate::spans::{Span, Tracer, Value};
 
 /// The status of a call whose client disconnected or reset it.
 pub(crate) const CLIENT_CANCELED: Status = Status::fixed(Code::Canceled, "context canceled");
@@ -389,13 +389,10 @@ pub(crate) fn start_span(
 ) -> Option<Span> {
     tracer.begin(headers, at, || {
         let name = format!("{}/{}", method.service(), method.name());
-        let mut attributes = vec![
-            ("rpc.method", Value::Text(name.clone())),
-            ("rpc.system.name", Value::Text("grpc".to_owned())),
-        ];
+        let mut attributes = vec![("rpc.method", name.clone().into()), ("rpc.system.name", "grpc".into())];
         if let Some(local_address) = local_address {
-            attributes.push(("server.address", Value::Text(local_address.host.clone())));
-            attributes.extend(local_address.port.map(|port| ("server.port", Value::Int(port.into()))));
+            attributes.push(("server.address", local_address.host.clone().into()));
+            attributes.extend(local_address.port.map(|port| ("server.port", Value::I64(port.into()))));
         }
         (name, attributes)
     })
@@ -403,8 +400,8 @@ pub(crate) fn start_span(
 
 #[cold]
 fn end_span(span: &Span, status: &Status) {
-    let code = Value::Text(status.code.canonical_name().to_owned());
-    let failure = is_server_error(status.code).then(|| Failure(status.message.to_string()));
+    let code = Value::from(status.code.canonical_name());
+    let failure = is_server_error(status.code).then(|| status.message.to_string());
     span.end(vec![("rpc.response.status_code", code)], failure);
 }
 
