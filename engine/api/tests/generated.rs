@@ -47,6 +47,11 @@ fn the_code_of_the_admin_api_is_current() -> Result<(), Box<dyn Error>> {
     check("../../server/base/generated", generate_admin_api)
 }
 
+#[test]
+fn the_descriptors_of_gravenctl_are_current() -> Result<(), Box<dyn Error>> {
+    check("../../tools/generated", generate_descriptors)
+}
+
 fn check(checked_in: &str, generate: Generator) -> Result<(), Box<dyn Error>> {
     let checked_in = Path::new(checked_in);
     let fresh = tempfile::tempdir()?;
@@ -121,6 +126,17 @@ fn generate_admin_api(out: &Path) -> Result<(), Box<dyn Error>> {
         file.service.clear();
     }
     Ok(config.compile_fds(set)?)
+}
+
+/// The responses that `gravenctl -w json` prints, with etcd's names and without comments.
+fn generate_descriptors(out: &Path) -> Result<(), Box<dyn Error>> {
+    let files = ["auth", "cluster", "kv", "lease", "maintenance"].map(|name| format!("proto/{name}.proto"));
+    let mut set = protox::compile(files, ["proto"])?;
+    for file in &mut set.file {
+        file.source_code_info = None;
+        file.service.clear();
+    }
+    Ok(std::fs::write(out.join("responses.binpb"), prost::Message::encode_to_vec(&set))?)
 }
 
 /// Messages whose `bytes` fields share their buffer, and clients behind the feature `client`.

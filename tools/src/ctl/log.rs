@@ -4,21 +4,14 @@ use std::time::SystemTime;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
-use super::print::Json;
+use super::print::object_of_texts;
 
 /// Includes the newline. Omits `logger` if it is empty.
 pub(crate) fn line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) -> String {
-    let mut json = Json::default();
-    json.object(|o| {
-        o.text("level", level);
-        o.text("ts", &timestamp(SystemTime::now()));
-        o.text_unless_empty("logger", logger);
-        o.text("msg", message);
-        for (name, value) in fields {
-            o.text(name, value);
-        }
-    });
-    json.finish() + "\n"
+    let time = timestamp(SystemTime::now());
+    let logger = (!logger.is_empty()).then_some(("logger", logger));
+    let head = [("level", level), ("ts", &time)].into_iter().chain(logger).chain([("msg", message)]);
+    object_of_texts(head.chain(fields.iter().copied()))
 }
 
 /// UTC with microseconds.

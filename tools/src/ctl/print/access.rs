@@ -8,7 +8,6 @@ use super::super::exit::Exit;
 use super::super::range::{ZERO, prefix_end};
 use super::super::tree::Mode;
 use super::fields::Fields;
-use super::json::Object;
 use super::{Format, Style, pb};
 
 /// Responses about users, roles and permissions.
@@ -117,39 +116,6 @@ pub(super) fn fields(fields: &mut Fields, output: &Access) -> Result<(), Exit> {
 fn kind(permission: &Permission) -> String {
     Type::try_from(permission.perm_type)
         .map_or_else(|_| permission.perm_type.to_string(), |kind| kind.as_str_name().to_owned())
-}
-
-pub(super) fn json(o: &mut Object<'_>, output: &Access) {
-    match output {
-        Access::Changed { header, .. } => o.header(header),
-        Access::Status(response) => {
-            o.header(&response.header);
-            o.unless_zero("enabled", response.enabled);
-            o.unless_zero("authRevision", response.auth_revision);
-        }
-        Access::User { response, .. } => {
-            o.header(&response.header);
-            o.texts_unless_empty("roles", &response.roles);
-        }
-        Access::Users(response) => {
-            o.header(&response.header);
-            o.texts_unless_empty("users", &response.users);
-        }
-        Access::Roles(response) => {
-            o.header(&response.header);
-            o.texts_unless_empty("roles", &response.roles);
-        }
-        Access::Role { response, .. } => {
-            o.header(&response.header);
-            o.array_unless_empty("perm", &response.perm, |json, permission| {
-                json.object(|o| {
-                    o.unless_zero("permType", permission.perm_type);
-                    o.bytes_unless_empty("key", &permission.key);
-                    o.bytes_unless_empty("range_end", &permission.range_end);
-                });
-            });
-        }
-    }
 }
 
 pub(super) fn protobuf(output: &Access) -> Vec<u8> {

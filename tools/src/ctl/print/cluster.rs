@@ -2,7 +2,6 @@
 
 use prost::Message;
 
-use super::json::Object;
 use super::pb;
 
 #[derive(Clone, Debug)]
@@ -12,18 +11,6 @@ pub(crate) enum ClusterChange {
     Members(pb::MemberListResponse),
     LeaderMoved(pb::MoveLeaderResponse),
     Downgrade(pb::DowngradeResponse),
-}
-
-pub(super) fn json(o: &mut Object<'_>, hex: bool, change: &ClusterChange) {
-    match change {
-        ClusterChange::Added(added) => o.members(hex, &added.header, added.member.as_ref(), &added.members),
-        ClusterChange::Members(list) => o.members(hex, &list.header, None, &list.members),
-        ClusterChange::LeaderMoved(response) => o.header(&response.header),
-        ClusterChange::Downgrade(response) => {
-            o.header(&response.header);
-            o.text_unless_empty("version", &response.version);
-        }
-    }
 }
 
 pub(super) fn protobuf(change: &ClusterChange) -> Vec<u8> {

@@ -1,377 +1,267 @@
 //! `-w json`: one line, as Go's encoding/json writes etcd's structs. Field names come from the `.proto` files, zero
 //! values are omitted, bytes are base64, and enums and 64-bit integers are numbers.
+//!
+//! prost-reflect converts the messages. Spelled out here are the structs of etcd's Go client, which are no messages.
 
-use std::fmt::Display;
+use std::io::{self, Write};
+use std::sync::LazyLock;
 
-use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
-use api::mvccpb::{Event, KeyValue};
+use api::mvccpb::KeyValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use serde_json::ser::Formatter;
+use server_base::protojson;
 
-use super::{Output, Style, WatchReport, access, cluster};
+use super::{Access, ClusterChange, Output, Style, pb};
 
-#[derive(Debug, Default)]
-pub(crate) struct Json {
-    out: String,
-    /// Write ids as hexadecimal strings instead of numbers.
-    text_ids: bool,
+/// The test `generated` of `graven-api` writes the file.
+static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(&include_bytes!("../../../generated/responses.binpb")[..])
+        .expect("the file has descriptors")
+});
+
+const AS_IN_GO: SerializeOptions = SerializeOptions::new()
+    .use_proto_field_name(true)
+    .use_enum_numbers(true)
+    .stringify_64_bit_integers(false);
+
+type Field<'a> = (&'a str, Json<'a>);
+
+enum Json<'a> {
+    Plain(Value),
+    List(Vec<Json<'a>>),
+    Object(Vec<Field<'a>>),
+    /// The full name of a message's type, and its encoding.
+    Message(&'static str, Bytes),
+    /// These are converted one by one, because a reflected pair takes several times its size.
+    Pairs(&'a [KeyValue]),
 }
 
-impl Json {
-    pub(crate) fn finish(self) -> String {
-        self.out
-    }
-
-    pub(crate) fn object(&mut self, fill: impl FnOnce(&mut Object<'_>)) {
-        self.out.push('{');
-        fill(&mut Object { json: self, is_empty: true });
-        self.out.push('}');
-    }
-
-    fn array<T>(&mut self, items: impl IntoIterator<Item = T>, mut write: impl FnMut(&mut Json, T)) {
-        self.out.push('[');
-        for (at, item) in items.into_iter().enumerate() {
-            if at > 0 {
-                self.out.push(',');
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Json::Plain(value) => value.serialize(out),
+            Json::List(items) => out.collect_seq(items),
+            Json::Object(fields) => out.collect_map(fields.iter().map(|(name, value)| (name, value))),
+            Json::Pairs(pairs) => out.collect_seq(pairs.iter().map(|kv| message("mvccpb.KeyValue", kv))),
+            Json::Message(name, bytes) => {
+                let descriptor = DESCRIPTORS.get_message_by_name(name).expect("the type has a descriptor");
+                let message = DynamicMessage::decode(descriptor, bytes.clone()).expect("it has this type");
+                message.serialize_with_options(out, &AS_IN_GO)
             }
-            write(self, item);
-        }
-        self.out.push(']');
-    }
-
-    /// As in Go, escapes HTML characters as well as control characters.
-    fn text(&mut self, text: &str) {
-        self.out.push('"');
-        for c in text.chars() {
-            match c {
-                '"' => self.out.push_str("\\\""),
-                '\\' => self.out.push_str("\\\\"),
-                '\n' => self.out.push_str("\\n"),
-                '\r' => self.out.push_str("\\r"),
-                '\t' => self.out.push_str("\\t"),
-                '\x08' => self.out.push_str("\\b"),
-                '\x0c' => self.out.push_str("\\f"),
-                '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\x1f' => {
-                    self.out.push_str(&format!("\\u{:04x}", u32::from(c)));
-                }
-                _ => self.out.push(c),
-            }
-        }
-        self.out.push('"');
-    }
-
-    /// Base64 needs no escaping.
-    fn bytes(&mut self, bytes: &[u8]) {
-        self.out.push('"');
-        STANDARD.encode_string(bytes, &mut self.out);
-        self.out.push('"');
-    }
-}
-
-/// Writes the fields of an object. The `unless` methods omit zero values.
-pub(crate) struct Object<'j> {
-    json: &'j mut Json,
-    is_empty: bool,
-}
-
-impl Object<'_> {
-    fn name(&mut self, name: &str) -> &mut Json {
-        if !std::mem::take(&mut self.is_empty) {
-            self.json.out.push(',');
-        }
-        self.json.text(name);
-        self.json.out.push(':');
-        self.json
-    }
-
-    pub(crate) fn text(&mut self, name: &str, value: &str) {
-        self.name(name).text(value);
-    }
-
-    pub(crate) fn text_unless_empty(&mut self, name: &str, value: &str) {
-        if !value.is_empty() {
-            self.text(name, value);
-        }
-    }
-
-    fn plain(&mut self, name: &str, value: impl Display) {
-        let value = value.to_string();
-        self.name(name).out.push_str(&value);
-    }
-
-    pub(super) fn unless_zero<T: Display + Default + PartialEq>(&mut self, name: &str, value: T) {
-        if value != T::default() {
-            self.plain(name, value);
-        }
-    }
-
-    /// Writes a cluster or member id.
-    fn id_unless_zero(&mut self, name: &str, id: u64) {
-        match self.json.text_ids {
-            true if id != 0 => self.text(name, &format!("{id:x}")),
-            _ => self.unless_zero(name, id),
-        }
-    }
-
-    fn lease(&mut self, name: &str, id: i64) {
-        if self.json.text_ids {
-            self.text(name, &format!("{id:016x}"));
-        } else {
-            self.plain(name, id);
-        }
-    }
-
-    pub(super) fn bytes_unless_empty(&mut self, name: &str, value: &[u8]) {
-        if !value.is_empty() {
-            self.name(name).bytes(value);
-        }
-    }
-
-    fn object(&mut self, name: &str, fill: impl FnOnce(&mut Object<'_>)) {
-        self.name(name).object(fill);
-    }
-
-    fn array<T>(&mut self, name: &str, items: &[T], mut write: impl FnMut(&mut Json, &T)) {
-        self.name(name).array(items, &mut write);
-    }
-
-    pub(super) fn array_unless_empty<T>(
-        &mut self,
-        name: &str,
-        items: &[T],
-        write: impl FnMut(&mut Json, &T),
-    ) {
-        if !items.is_empty() {
-            self.array(name, items, write);
-        }
-    }
-
-    pub(super) fn texts_unless_empty(&mut self, name: &str, items: &[String]) {
-        self.array_unless_empty(name, items, |json, item| json.text(item));
-    }
-
-    pub(super) fn header(&mut self, header: &Option<pb::ResponseHeader>) {
-        if let Some(header) = header {
-            self.object("header", |o| o.header_fields(header));
-        }
-    }
-
-    fn header_fields(&mut self, header: &pb::ResponseHeader) {
-        self.id_unless_zero("cluster_id", header.cluster_id);
-        self.id_unless_zero("member_id", header.member_id);
-        self.unless_zero("revision", header.revision);
-        self.unless_zero("raft_term", header.raft_term);
-    }
-
-    fn range(&mut self, response: &pb::RangeResponse) {
-        self.header(&response.header);
-        self.array_unless_empty("kvs", &response.kvs, Json::kv);
-        self.unless_zero("more", response.more);
-        self.unless_zero("count", response.count);
-    }
-
-    fn put(&mut self, response: &pb::PutResponse) {
-        self.header(&response.header);
-        response.prev_kv.iter().for_each(|kv| self.name("prev_kv").kv(kv));
-    }
-
-    fn del(&mut self, response: &pb::DeleteRangeResponse) {
-        self.header(&response.header);
-        self.unless_zero("deleted", response.deleted);
-        self.array_unless_empty("prev_kvs", &response.prev_kvs, Json::kv);
-    }
-
-    fn txn(&mut self, response: &pb::TxnResponse) {
-        self.header(&response.header);
-        self.unless_zero("succeeded", response.succeeded);
-        self.array_unless_empty("responses", &response.responses, |json, op| {
-            json.object(|o| {
-                o.object("Response", |o| match &op.response {
-                    Some(Response::ResponseRange(r)) => o.object("response_range", |o| o.range(r)),
-                    Some(Response::ResponsePut(r)) => o.object("response_put", |o| o.put(r)),
-                    Some(Response::ResponseDeleteRange(r)) => o.object("response_delete_range", |o| o.del(r)),
-                    Some(Response::ResponseTxn(r)) => o.object("response_txn", |o| o.txn(r)),
-                    None => {}
-                });
-            });
-        });
-    }
-
-    fn watch(&mut self, report: &WatchReport) {
-        self.object("Header", |o| o.header_fields(&report.header.unwrap_or_default()));
-        match &report.events {
-            Some(events) => self.array("Events", events, Json::event),
-            None => self.plain("Events", "null"),
-        }
-        self.plain("CompactRevision", report.compact_revision);
-        self.plain("Canceled", report.canceled);
-        self.plain("Created", false);
-        self.text("CancelReason", &report.cancel_reason);
-    }
-
-    /// With `--hex`, etcdctl also prints these ids as strings.
-    pub(super) fn members(
-        &mut self,
-        hex: bool,
-        header: &Option<pb::ResponseHeader>,
-        added: Option<&pb::Member>,
-        members: &[pb::Member],
-    ) {
-        self.json.text_ids = hex;
-        self.header(header);
-        added.into_iter().for_each(|member| self.object("member", |o| o.member(member)));
-        self.array_unless_empty("members", members, |json, member| json.object(|o| o.member(member)));
-    }
-
-    fn member(&mut self, member: &pb::Member) {
-        self.id_unless_zero("ID", member.id);
-        self.text_unless_empty("name", &member.name);
-        self.texts_unless_empty("peerURLs", &member.peer_urls);
-        self.texts_unless_empty("clientURLs", &member.client_urls);
-        self.unless_zero("isLearner", member.is_learner);
-    }
-
-    fn status(&mut self, status: &pb::StatusResponse) {
-        self.header(&status.header);
-        self.text_unless_empty("version", &status.version);
-        self.unless_zero("dbSize", status.db_size);
-        self.id_unless_zero("leader", status.leader);
-        self.unless_zero("raftIndex", status.raft_index);
-        self.unless_zero("raftTerm", status.raft_term);
-        self.unless_zero("raftAppliedIndex", status.raft_applied_index);
-        self.texts_unless_empty("errors", &status.errors);
-        self.unless_zero("dbSizeInUse", status.db_size_in_use);
-        self.unless_zero("isLearner", status.is_learner);
-        self.text_unless_empty("storageVersion", &status.storage_version);
-        self.unless_zero("dbSizeQuota", status.db_size_quota);
-        if let Some(downgrade) = &status.downgrade_info {
-            self.object("downgradeInfo", |o| {
-                o.unless_zero("enabled", downgrade.enabled);
-                o.text_unless_empty("targetVersion", &downgrade.target_version);
-            });
-        }
-    }
-
-    fn hash_kv(&mut self, response: &pb::HashKvResponse) {
-        self.header(&response.header);
-        self.unless_zero("hash", response.hash);
-        self.unless_zero("compact_revision", response.compact_revision);
-        self.unless_zero("hash_revision", response.hash_revision);
-    }
-}
-
-impl Json {
-    fn kv(&mut self, kv: &KeyValue) {
-        self.object(|o| {
-            o.bytes_unless_empty("key", &kv.key);
-            o.unless_zero("create_revision", kv.create_revision);
-            o.unless_zero("mod_revision", kv.mod_revision);
-            o.unless_zero("version", kv.version);
-            o.bytes_unless_empty("value", &kv.value);
-            if kv.lease != 0 {
-                o.lease("lease", kv.lease);
-            }
-        });
-    }
-
-    fn event(&mut self, event: &Event) {
-        self.object(|o| {
-            o.unless_zero("type", event.r#type);
-            event.kv.iter().for_each(|kv| o.name("kv").kv(kv));
-            event.prev_kv.iter().for_each(|kv| o.name("prev_kv").kv(kv));
-        });
-    }
-
-    /// Writes an array of objects, or `null` if there are no items.
-    fn list<T>(&mut self, items: &[T], mut fill: impl FnMut(&mut Object<'_>, &T)) {
-        if items.is_empty() {
-            self.out.push_str("null");
-        } else {
-            self.array(items, |json, item| json.object(|o| fill(o, item)));
         }
     }
 }
 
 /// Includes the newline.
 pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
-    let mut json = Json { text_ids: style.has_text_ids(), ..Json::default() };
-    match output {
-        Output::Health(all) => json.list(all, |o, health| {
-            o.text("endpoint", &health.endpoint);
-            o.plain("health", health.healthy);
-            o.text("took", &health.took);
-            o.text_unless_empty("error", &health.error);
-        }),
-        Output::Status(all) => json.list(all, |o, status| {
-            o.text("Endpoint", &status.endpoint);
-            o.object("Status", |o| o.status(&status.response));
-            if let Some(version) = &status.graven_version {
-                o.text("GravenVersion", version);
-            }
-            if let Some(replica) = status.replica {
-                o.plain("ReplicaLagMs", serde_json::Value::from(replica.lag_ms));
-            }
-        }),
-        Output::HashKv(all) => json.list(all, |o, (endpoint, response)| {
-            o.text("Endpoint", endpoint);
-            o.object("HashKV", |o| o.hash_kv(response));
-        }),
-        _ => json.object(|o| fields(o, style.hex, output)),
-    }
-    json.out.push('\n');
-    json.out.into_bytes()
+    // With `--hex`, etcdctl itself prints the ids in a list of members as strings.
+    let has_members = matches!(
+        output,
+        Output::MemberList(_)
+            | Output::Cluster { change: ClusterChange::Added(_) | ClusterChange::Members(_), .. }
+    );
+    let ids = if style.has_text_ids() || style.hex && has_members { Ids::Text } else { Ids::Numbers };
+    line(&convert(output, ids), ids).into_bytes()
 }
 
-fn fields(o: &mut Object<'_>, hex: bool, output: &Output) {
-    let head = |o: &mut Object<'_>, header: &Option<pb::ResponseHeader>| {
-        o.header_fields(&header.unwrap_or_default())
-    };
+/// An object of strings, in this order. Includes the newline.
+pub(crate) fn object_of_texts<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    line(&Json::Object(fields.map(|(name, text)| (name, plain(text))).collect()), Ids::Numbers)
+}
+
+fn line(json: &Json<'_>, ids: Ids) -> String {
+    let mut out = Vec::new();
+    let formatter = IdFormatter { ids, follows_id_name: false };
+    let written = json.serialize(&mut serde_json::Serializer::with_formatter(&mut out, formatter));
+    written.expect("a vector takes any bytes");
+    protojson::escape_for_html(String::from_utf8(out).expect("JSON is UTF-8")) + "\n"
+}
+
+fn convert(output: &Output, ids: Ids) -> Json<'_> {
     match output {
-        Output::Get(response) => o.range(response),
-        Output::Put(response) => o.put(response),
-        Output::Del(response) => o.del(response),
-        Output::Txn(response) => o.txn(response),
-        Output::Watch(report) => o.watch(report),
-        Output::MemberList(list) => o.members(hex, &list.header, None, &list.members),
-        Output::Cluster { change, .. } => cluster::json(o, hex, change),
-        Output::Revoke { response, .. } => o.header(&response.header),
-        Output::Access(output) => access::json(o, output),
-        Output::Alarms(response) => {
-            o.header(&response.header);
-            o.array_unless_empty("alarms", &response.alarms, |json, alarm| {
-                json.object(|o| {
-                    o.id_unless_zero("memberID", alarm.member_id);
-                    o.unless_zero("alarm", alarm.alarm);
-                });
-            });
+        Output::Get(response) => range(response),
+        Output::Put(response) => message("etcdserverpb.PutResponse", response),
+        Output::Del(response) => del(response),
+        Output::Txn(response) => txn(response),
+        Output::Watch(report) => {
+            let events = report.events.iter().flatten().map(|event| message("mvccpb.Event", event));
+            Json::Object(vec![
+                ("Header", message("etcdserverpb.ResponseHeader", &report.header.unwrap_or_default())),
+                ("Events", if report.events.is_some() { Json::List(events.collect()) } else { null() }),
+                ("CompactRevision", plain(report.compact_revision)),
+                ("Canceled", plain(report.canceled)),
+                ("Created", plain(false)),
+                ("CancelReason", plain(&*report.cancel_reason)),
+            ])
         }
-        Output::Grant(response) => {
-            head(o, &response.header);
-            o.lease("ID", response.id);
-            o.plain("TTL", response.ttl);
-            o.text("Error", &response.error);
+        Output::Grant(pb::LeaseGrantResponse { header, id, ttl, error }) => {
+            embedding(header, vec![("ID", ids.lease(*id)), ("TTL", plain(*ttl)), ("Error", plain(&**error))])
         }
-        Output::KeepAlive(response) => {
-            head(o, &response.header);
-            o.lease("ID", response.id);
-            o.plain("TTL", response.ttl);
+        Output::KeepAlive(pb::LeaseKeepAliveResponse { header, id, ttl }) => {
+            embedding(header, vec![("ID", ids.lease(*id)), ("TTL", plain(*ttl))])
         }
         Output::TimeToLive { response, .. } => {
-            head(o, &response.header);
-            o.lease("id", response.id);
-            o.plain("ttl", response.ttl);
-            o.plain("granted-ttl", response.granted_ttl);
-            if response.keys.is_empty() {
-                o.plain("keys", "null");
-            } else {
-                o.array("keys", &response.keys, |json, key| json.bytes(key));
-            }
+            let fields = vec![
+                ("id", ids.lease(response.id)),
+                ("ttl", plain(response.ttl)),
+                ("granted-ttl", plain(response.granted_ttl)),
+                ("keys", list_or_null(&response.keys, |key| plain(STANDARD.encode(key)))),
+            ];
+            embedding(&response.header, fields)
         }
         Output::Leases(response) => {
-            head(o, &response.header);
-            o.array("leases", &response.leases, |json, lease| json.object(|o| o.lease("id", lease.id)));
+            let leases = response.leases.iter().map(|lease| Json::Object(vec![("id", ids.lease(lease.id))]));
+            embedding(&response.header, vec![("leases", Json::List(leases.collect()))])
         }
-        Output::Health(_) | Output::Status(_) | Output::HashKv(_) => unreachable!("lists are not objects"),
+        Output::Revoke { response, .. } => message("etcdserverpb.LeaseRevokeResponse", response),
+        Output::MemberList(response) => message("etcdserverpb.MemberListResponse", response),
+        Output::Alarms(response) => message("etcdserverpb.AlarmResponse", response),
+        Output::Cluster { change, .. } => match change {
+            ClusterChange::Added(response) => message("etcdserverpb.MemberAddResponse", response),
+            ClusterChange::Members(response) => message("etcdserverpb.MemberListResponse", response),
+            ClusterChange::LeaderMoved(response) => message("etcdserverpb.MoveLeaderResponse", response),
+            ClusterChange::Downgrade(response) => message("etcdserverpb.DowngradeResponse", response),
+        },
+        Output::Access(access) => match access {
+            Access::Changed { header, .. } => with_header(header, Vec::new()),
+            Access::Status(response) => message("etcdserverpb.AuthStatusResponse", response),
+            Access::User { response, .. } => message("etcdserverpb.AuthUserGetResponse", response),
+            Access::Users(response) => message("etcdserverpb.AuthUserListResponse", response),
+            Access::Role { response, .. } => message("etcdserverpb.AuthRoleGetResponse", response),
+            Access::Roles(response) => message("etcdserverpb.AuthRoleListResponse", response),
+        },
+        Output::Health(all) => list_or_null(all, |health| {
+            let mut fields = vec![
+                ("endpoint", plain(&*health.endpoint)),
+                ("health", plain(health.healthy)),
+                ("took", plain(&*health.took)),
+            ];
+            fields.extend(Some(("error", plain(&*health.error))).filter(is_set));
+            Json::Object(fields)
+        }),
+        Output::Status(all) => list_or_null(all, |status| {
+            let response = message("etcdserverpb.StatusResponse", &status.response);
+            let mut fields = vec![("Endpoint", plain(&*status.endpoint)), ("Status", response)];
+            fields.extend(status.graven_version.as_deref().map(|version| ("GravenVersion", plain(version))));
+            fields.extend(status.replica.map(|replica| ("ReplicaLagMs", plain(replica.lag_ms))));
+            Json::Object(fields)
+        }),
+        Output::HashKv(all) => list_or_null(all, |(endpoint, response)| {
+            let response = message("etcdserverpb.HashKVResponse", response);
+            Json::Object(vec![("Endpoint", plain(&**endpoint)), ("HashKV", response)])
+        }),
+    }
+}
+
+fn range(pb::RangeResponse { header, kvs, more, count }: &pb::RangeResponse) -> Json<'_> {
+    with_header(header, vec![("kvs", Json::Pairs(kvs)), ("more", plain(*more)), ("count", plain(*count))])
+}
+
+fn del(pb::DeleteRangeResponse { header, deleted, prev_kvs }: &pb::DeleteRangeResponse) -> Json<'_> {
+    with_header(header, vec![("deleted", plain(*deleted)), ("prev_kvs", Json::Pairs(prev_kvs))])
+}
+
+/// Go has a struct of its own, `Response`, for the `oneof` of each operation.
+fn txn(pb::TxnResponse { header, succeeded, responses }: &pb::TxnResponse) -> Json<'_> {
+    let responses = responses.iter().map(|op| {
+        let response = op.response.iter().map(|response| match response {
+            Response::ResponseRange(response) => ("response_range", range(response)),
+            Response::ResponsePut(response) => {
+                ("response_put", message("etcdserverpb.PutResponse", response))
+            }
+            Response::ResponseDeleteRange(response) => ("response_delete_range", del(response)),
+            Response::ResponseTxn(response) => ("response_txn", txn(response)),
+        });
+        Json::Object(vec![("Response", Json::Object(response.collect()))])
+    });
+    with_header(
+        header,
+        vec![("succeeded", plain(*succeeded)), ("responses", Json::List(responses.collect()))],
+    )
+}
+
+/// A response with the field `header`. Zero values are omitted.
+fn with_header<'a>(header: &Option<pb::ResponseHeader>, fields: Vec<Field<'a>>) -> Json<'a> {
+    let header = header.iter().map(|header| ("header", message("etcdserverpb.ResponseHeader", header)));
+    Json::Object(header.chain(fields).filter(is_set).collect())
+}
+
+/// A struct that embeds the header. Only the header's zero values are omitted.
+fn embedding<'a>(header: &Option<pb::ResponseHeader>, fields: Vec<Field<'a>>) -> Json<'a> {
+    let pb::ResponseHeader { cluster_id, member_id, revision, raft_term } = header.unwrap_or_default();
+    let header = [
+        ("cluster_id", plain(cluster_id)),
+        ("member_id", plain(member_id)),
+        ("revision", plain(revision)),
+        ("raft_term", plain(raft_term)),
+    ];
+    Json::Object(header.into_iter().filter(is_set).chain(fields).collect())
+}
+
+fn is_set((_, value): &Field<'_>) -> bool {
+    match value {
+        Json::Plain(value) => *value != 0 && *value != false && *value != "",
+        Json::List(items) => !items.is_empty(),
+        Json::Pairs(pairs) => !pairs.is_empty(),
+        Json::Object(_) | Json::Message(..) => true,
+    }
+}
+
+fn message<'a>(name: &'static str, message: &impl Message) -> Json<'a> {
+    Json::Message(name, message.encode_to_vec().into())
+}
+
+fn plain<'a>(value: impl Into<Value>) -> Json<'a> {
+    Json::Plain(value.into())
+}
+
+fn null<'a>() -> Json<'a> {
+    Json::Plain(Value::Null)
+}
+
+fn list_or_null<'a, T>(items: &'a [T], convert: impl Fn(&'a T) -> Json<'a>) -> Json<'a> {
+    if items.is_empty() { null() } else { Json::List(items.iter().map(convert).collect()) }
+}
+
+/// The form of the ids of clusters, members and leases.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ids {
+    Numbers,
+    /// In hexadecimal.
+    Text,
+}
+
+impl Ids {
+    fn lease<'a>(self, id: i64) -> Json<'a> {
+        if self == Ids::Text { plain(format!("{id:016x}")) } else { plain(id) }
+    }
+}
+
+/// Finds the ids inside messages by the names of their fields. Only a lease's is signed.
+struct IdFormatter {
+    ids: Ids,
+    follows_id_name: bool,
+}
+
+impl Formatter for IdFormatter {
+    fn write_string_fragment<W: Write + ?Sized>(&mut self, out: &mut W, text: &str) -> io::Result<()> {
+        self.follows_id_name = self.ids == Ids::Text
+            && matches!(text, "cluster_id" | "member_id" | "ID" | "memberID" | "leader" | "lease");
+        out.write_all(text.as_bytes())
+    }
+
+    fn write_u64<W: Write + ?Sized>(&mut self, out: &mut W, number: u64) -> io::Result<()> {
+        if self.follows_id_name { write!(out, "\"{number:x}\"") } else { write!(out, "{number}") }
+    }
+
+    fn write_i64<W: Write + ?Sized>(&mut self, out: &mut W, number: i64) -> io::Result<()> {
+        if self.follows_id_name { write!(out, "\"{number:016x}\"") } else { write!(out, "{number}") }
     }
 }

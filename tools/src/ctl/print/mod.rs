@@ -11,7 +11,7 @@ mod table;
 pub(crate) use access::Access;
 use api::{etcdserverpb as pb, mvccpb};
 pub(crate) use cluster::ClusterChange;
-pub(crate) use json::Json;
+pub(crate) use json::object_of_texts;
 
 use super::exit::{Code, Exit};
 use super::tree::Mode;

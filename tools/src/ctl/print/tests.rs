@@ -280,9 +280,51 @@ fn endpoints() {
 
 #[test]
 fn text_in_json_is_escaped_as_go_does() {
-    let mut json = Json::default();
-    json.object(|o| o.text("k", "<&>\"\\\n\t\x01\u{2028}\u{e9}"));
-    assert_eq!(json.finish(), "{\"k\":\"\\u003c\\u0026\\u003e\\\"\\\\\\n\\t\\u0001\\u2028\u{e9}\"}");
+    let json = object_of_texts([("k", "<&>\"\\\n\t\x01\u{2028}\u{e9}")].into_iter());
+    assert_eq!(json, "{\"k\":\"\\u003c\\u0026\\u003e\\\"\\\\\\n\\t\\u0001\\u2028\u{e9}\"}\n");
+}
+
+/// Each of these names its message's type in a string, which the compiler does not check.
+#[test]
+fn responses_about_access_and_the_cluster_in_json() {
+    let (header, names) =
+        (Some(ResponseHeader { revision: 3, ..Default::default() }), || vec!["a".to_owned()]);
+    let cluster = |change| Output::Cluster { message: String::new(), change };
+    let perm = vec![api::authpb::Permission { perm_type: 2, key: "a".into(), range_end: "b".into() }];
+    let role = pb::AuthRoleGetResponse { header, perm };
+    let user = pb::AuthUserGetResponse { header, roles: names() };
+    let member = pb::Member { id: 7, peer_urls: names(), ..Default::default() };
+    let added = pb::MemberAddResponse { header, member: Some(member), members: Vec::new() };
+    let status = pb::AuthStatusResponse { header, enabled: true, auth_revision: 4 };
+    for (output, rest) in [
+        (Output::Access(Access::Changed { message: Vec::new(), header }), ""),
+        (Output::Access(Access::Status(status)), r#","enabled":true,"authRevision":4"#),
+        (Output::Access(Access::User { name: String::new(), response: user }), r#","roles":["a"]"#),
+        (
+            Output::Access(Access::Users(pb::AuthUserListResponse { header, users: names() })),
+            r#","users":["a"]"#,
+        ),
+        (
+            Output::Access(Access::Roles(pb::AuthRoleListResponse { header, roles: names() })),
+            r#","roles":["a"]"#,
+        ),
+        (
+            Output::Access(Access::Role { name: String::new(), response: role }),
+            r#","perm":[{"permType":2,"key":"YQ==","range_end":"Yg=="}]"#,
+        ),
+        (cluster(ClusterChange::Added(added)), r#","member":{"ID":7,"peerURLs":["a"]}"#),
+        (cluster(ClusterChange::Members(pb::MemberListResponse { header, members: Vec::new() })), ""),
+        (cluster(ClusterChange::LeaderMoved(pb::MoveLeaderResponse { header })), ""),
+        (
+            cluster(ClusterChange::Downgrade(pb::DowngradeResponse { header, version: "3".into() })),
+            r#","version":"3""#,
+        ),
+        (Output::Revoke { id: 1, response: pb::LeaseRevokeResponse { header } }, ""),
+    ] {
+        assert_eq!(render(Format::Json, &output), format!("{{\"header\":{{\"revision\":3}}{rest}}}\n"));
+    }
+    let hash = Output::HashKv(vec![("e".into(), pb::HashKvResponse { hash: 5, ..Default::default() })]);
+    assert_eq!(render(Format::Json, &hash), "[{\"Endpoint\":\"e\",\"HashKV\":{\"hash\":5}}]\n");
 }
 
 /// jq and JavaScript round numbers above 2^53. Only ids are that large.
