@@ -1,7 +1,6 @@
 //! The command line of both binaries: the parsing rules and help layout of Go's pflag and cobra, and exit codes.
 
 pub(crate) mod backup_flags;
-pub(crate) mod columns;
 pub(crate) mod completion;
 pub(crate) mod definition;
 pub(crate) mod exit;

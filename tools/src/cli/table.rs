@@ -1,26 +1,77 @@
-//! Tables with box-drawing borders.
+//! Tables with box-drawing borders, and plain columns of figures and names.
 
-/// Headings are centered and in upper case. Cells are aligned to the right.
+use comfy_table::TableComponent::{
+    HeaderLines, LeftHeaderIntersection, MiddleHeaderIntersections, RightHeaderIntersection,
+};
+use comfy_table::{CellAlignment, Table, presets};
+
+/// Single lines around the table, below the headings and between the columns. The order is that of `TableComponent`.
+const BORDERS: &str = "\u{2502}\u{2502}\u{2500}\u{2500}\u{251c}\u{2500}\u{253c}\u{2524}\u{2502}    \
+                       \u{252c}\u{2534}\u{250c}\u{2510}\u{2514}\u{2518}";
+
+/// As etcdctl's tables: headings are centered and in upper case, and cells are aligned to the right.
 pub(crate) fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<_> = head.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
-    let widths: Vec<usize> = (0..head.len())
-        .map(|column| {
-            let cells = rows.iter().map(|row| &row[column]);
-            std::iter::once(&head[column]).chain(cells).map(|cell| cell.chars().count()).max().unwrap_or(0)
-        })
-        .collect();
-    let rule = |left: char, middle: char, right: char| {
-        let parts: Vec<_> = widths.iter().map(|width| "\u{2500}".repeat(width + 2)).collect();
-        format!("{left}{}{right}\n", parts.join(&middle.to_string()))
-    };
-    let row = |cells: Vec<String>| format!("\u{2502} {} \u{2502}\n", cells.join(" \u{2502} "));
-    let mut out = rule('\u{250c}', '\u{252c}', '\u{2510}');
-    out += &row(head.iter().zip(&widths).map(|(name, &width)| format!("{name:^width$}")).collect());
-    if !rows.is_empty() {
-        out += &rule('\u{251c}', '\u{253c}', '\u{2524}');
-        for cells in rows {
-            out += &row(cells.iter().zip(&widths).map(|(cell, &width)| format!("{cell:>width$}")).collect());
+    let mut table = Table::new();
+    table.load_preset(BORDERS).set_header(&head).add_rows(rows);
+    table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    // comfy-table would put an odd space on the left of a heading, and etcdctl puts it on the right.
+    let widths = table.column_max_content_widths().into_iter().map(usize::from);
+    table.set_header(head.iter().zip(widths).map(|(name, width)| format!("{name:^width$}")));
+    if rows.is_empty() {
+        for part in [LeftHeaderIntersection, HeaderLines, MiddleHeaderIntersections, RightHeaderIntersection]
+        {
+            table.remove_style(part);
         }
     }
-    out + &rule('\u{2514}', '\u{2534}', '\u{2518}')
+    format!("{table}\n")
+}
+
+/// Aligns the first `figures` columns to the right, and the others to the left. The cells must be escaped.
+pub(crate) fn align(head: &[&str], figures: usize, rows: Vec<Vec<String>>) -> Vec<String> {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_header(head).add_rows(rows);
+    for (number, column) in table.column_iter_mut().enumerate() {
+        let alignment = if number < figures { CellAlignment::Right } else { CellAlignment::Left };
+        column.set_padding((0, 2)).set_cell_alignment(alignment);
+    }
+    table.lines().map(|line| line.trim_end().to_owned()).collect()
+}
+
+/// A number with commas between its thousands.
+pub(crate) fn count(number: u64) -> String {
+    let digits = number.to_string();
+    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
+    groups.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each of these characters takes two columns of a terminal.
+    const WIDE: &str = "\u{6771}\u{4eac}";
+
+    fn rows() -> Vec<Vec<String>> {
+        [[WIDE, "1"], ["abcde", ""]].map(|row| row.map(str::to_owned).into()).into()
+    }
+
+    #[test]
+    fn draws_as_etcdctl_does() {
+        let ascii = |table: String| {
+            let is_border = |letter| ('\u{2500}'..='\u{253c}').contains(&letter);
+            table.replace('\u{2500}', "-").replace('\u{2502}', "|").replace(is_border, "+")
+        };
+        let rule = "+-------+-----+\n";
+        assert_eq!(
+            ascii(draw(&["id", "a_b"], &rows())),
+            format!("{rule}|  ID   | A B |\n{rule}|  {WIDE} |   1 |\n| abcde |     |\n{rule}")
+        );
+        assert_eq!(ascii(draw(&["id"], &[])), "+----+\n| ID |\n+----+\n");
+    }
+
+    #[test]
+    fn aligns_by_the_width_in_a_terminal() {
+        assert_eq!(align(&["A", "BC"], 1, rows()), ["    A  BC", &format!(" {WIDE}  1"), "abcde"]);
+    }
 }

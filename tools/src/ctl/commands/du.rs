@@ -15,8 +15,8 @@ use super::super::flags::{Flag, Flags, Kind};
 use super::super::print::{Format, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
-use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
+use crate::cli::table::{align, count};
 
 pub(super) static DU: Command = Command {
     usage: "du [prefix]",

@@ -13,8 +13,8 @@ use super::super::print::write_out;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::{doctor, du, endpoint};
-use crate::cli::columns::align;
 use crate::cli::output::{note, printable};
+use crate::cli::table::align;
 
 /// The default for `add` and `remove`, which wait for many requests to the witness's store.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);

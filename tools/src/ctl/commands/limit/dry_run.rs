@@ -17,8 +17,8 @@ use super::super::super::print::write_out;
 use super::super::super::session::Session;
 use super::super::member;
 use super::{amount, explain};
-use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
+use crate::cli::table::{align, count};
 
 const MAX_ROWS: usize = 20;
 

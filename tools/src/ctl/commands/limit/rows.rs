@@ -9,8 +9,8 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
 use super::amount;
-use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
+use crate::cli::table::{align, count};
 
 /// One bound of a limit.
 #[derive(Serialize)]

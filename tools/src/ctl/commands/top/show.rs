@@ -5,7 +5,7 @@ use chrono::{DateTime, Local};
 
 use super::super::limit;
 use super::report::{ClientRow, Name, Prefix, Report, Slow};
-use crate::cli::columns::{align, count};
+use crate::cli::table::{align, count};
 
 const KEYS: &str = "q quit   sort clients: r requests  b bytes  t time  w watchers  l lag   c connections";
 
