@@ -1,6 +1,6 @@
 //! `/etc/resolv.conf`, read as Go's resolver reads it.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 const DNS_PORT: u16 = 53;
@@ -9,7 +9,6 @@ const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResolvConf {
-    /// Never empty.
     pub servers: Vec<SocketAddr>,
     pub search: Vec<String>,
     /// A name with fewer dots is tried with the search domains first.
@@ -27,42 +26,18 @@ impl ResolvConf {
 
     /// Skips unknown or invalid lines. Without search domains, the domain of `host_name` is searched.
     pub fn parse(text: &str, host_name: &str) -> ResolvConf {
-        let mut config = ResolvConf {
-            servers: Vec::new(),
-            search: Vec::new(),
-            ndots: 1,
-            timeout: Duration::from_secs(5),
-            attempts: 2,
-            tcp_only: false,
-        };
-        for line in text.lines() {
-            let mut fields = line.split_whitespace();
-            match fields.next() {
-                Some("nameserver") => config.servers.extend(fields.next().and_then(server)),
-                Some("domain") => config.search = domains(fields.take(1)),
-                Some("search") => config.search = domains(fields),
-                Some("options") => fields.for_each(|option| config.set_option(option)),
-                _ => {}
-            }
+        let (file, _) = resolv_conf::Config::parse_with_errors(text.as_bytes());
+        let mut search = domains(file.get_last_search_or_domain().map(String::as_str));
+        if search.is_empty() {
+            search = domains(host_name.trim().split_once('.').map(|(_, domain)| domain).into_iter());
         }
-        if config.servers.is_empty() {
-            let own = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
-            config.servers = own.map(|address| SocketAddr::new(address, DNS_PORT)).into();
-        }
-        if config.search.is_empty() {
-            config.search = domains(host_name.trim().split_once('.').map(|(_, domain)| domain).into_iter());
-        }
-        config
-    }
-
-    fn set_option(&mut self, option: &str) {
-        let (name, value) = option.split_once(':').unwrap_or((option, ""));
-        match (name, value.parse::<u32>()) {
-            ("ndots", Ok(dots)) => self.ndots = dots.min(15) as usize,
-            ("timeout", Ok(seconds)) => self.timeout = Duration::from_secs(seconds.clamp(1, 30).into()),
-            ("attempts", Ok(attempts)) => self.attempts = attempts.clamp(1, 5),
-            ("use-vc" | "usevc" | "tcp", _) => self.tcp_only = true,
-            _ => {}
+        ResolvConf {
+            servers: file.get_nameservers_or_local().into_iter().filter_map(server).collect(),
+            search,
+            ndots: file.ndots.min(15) as usize,
+            timeout: Duration::from_secs(file.timeout.clamp(1, 30).into()),
+            attempts: file.attempts.clamp(1, 5),
+            tcp_only: file.use_vc,
         }
     }
 
@@ -88,12 +63,9 @@ fn domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
         .collect()
 }
 
-/// An IP address. A link-local one has an interface after `%`, which only the C library can look up.
-fn server(word: &str) -> Option<SocketAddr> {
-    match word.split_once('%') {
-        Some((ip, _)) if ip.parse::<Ipv6Addr>().is_ok() => (word, DNS_PORT).to_socket_addrs().ok()?.next(),
-        _ => Some(SocketAddr::new(word.parse().ok()?, DNS_PORT)),
-    }
+/// A link-local address has an interface after `%`, which only the C library can look up.
+fn server(ip: resolv_conf::ScopedIp) -> Option<SocketAddr> {
+    (ip.to_string(), DNS_PORT).to_socket_addrs().ok()?.next()
 }
 
 #[cfg(test)]
