@@ -62,6 +62,11 @@ pub enum Error {
         /// ENOSPC or EDQUOT.
         source: io::Error,
     },
+    /// The changes to a store that may not be written have outgrown their memory.
+    OutOfMemory {
+        /// The memory that they may take.
+        limit_bytes: usize,
+    },
     /// An earlier write or sync failed. The contents of the disk are unknown, so nothing more is written.
     Poisoned,
     /// A limit of the format would be exceeded.
@@ -96,6 +101,9 @@ impl fmt::Display for Error {
             }
             Self::NoSpace { file, wanted_bytes, source } => {
                 write!(f, "{file} has no space for {wanted_bytes} more bytes: {source}")
+            }
+            Self::OutOfMemory { limit_bytes } => {
+                write!(f, "the changes that are only in the log need more than {limit_bytes} bytes of memory")
             }
             Self::Poisoned => f.write_str("the database stopped after an earlier storage error"),
             Self::Limit { what, found, limit } => write!(f, "{what} of {found} exceeds the limit of {limit}"),

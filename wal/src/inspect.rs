@@ -1,13 +1,16 @@
 //! Read-only inspection of a closed log, also of a corrupt one, for tools.
 //!
-//! [`walk`] keeps only one segment in memory at a time.
+//! [`walk`] keeps one segment and a copy of all its entries in memory. To read only the entries of a valid log, use
+//! [`Summary::entries`], which needs far less.
 
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::batch::{Entry, HardState, Metadata, Start};
 use crate::error::Error;
 use crate::io::{Access, Io};
+use crate::reader::EntryReader;
 use crate::recovered::TornTail;
 use crate::recovery::reading::ReadRequest;
 use crate::recovery::scan::{Frame, Successor, valid_frames};
@@ -16,6 +19,9 @@ use crate::segment::lanes::ForeignSectors;
 use crate::segment::name::Name;
 use crate::segment::sector::offset_of;
 use crate::terms::Terms;
+
+/// The memory of the entries that [`Summary::entries`] reads at a time.
+const READ_BYTES: u64 = 4 << 20;
 
 /// The contents of a log directory, and the result that recovery would have.
 #[derive(Debug)]
@@ -58,6 +64,12 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// Verifies the log in `dir` as opening does, but changes nothing and keeps no entry.
+    pub fn read(dir: &Path, io: &Arc<dyn Io>) -> Result<Summary, Error> {
+        let state = Recovery { dir, io, access: Access::Read }.run(Keep::Terms)?;
+        Ok(Summary::of(&state))
+    }
+
     pub(crate) fn of(state: &RecoveredState) -> Summary {
         Summary {
             metadata: state.metadata.clone(),
@@ -76,6 +88,32 @@ impl Summary {
             return None;
         }
         Some(self.terms.at(index))
+    }
+
+    /// Reads the entries after the index `after` from the log that this describes, a few at a time. Entries that were
+    /// replaced are left out. It ends after an error.
+    pub fn entries(
+        &self,
+        dir: &Path,
+        io: &Arc<dyn Io>,
+        after: u64,
+    ) -> impl Iterator<Item = Result<Entry, Error>> + use<'_> {
+        let mut reader = EntryReader::new(dir, Arc::clone(io));
+        let mut unread = after.max(self.start.index).saturating_add(1)..self.last_index + 1;
+        let mut read = Vec::new().into_iter();
+        iter::from_fn(move || {
+            if read.len() == 0 && !unread.is_empty() {
+                match reader.read(self.oldest, unread.clone(), READ_BYTES, &|index| self.terms.at(index)) {
+                    Ok(entries) => read = entries.into_iter(),
+                    Err(error) => {
+                        unread.start = unread.end;
+                        return Some(Err(error));
+                    }
+                }
+                unread.start += read.len() as u64;
+            }
+            read.next().map(Ok)
+        })
     }
 }
 
@@ -172,8 +210,7 @@ pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) ->
         let content = content(&recovery, id, later_file).unwrap_or_else(SegmentContent::Unreadable);
         each(SegmentReport { file: Name::Segment(id).in_dir(dir), id, content });
     }
-    let verdict = recovery.run(Keep::Terms).map(|state| Summary::of(&state));
-    Ok(WalkResult { spares, unfinished, others, verdict })
+    Ok(WalkResult { spares, unfinished, others, verdict: Summary::read(dir, &io) })
 }
 
 /// Inspects one segment as if it were the newest of its log. Returns its contents and whether its end is valid, or

@@ -90,6 +90,16 @@ pub enum Error {
         /// The database, or the log's directory.
         path: PathBuf,
     },
+    /// A [read-only](crate::Options::read_only) store keeps the changes that a crash has left in the log in memory, and
+    /// they do not fit. Opening the store once for writing moves them to the database, and needs far less memory.
+    #[non_exhaustive]
+    OutOfMemory {
+        /// The directory.
+        path: PathBuf,
+        /// The bytes that they may take: half of the [total memory](crate::Options::total_memory_bytes), and at least
+        /// 64 MiB.
+        limit: usize,
+    },
     /// The process cannot open a file of the store: it has no free file descriptor, or it has given up the permission
     /// since it opened the store. Reads continue, and writes succeed again when the cause is gone.
     #[non_exhaustive]
@@ -223,6 +233,12 @@ impl fmt::Display for Error {
             Self::NoSpace { path } => {
                 write!(f, "no space left for {path}: its disk is too full; {FREE_SPACE}", path = path.display())
             }
+            Self::OutOfMemory { path, limit } => write!(
+                f,
+                "cannot open {path} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
+                 for writing",
+                path = path.display()
+            ),
             Self::Unavailable { path, reason, .. } => {
                 write!(f, "cannot open a file in {path}: {reason}", path = path.display())
             }
@@ -286,6 +302,7 @@ impl From<Error> for io::Error {
             Error::Unusable { .. } | Error::Corrupt { .. } | Error::Decode { .. } => Kind::InvalidData,
             Error::WouldDeadlock => Kind::Deadlock,
             Error::NoSpace { .. } => Kind::StorageFull,
+            Error::OutOfMemory { .. } => Kind::OutOfMemory,
             Error::EmptyKey
             | Error::TooLarge { .. }
             | Error::TooManyOperations { .. }

@@ -15,7 +15,9 @@ impl Store {
     /// full to erase everything.
     pub fn erase_offline(mut self, mut now: Instant) -> Result<bool, Error> {
         let progress = self.compress_only_compressed_values();
-        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
+        let dirty_bytes = CheckpointPolicy::dirty_bytes_for(crate::process_memory());
+        let policy = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() };
+        let mut maintainer = Maintainer::new(policy, None, now);
         let mut input = MaintenanceInput::default();
         maintainer.defragment();
         while maintainer.is_defragmenting() {

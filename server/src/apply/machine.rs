@@ -70,14 +70,14 @@ impl Applier {
             maintainer: maintainer.work,
             host: Arc::new(ServerHost(handles.clone())),
         };
-        let mut machine = StateMachine::new(store, parts)?;
+        let machine = StateMachine::new(store, parts)?;
         let log_writes = Arc::new(LogWrites::new(Arc::clone(&handles.clock)));
         let inspector = Inspector {
             proposals: ProposalInspector(handles.members.clone()),
             log_writes: Arc::clone(&log_writes),
             prefetcher: Prefetcher::new(machine.store().reader(), Arc::clone(&handles.fetch)),
             notifier: Arc::clone(&handles.notifier),
-            apply_steps: machine.enable_spills(),
+            apply_steps: machine.steps(),
         };
         Ok(Applier {
             machine,

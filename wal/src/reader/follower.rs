@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Cursor, SegmentFile, Stop, missing};
+use super::{Cursor, ENTRY_BYTES, SegmentFile, Stop, missing};
 use crate::batch::Entry;
 use crate::error::Error;
 use crate::io::{Access, Io};
@@ -31,8 +31,9 @@ impl Follower {
     }
 
     /// The next entries, in order and without a gap. They are durable, and include all that were acknowledged before the
-    /// call. Fails if the log has released one of them, or has changed its files during the call.
-    pub fn read_new(&mut self) -> Result<Vec<Entry>, Error> {
+    /// call. Fails if the log has released one of them, or has changed its files during the call. `None` if they need more than
+    /// `max_bytes` of memory.
+    pub fn read_new(&mut self, max_bytes: u64) -> Result<Option<Vec<Entry>>, Error> {
         let recovery = Recovery { dir: &self.dir, io: &self.io, access: Access::Read };
         // The headers are read first: a segment that has a successor by then is complete.
         let mut headers = recovery.read_all_headers()?.started;
@@ -52,9 +53,13 @@ impl Follower {
             },
         };
         let mut entries = Vec::new();
+        let mut bytes_left = max_bytes;
         loop {
             let successor = headers.iter().find(|header| header.id > cursor.header.id);
-            self.read_segment(&recovery, &mut cursor, successor, &mut entries)?;
+            self.read_segment(&recovery, &mut cursor, successor, &mut entries, &mut bytes_left)?;
+            if bytes_left == 0 {
+                return Ok(None);
+            }
             let Some(successor) = successor else { break };
             cursor = Cursor::at_start(successor.clone());
         }
@@ -65,16 +70,17 @@ impl Follower {
         }
         self.after += entries.len() as u64;
         self.cursor = Some(cursor);
-        Ok(entries)
+        Ok(Some(entries))
     }
 
-    /// Adds the rest of the cursor's segment to `entries`.
+    /// Adds the rest of the cursor's segment to `entries`, but stops when they have used up `bytes_left`.
     fn read_segment(
         &self,
         recovery: &Recovery<'_>,
         cursor: &mut Cursor,
         successor: Option<&SegmentHeader>,
         entries: &mut Vec<Entry>,
+        bytes_left: &mut u64,
     ) -> Result<(), Error> {
         let mut file = SegmentFile::open_stamped(recovery, cursor.header.id)?;
         let mut has_new_entries = false;
@@ -93,9 +99,13 @@ impl Follower {
                 }
                 entries.truncate(position);
                 if entry.index > self.after {
+                    *bytes_left = bytes_left.saturating_sub(entry.data.len() as u64 + ENTRY_BYTES);
                     entries.push(entry);
                     has_new_entries = true;
                 }
+            }
+            if *bytes_left == 0 {
+                return Ok(());
             }
         }
 

@@ -1,9 +1,6 @@
 //! Finds the membership changes that are in the log but not in the state, for a caller that must know the members before
 //! it applies the log.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use super::{Log, LogOpener};
 use crate::entry::{Entry, EntryKind, from_wal};
 use crate::error::Error;
@@ -29,24 +26,15 @@ impl LogOpener {
             return log.membership_changes(self.applied.index);
         }
 
-        let mut found = BTreeMap::new();
-        let walked = wal::walk(&self.config.wal_dir, Arc::clone(&self.io), &mut |segment| {
-            let wal::SegmentContent::Frames { frames, .. } = segment.content else { return };
-            for entry in frames.into_iter().flat_map(|frame| frame.entries) {
-                // The replay reports an entry of an unknown kind.
-                if let Ok(entry) = from_wal(entry)
-                    && entry.is_membership_change()
-                {
-                    found.insert(entry.index, entry);
-                }
-            }
-        })?;
-        let summary = walked.verdict?;
-
-        // A later write may have replaced an entry.
-        let kept = found.values().filter(|entry| summary.term_at(entry.index) == Some(entry.term));
+        let dir = &self.config.wal_dir;
+        let summary = wal::Summary::read(dir, &self.io)?;
+        let mut found = Vec::new();
+        for entry in summary.entries(dir, &self.io, self.applied.index) {
+            // The replay reports an entry of an unknown kind.
+            found.extend(from_wal(entry?).ok().filter(Entry::is_membership_change));
+        }
         let commit = summary.hard_state.map_or(0, |hard_state| hard_state.commit);
-        changes_after(kept, self.applied.index, commit)
+        changes_after(found.iter(), self.applied.index, commit)
     }
 }
 

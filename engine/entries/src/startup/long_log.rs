@@ -107,10 +107,13 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
 
     /// Applies and publishes the entries that the state lacks, and returns the number of their proposals and membership
     /// changes. The state is stored whenever its memory is full.
-    pub(super) fn apply_all(mut self, entries: Vec<Entry>) -> Result<u64, Error> {
-        let applied = self.initial.index;
+    pub(super) fn apply_all(mut self, entries: impl Iterator<Item = Result<Entry, Error>>) -> Result<u64, Error> {
         let mut changes = 0;
-        for entry in entries.into_iter().filter(|entry| entry.index > applied) {
+        for entry in entries {
+            let entry = entry?;
+            if entry.index <= self.initial.index {
+                continue;
+            }
             self.before = entry.position();
             if entry.is_membership_change() {
                 changes += 1;

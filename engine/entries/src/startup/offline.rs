@@ -46,10 +46,9 @@ impl Log {
         state: &mut S,
     ) -> Result<(), Error> {
         let applied = state.last_applied();
-        let entries =
-            self.entries_after(applied.index).take_while(|entry| entry.index <= last).cloned().collect();
+        let entries = self.entries_after(applied.index).take_while(|entry| entry.index <= last);
         let commit = last.max(applied.index);
-        Window::new(state, config, commit, applied).apply_all(entries)?;
+        Window::new(state, config, commit, applied).apply_all(entries.cloned().map(Ok))?;
         Ok(())
     }
 

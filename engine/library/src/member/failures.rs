@@ -74,6 +74,7 @@ impl Paths {
             | engine::Error::Foreign(_) => Kind::Corrupt(path),
             engine::Error::NewerFormat { .. } | engine::Error::OlderFormat { .. } => Kind::Unusable(path),
             engine::Error::NoSpace { .. } => Kind::NoSpace(path),
+            engine::Error::OutOfMemory { limit_bytes } => Kind::OutOfMemory(self.dir.clone(), *limit_bytes),
             engine::Error::Io { .. } | engine::Error::Poisoned | engine::Error::Limit { .. } => {
                 Kind::Io(path)
             }
@@ -113,6 +114,7 @@ enum Kind {
     Corrupt(PathBuf),
     Io(PathBuf),
     NoSpace(PathBuf),
+    OutOfMemory(PathBuf, usize),
 }
 
 impl Kind {
@@ -122,6 +124,7 @@ impl Kind {
             Kind::Corrupt(path) => Error::Corrupt { path, reason: cause.to_string() },
             Kind::Io(path) => Error::io(path, cause),
             Kind::NoSpace(path) => Error::NoSpace { path },
+            Kind::OutOfMemory(path, limit) => Error::OutOfMemory { path, limit },
         }
     }
 }

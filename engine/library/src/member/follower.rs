@@ -147,7 +147,8 @@ impl Replica {
             return Ok(None);
         }
         // The log may have released the entries. A start reports any other error.
-        let Ok(entries) = self.log.read_new() else { return Ok(None) };
+        let max_bytes = source.options.max_unstored_bytes() as u64;
+        let Ok(Some(entries)) = self.log.read_new(max_bytes) else { return Ok(None) };
         if !self.has_newest_checkpoint(source)? {
             return Ok(None);
         }
@@ -181,7 +182,10 @@ impl Source {
 
         let applied = engine::applied(&self.pin_newest()?).map_err(|error| paths.of_engine(error))?;
         let mut log = wal::Follower::new(&paths.log, Arc::clone(&options.wal_io), applied.index);
-        let entries = log.read_new().map_err(|error| paths.of_wal(error))?;
+        let limit = options.max_unstored_bytes();
+        let entries = log.read_new(limit as u64).map_err(|error| paths.of_wal(error))?;
+        // Only a writer that shares the store keeps these entries few.
+        let entries = entries.ok_or_else(|| Error::OutOfMemory { path: paths.dir.clone(), limit })?;
         // The entries may follow a large transaction that the first checkpoint lacks.
         let file = Arc::new(self.pin_newest()?);
         Ok(Found { file, log, entries, identity })
@@ -206,8 +210,8 @@ pub(super) fn open_database(paths: &Paths, data_dir: &DataDir) -> Result<OsFile,
 
 fn retry<T>(attempt: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     for failures in 1..MAX_ATTEMPTS {
-        if let Ok(found) = attempt() {
-            return Ok(found);
+        if let result @ (Ok(_) | Err(Error::OutOfMemory { .. })) = attempt() {
+            return result;
         }
         std::thread::sleep(BACKOFF_STEP * failures);
     }

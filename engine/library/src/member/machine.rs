@@ -9,7 +9,7 @@ use entries::{
     Snapshot, Snapshots,
 };
 use grpc::framing::PREFIX_BYTES;
-use state::apply::{self, ApplyResult, Caller, StateMachine};
+use state::apply::{self, ApplyResult, Caller, Overflow, StateMachine};
 use state::cluster;
 use state::data_dir::DataDir;
 use state::kv::{Failure, Operation, Proposal, StoreSizes};
@@ -66,7 +66,13 @@ impl Machine {
         let progress = Progress::new(last_step, options, shared.status());
 
         let is_read_only = options.is_read_only;
-        if !is_read_only {
+        if is_read_only {
+            // A change that finds no address space is fatal.
+            let limit_bytes = options.max_unstored_bytes().min(2 * state.store().max_dirty_bytes());
+            state.set_overflow(Overflow::Fail { limit_bytes });
+        } else {
+            // A caller gets an error where a server would wait for disk space.
+            state.end_waits_when(Box::new(|| true));
             let limits = base::files::learner_limits(&paths.dir);
             let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
             state.open_learner_limits(locked).map_err(io_error(&limits))?;
@@ -142,6 +148,9 @@ impl Machine {
         {
             let changes = changes.read().map_err(|error| paths.of_engine(error))?;
             hub.publish(&changes);
+        }
+        if self.state.take_changes_in_history() {
+            hub.published_in_history(&self.shared.reader, self.state.store().revision());
         }
 
         self.shared.set_memory(&self.state);
@@ -231,8 +240,13 @@ fn new_maintainer(
         log: wal::Scrub::new(&shared.paths.log, Arc::clone(&options.wal_io), options.wal.watch.clone()),
         sizes: Arc::clone(sizes),
     });
+    let mut checkpoints = options.checkpoints;
+    // The replay comes before the first step, which would do this.
+    if options.has_default_memory_limit() {
+        checkpoints.dirty_bytes = engine::CheckpointPolicy::dirty_bytes_for((options.read_memory)());
+    }
     let maintenance = maintenance::Options {
-        checkpoints: options.checkpoints,
+        checkpoints,
         auto_defragment: options.auto_defragment,
         scrub,
         long_view: LONG_VIEW_THRESHOLD,
@@ -274,7 +288,10 @@ impl Apply for Machine {
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {
-        self.replay(|machine| machine.apply(at, &proposal, Caller::None).map(drop));
+        self.replay(|machine| {
+            machine.apply(at, &proposal, Caller::None).map(drop)?;
+            machine.state.spill_if_due().map_err(|error| machine.shared.paths.of_engine(error))
+        });
     }
 
     fn apply_conf_change(

@@ -11,6 +11,7 @@ use base::text::since_epoch;
 use base::threads;
 use engine::{OsFile, ReaderLocks, Store};
 use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
+use state::apply::Overflow;
 use state::auth::{AuthPolicy, ROOT};
 use state::cluster::{self, ClusterOptions, Membership};
 use state::compression::Compression;
@@ -142,6 +143,8 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     } else {
         let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
         let entries = log.replayed;
+        // A later write that is too large for the memory takes another route.
+        machine.state_mut().set_overflow(Overflow::Keep);
         // Processes that take turns usually replay a few entries: see `commit/closing.rs`.
         let saves_empty_entry = options.takes_turns() && log.is_committed;
         let log = log_for_writing(log, identity, &data_dir, options);
@@ -375,7 +378,7 @@ pub(super) fn log_config(
     // A log that exceeds the limits for this memory is replayed in parts.
     let memory = match options.max_changed_bytes {
         Some(bytes) => (bytes as u64).saturating_mul(MEMORY_PER_CHANGED_BYTE),
-        None => options.process_memory,
+        None => (options.read_memory)(),
     };
     // No follower needs applied entries, and `Log` makes the batches.
     config.limits = Limits { batch_bytes: 1, catch_up_entries: 0, ..Limits::for_memory(memory) };

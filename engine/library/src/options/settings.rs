@@ -27,6 +27,8 @@ const MAX_SHARED_MEMORY_BYTES: usize = 16 << 20;
 const DEFAULT_DEADLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The length of a segment is a multiple of this.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
+/// Twice what the writer of a shared store leaves to its readers.
+const MIN_UNSTORED_BYTES: usize = 64 << 20;
 const MIN_TICK: Duration = Duration::from_millis(1);
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
@@ -167,6 +169,11 @@ impl Settings {
     pub(crate) fn has_default_memory_limit(&self) -> bool {
         self.max_changed_bytes.is_none()
             && self.checkpoints.dirty_bytes == CheckpointPolicy::dirty_bytes_for(self.process_memory)
+    }
+
+    /// The memory that a read-only store may use for the changes that the database lacks.
+    pub(crate) fn max_unstored_bytes(&self) -> usize {
+        usize::try_from((self.read_memory)() / 2).unwrap_or(usize::MAX).max(MIN_UNSTORED_BYTES)
     }
 
     /// For the calls that always create a store.

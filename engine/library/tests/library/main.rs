@@ -26,6 +26,7 @@ mod moved_directory;
 mod opening;
 mod other_processes;
 mod power_cuts;
+mod replays;
 mod retention;
 mod room;
 mod setup;

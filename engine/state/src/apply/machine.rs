@@ -23,7 +23,7 @@ use super::errors::{ApplyError, undecodable};
 use super::membership::MembershipApplier;
 use super::response_writer::ApplyResult;
 use super::simple_write::{CheckedWrite, changed_keys};
-use super::spills::{MustStop, Spills};
+use super::spills::{MustStop, Overflow, Spills};
 use super::{Host, SimpleResponse, divergence, lease};
 use crate::alarm::Alarms;
 use crate::auth::Access;
@@ -143,6 +143,7 @@ impl StateMachine {
             membership: MembershipApplier::new(&store, members)?,
             alarms: AlarmApplier::new(&store, alarms, Arc::clone(&host))?,
             auth: AuthApplier::new(&store, Arc::clone(&host))?,
+            spills: Spills::new(&store, &maintainer),
             store,
             lessor,
             permissions_revoked: false,
@@ -151,7 +152,6 @@ impl StateMachine {
             host,
             executed: Executed::default(),
             maintainer,
-            spills: Spills::disabled(),
             has_changes_in_history: false,
             response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
             leadership: Leadership::default(),
@@ -166,10 +166,14 @@ impl StateMachine {
         self.membership.learner_limits.open(file)
     }
 
-    /// From now on, a batch that outgrows its memory writes to the database. The caller must then use
-    /// [`StateMachine::take_changes_in_history`]. Returns a counter that increases while a long batch makes progress.
-    pub fn enable_spills(&mut self) -> Arc<AtomicU64> {
-        self.spills.enable(&self.store, &self.maintainer);
+    /// Call it between two batches.
+    pub fn set_overflow(&mut self, overflow: Overflow) {
+        self.spills.overflow = overflow;
+        self.spills.begin_batch(&self.store, &self.maintainer);
+    }
+
+    /// A counter that increases while a long batch makes progress.
+    pub fn steps(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.spills.steps)
     }
 

@@ -73,4 +73,4 @@ pub use received_snapshot::Received;
 pub use response_writer::{ApplyResult, corruption_status};
 pub use simple_response::SimpleResponse;
 pub use simple_write::prepare_writes;
-pub use spills::MustStop;
+pub use spills::{MustStop, Overflow};

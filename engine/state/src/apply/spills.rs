@@ -10,7 +10,9 @@
 //! events of that batch from the history.
 //!
 //! On a full disk the changes stay in memory, where a compaction can still remove them. If they would take more than
-//! half of the memory, apply waits for disk space instead.
+//! half of the memory, apply waits for disk space instead. A store that may not be written fails at such a limit.
+//!
+//! The replay of a log applies the same entries, so it has the same bound in a server, in the library and in the tools.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,9 +27,22 @@ const MIN_BATCH_BYTES: usize = 4 << 20;
 /// Tells a wait for disk space whether the member must stop.
 pub type MustStop = Box<dyn Fn() -> bool + Send>;
 
+/// What a state machine does with changes that outgrow their memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overflow {
+    /// They go to the database. This is the default.
+    Spill,
+    /// They stay in memory, because the owner has another way for large writes.
+    Keep,
+    /// The store may not be written, so apply fails with [`Error::OutOfMemory`].
+    Fail {
+        /// The memory that all changes together may take.
+        limit_bytes: usize,
+    },
+}
+
 pub(super) struct Spills {
-    /// False for a store that must not be written, or whose owner has another way for large writes.
-    is_enabled: bool,
+    pub(super) overflow: Overflow,
     /// The [`Store::changed_bytes`] at which the next spill begins.
     threshold: usize,
     /// Increases while a batch makes progress.
@@ -45,10 +60,10 @@ pub(super) struct Spiller<'m> {
 }
 
 impl Spills {
-    pub(super) fn disabled() -> Spills {
+    pub(super) fn new(store: &Store, maintainer: &Maintainer) -> Spills {
         Spills {
-            is_enabled: false,
-            threshold: usize::MAX,
+            overflow: Overflow::Spill,
+            threshold: threshold(store.changed_bytes(), maintainer.max_dirty_bytes(store)),
             steps: Arc::default(),
             must_stop: Box::new(|| false),
             has_logged_spill: false,
@@ -56,18 +71,15 @@ impl Spills {
         }
     }
 
-    pub(super) fn enable(&mut self, store: &Store, maintainer: &Maintainer) {
-        self.is_enabled = true;
-        self.begin_batch(store, maintainer);
-    }
-
     #[inline]
     pub(super) fn begin_batch(&mut self, store: &Store, maintainer: &Maintainer) {
-        if self.is_enabled {
-            self.threshold = threshold(store.changed_bytes(), maintainer.max_dirty_bytes(store));
-            self.has_logged_spill = false;
-            self.has_logged_full_disk = false;
-        }
+        self.threshold = match self.overflow {
+            Overflow::Spill => threshold(store.changed_bytes(), maintainer.max_dirty_bytes(store)),
+            Overflow::Keep => usize::MAX,
+            Overflow::Fail { limit_bytes } => limit_bytes,
+        };
+        self.has_logged_spill = false;
+        self.has_logged_full_disk = false;
     }
 
     #[inline]
@@ -107,6 +119,9 @@ impl Spiller<'_> {
 
     #[cold]
     fn spill(&mut self, write: &mut Write<'_>) -> Result<(), Error> {
+        if let Overflow::Fail { limit_bytes } = self.spills.overflow {
+            return Err(Error::OutOfMemory { limit_bytes });
+        }
         let index = write.store().applied().index;
         if !std::mem::replace(&mut self.spills.has_logged_spill, true) {
             tracing::info!(index, "applying a large write; its changes go to the database as they are made");

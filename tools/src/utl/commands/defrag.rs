@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::{files, text};
-use engine::{Defragment, Options, OsFile, Sizes, Store};
+use engine::{CheckpointPolicy, Defragment, Options, OsFile, Sizes, Store};
 use serde_json::Value;
 use state::maintenance::ErasureFailure;
 
@@ -149,11 +149,12 @@ fn warn_of_remaining_data(data_dir: &Path, log_dir: &Path, entries: Option<usize
 }
 
 fn shrink(store: &mut Store) -> Result<(), engine::Error> {
+    let max_dirty_bytes = CheckpointPolicy::dirty_bytes_for(engine::process_memory());
     store.defragment_begin()?;
     loop {
         match store.defragment_slice(SLICE_PAGES)? {
-            Defragment::More => store.publish(),
-            Defragment::NeedsCheckpoint => store.checkpoint_now()?,
+            Defragment::More if store.checkpoint_backlog().dirty_bytes < max_dirty_bytes => store.publish(),
+            Defragment::More | Defragment::NeedsCheckpoint => store.checkpoint_now()?,
             Defragment::Done { .. } => return store.checkpoint_now(),
         }
     }

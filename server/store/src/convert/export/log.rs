@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::Applied;
 use prost::Message as _;
 use replication::{EntryKind, Identity, MarkerFile, MembershipChange};
-use wal::{Entry, SegmentContent, Summary, WalkResult};
+use wal::{Entry, Summary};
 
 use crate::convert::members::{member_of, record_of};
 use crate::convert::{Error, Release};
@@ -37,12 +37,11 @@ impl Log {
     /// Reads the whole log and checks it against the applied index of the database.
     pub(super) fn read(dir: &Path, applied: Applied) -> Result<Log, Error> {
         reject_marked(dir)?;
+        let summary = Summary::read(dir, &os_io()).map_err(Error::at(dir))?;
         let (mut notable, mut bytes, mut unsupported) = (Vec::<LogEntry>::new(), 0, None);
-        let walk = walk(dir, &mut |entry| {
-            // An entry from a later leader replaces all entries from its index on.
-            notable.truncate(notable.partition_point(|kept| kept.at.index < entry.index));
+        for entry in summary.entries(dir, &os_io(), applied.index) {
+            let entry = entry.map_err(Error::at(dir))?;
             match entry.kind {
-                _ if entry.index <= applied.index => {}
                 PROPOSAL | MEMBERSHIP => {
                     bytes += entry.data.len() as u64;
                     let entry = for_etcd(entry);
@@ -52,8 +51,7 @@ impl Log {
                 }
                 _ => _ = unsupported.get_or_insert(entry.index),
             }
-        })?;
-        let summary = walk.verdict.map_err(Error::at(dir))?;
+        }
         let wal::HardState { term, vote, commit } = summary.hard_state.unwrap_or_default();
         let before = replication::Position { index: summary.start.index, term: summary.start.term };
         let range = replication::LogRange { before, last: summary.last_index, commit };
@@ -69,7 +67,6 @@ impl Log {
         }
         let hard_state =
             HardState { term, vote, commit }.covering(applied.index, term_at(summary.last_index));
-        notable.retain(|entry| summary.term_at(entry.at.index) == Some(entry.at.term));
         let release = notable.iter().filter_map(|entry| Release::parse(&entry.cluster_version()?)).max();
         notable.retain(|entry| entry.is_membership);
         if notable.iter().any(|entry| MembershipChange::is_forced_removal(&entry.data)) {
@@ -117,25 +114,14 @@ impl Log {
         })
     }
 
-    /// Passes the entries after index `after` to `each`, in order. The segments also hold entries that a later leader
-    /// has replaced, which have another term.
+    /// Passes the entries after index `after` to `each`, in order.
     pub(super) fn each_entry(
         &self,
         after: u64,
         mut each: impl FnMut(LogEntry) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (mut next, mut result) = (after + 1, Ok(()));
-        walk(&self.dir, &mut |entry| {
-            if result.is_ok() && entry.index == next && self.summary.term_at(next) == Some(entry.term) {
-                next += 1;
-                result = each(for_etcd(entry));
-            }
-        })?;
-        result?;
-        if next <= self.summary.last_index {
-            return Err(Error::unusable(&self.dir, format_args!("entry {next} can't be read")));
-        }
-        Ok(())
+        let mut entries = self.summary.entries(&self.dir, &os_io(), after);
+        entries.try_for_each(|entry| each(for_etcd(entry.map_err(Error::at(&self.dir))?)))
     }
 }
 
@@ -168,11 +154,6 @@ fn reject_marked(dir: &Path) -> Result<(), Error> {
     }
 }
 
-fn walk(dir: &Path, each: &mut dyn FnMut(Entry)) -> Result<WalkResult, Error> {
-    let walked = wal::walk(dir, Arc::new(wal::OsIo::new()), &mut |segment| {
-        if let SegmentContent::Frames { frames, .. } = segment.content {
-            frames.into_iter().flat_map(|frame| frame.entries).for_each(&mut *each);
-        }
-    });
-    walked.map_err(Error::at(dir))
+fn os_io() -> Arc<dyn wal::Io> {
+    Arc::new(wal::OsIo::new())
 }
