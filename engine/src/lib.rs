@@ -95,7 +95,7 @@
 //! |---|---|
 //! | pages, views, the file format and crash safety | [`design::btree`] |
 //! | revisions, heads, records and compaction | [`design::mvcc`] |
-//! | when checkpoints, compaction and defragmentation run | [`design::maintenance`], [`Maintainer`] |
+//! | when checkpoints, compaction and defragmentation run | [`design::maintenance`], [`Schedules`] |
 //! | gets, ranges, counts and the history | [`View`], [`Contents`] |
 //! | failures, and which of them the store survives | [`Error`] |
 //! | checking a file that is not in use | [`check`], [`inspect`], [`audit`] |
@@ -125,15 +125,17 @@ mod tests;
 #[cfg(test)]
 extern crate self as engine;
 
-pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
-pub use btree::{ExpiryCause, NotCached, PinnedFile, ViewPriority, WarmUp, WriteSettings};
+pub use btree::{
+    BucketReport, ExpiryCause, Finding, Holes, NotCached, PinnedFile, Report, ScrubCursor, ScrubProgress,
+    ViewPriority, WarmUp, WriteSettings,
+};
 pub use error::Error;
 pub use file::{File, OsFile};
 pub use lock_queue::LockQueue;
 pub use maintenance::{
-    AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, DefragmentFinished,
-    DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
-    READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
+    BackgroundWriter, Backpressure, CheckpointPolicy, CompactionLag, DefragmentFinished, DefragmentStarted,
+    Defragmenter, Goal, MemoryPressure, Pacer, READ_AHEAD_BYTES, Schedule, Schedules, SliceKind, Slices,
+    TimedSlice, VERIFICATION_LIFETIME, WriteOutcome, WriterEvent,
 };
 pub use memory::process_memory;
 pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};
@@ -141,14 +143,12 @@ pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};
 pub use mvcc::testing;
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, ChangeRef, Changes, Checkpoint,
-    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, Defragment, End, EtcdRecord,
-    ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head,
-    HeldView, History, Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage,
-    Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store,
-    StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
-};
-pub use mvcc::{
-    DeferredChanges, FoundKey, ImportError, SortedLeaseKeys, Steps, StoredForm, StoredImport, WriteHints,
+    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, DeferredChanges, Defragment, End,
+    EtcdRecord, ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, FoundKey, HashKv, HashProgress,
+    HashWalk, Head, HeldView, History, ImportError, Inspection, Item, KeyRange, KeySizes, KeyValueRef,
+    KeyValues, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision,
+    RevisionError, Sizes, Slice, SortedLeaseKeys, Steps, Store, StoreEvent, StoredChange, StoredForm,
+    StoredImport, StoredRecord, SystemBucket, View, Write, WriteHints, applied, audit, check, inspect,
 };
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};

@@ -37,7 +37,7 @@ pub(super) const AUTO_DEFRAGMENT_RATE: u64 = 16 << 20;
 
 /// Decides when an automatic defragmentation starts.
 #[derive(Debug)]
-pub struct AutoDefragment {
+pub(super) struct AutoDefragment {
     /// Since when the waste has exceeded the threshold. `None` while it does not.
     since: Option<Instant>,
     /// The bytes of all new records at that time.
@@ -56,7 +56,7 @@ pub struct AutoDefragment {
 
 impl AutoDefragment {
     /// The policy for a store that was just opened.
-    pub fn new(now: Instant) -> AutoDefragment {
+    pub(super) fn new(now: Instant) -> AutoDefragment {
         AutoDefragment {
             since: None,
             appended_before: 0,
@@ -70,7 +70,7 @@ impl AutoDefragment {
     }
 
     /// Whether a defragmentation should start. Call it a few times per second with the store's current revision.
-    pub fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
+    pub(super) fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
         if revision != self.revision {
             self.revision = revision;
             self.written = now;
@@ -144,7 +144,7 @@ impl AutoDefragment {
     }
 
     /// Records the end of a defragmentation.
-    pub fn ended(&mut self, now: Instant, before: Sizes, after: Sizes) {
+    pub(super) fn ended(&mut self, now: Instant, before: Sizes, after: Sizes) {
         self.since = None;
         self.last_run_gained_nothing = after.file_bytes >= before.file_bytes;
         self.unchanged_bytes = Some(after.live_bytes);

@@ -35,8 +35,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// Only the stop at [`LAST_UNITS`] takes longer.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
+/// Slows writes down to the rate at which their extents are written.
 #[derive(Debug)]
-pub(super) struct Backpressure {
+pub struct Backpressure {
     last_step: Instant,
     /// The bytes of all new records at the last step.
     appended_bytes: u64,
@@ -90,7 +91,7 @@ impl Backpressure {
     }
 
     /// How long the writes that add data should wait after the last step.
-    pub(super) fn pause(&self) -> Option<Duration> {
+    pub fn pause(&self) -> Option<Duration> {
         if self.excess_bytes == 0.0 {
             return None;
         }
@@ -99,7 +100,7 @@ impl Backpressure {
     }
 
     /// Whether they must wait until extents are written.
-    pub(super) fn is_at_limit(&self) -> bool {
+    pub fn is_at_limit(&self) -> bool {
         self.units >= LAST_UNITS
     }
 }

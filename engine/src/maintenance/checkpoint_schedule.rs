@@ -90,7 +90,7 @@ struct Retry {
 
 /// Decides when the next checkpoint or early write starts.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub struct Schedule {
     policy: CheckpointPolicy,
     /// When the last checkpoint started, or had nothing to write.
     last_start: Instant,
@@ -131,11 +131,13 @@ impl Schedule {
         }
     }
 
-    pub(super) fn policy(&self) -> &CheckpointPolicy {
+    /// The current thresholds.
+    pub fn policy(&self) -> &CheckpointPolicy {
         &self.policy
     }
 
-    pub(super) fn set_dirty_bytes(&mut self, bytes: usize) {
+    /// Replaces [`CheckpointPolicy::dirty_bytes`].
+    pub fn set_dirty_bytes(&mut self, bytes: usize) {
         self.policy.dirty_bytes = bytes;
     }
 
@@ -231,7 +233,8 @@ impl Schedule {
         }
     }
 
-    pub(super) fn is_out_of_space(&self) -> bool {
+    /// Whether the last checkpoint ran out of space.
+    pub fn is_out_of_space(&self) -> bool {
         self.retry.is_some()
     }
 

@@ -35,15 +35,16 @@ const MAX_EXCESS_BYTES: u64 = MIN_RATE / 2;
 const NANOS_PER_BYTE: u64 = 10;
 const MAX_BUDGET: Duration = Duration::from_millis(20);
 
+/// How far a pending compaction is behind the writes.
 #[derive(Debug)]
-pub(super) struct CompactionLag {
+pub struct CompactionLag {
     /// [`MIN_GROWTH_BYTES`]. Tests lower this field and the next two.
     pub(super) min_growth_bytes: u64,
     /// How far the limit may rise in a small store.
     pub(super) min_rise_bytes: u64,
     pub(super) min_rate: u64,
     /// Whether the last step has stopped writes only for the compaction.
-    pub(super) stops_writes: bool,
+    pub stops_writes: bool,
     last_step: Instant,
     /// Set while a compaction is pending.
     limits: Option<Limits>,
@@ -154,16 +155,19 @@ impl CompactionLag {
         }
     }
 
-    pub(super) fn is_overdue(&self, store: &Store) -> bool {
+    /// Whether history grows faster than compaction removes it. Compaction then gets more time than its share.
+    pub fn is_overdue(&self, store: &Store) -> bool {
         let Some(limits) = self.limits(store) else { return false };
         store.revision() >= limits.overdue_revision || limits.counted_bytes(store) >= limits.overdue_bytes
     }
 
-    pub(super) fn is_behind(&self, store: &Store) -> bool {
+    /// Whether writes that add data must wait for the compaction.
+    pub fn is_behind(&self, store: &Store) -> bool {
         self.has_reached(store, |limits| limits.max_bytes)
     }
 
-    pub(super) fn is_at_hard_limit(&self, store: &Store) -> bool {
+    /// Whether they may have to wait for more than half a second.
+    pub fn is_at_hard_limit(&self, store: &Store) -> bool {
         self.has_reached(store, |limits| limits.hard_max_bytes)
     }
 

@@ -6,9 +6,13 @@ use super::auto_defragment::{AUTO_DEFRAGMENT_RATE, AutoDefragment};
 use super::checkpoint_schedule::Urgency;
 use super::defragmentation::Defragmentation;
 use super::pacer::Pacer;
+use super::{CheckpointPolicy, Schedules, WriteOutcome};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::{Defragment, ReadAhead, Sizes, Store};
+
+/// The time that each step of an offline defragmentation is taken to last. Nothing waits for it.
+const OFFLINE_STEP: Duration = Duration::from_millis(10);
 
 /// The start of a defragmentation.
 #[derive(Clone, Copy, Debug)]
@@ -32,8 +36,11 @@ pub struct DefragmentFinished {
 
 /// What a defragmentation achieves. The greater goal includes the lesser one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Goal {
+pub enum Goal {
+    /// It only gives space back.
     Shrink,
+    /// It also erases from the file what has been deleted and compacted so far. The pages of views that are still open
+    /// at its end are erased later, when these are dropped.
     Erase,
 }
 
@@ -47,13 +54,14 @@ impl Goal {
 }
 
 /// Controls at most one defragmentation at a time.
-pub(super) struct Defragmenter {
+#[derive(Default)]
+pub struct Defragmenter {
     auto: Option<AutoDefragment>,
     /// A client has requested a defragmentation, which the next poll starts.
     requested: Option<Goal>,
     current: Option<InProgress>,
     /// The last erasing defragmentation had no space to erase everything.
-    pub(super) was_incomplete: bool,
+    pub was_incomplete: bool,
 }
 
 struct InProgress {
@@ -86,20 +94,23 @@ impl InProgress {
 }
 
 impl Defragmenter {
-    pub(super) fn new(auto: Option<AutoDefragment>) -> Defragmenter {
-        Defragmenter { auto, requested: None, current: None, was_incomplete: false }
+    /// From now on, defragmentations also start without a request.
+    pub fn enable_automatic(&mut self, now: Instant) {
+        self.auto = Some(AutoDefragment::new(now));
     }
 
-    pub(super) fn request(&mut self, goal: Goal) {
+    /// Requests a defragmentation, which the next step starts. A request during one joins it.
+    pub fn request(&mut self, goal: Goal) {
         self.requested = self.requested.max(Some(goal));
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    /// Whether a defragmentation is requested or in progress.
+    pub fn is_running(&self) -> bool {
         self.requested.is_some() || self.current.is_some()
     }
 
     /// Aborts the current defragmentation and disables automatic ones. Returns the duration of the aborted one.
-    pub(super) fn stop(&mut self, now: Instant) -> Option<Duration> {
+    pub fn stop(&mut self, now: Instant) -> Option<Duration> {
         self.auto = None;
         self.requested = None;
         self.current.take().map(|current| now.saturating_duration_since(current.begun))
@@ -203,5 +214,29 @@ impl Defragmenter {
             auto.ended(now, before, after);
         }
         Some(DefragmentFinished { before, after, took: now.saturating_duration_since(begun) })
+    }
+}
+
+impl Store {
+    /// Runs a whole defragmentation that erases, and closes the store. The settings of compression are unknown, so the
+    /// values that are compressed get new dictionaries, and the others stay plain. Returns false if the disk was too
+    /// full to erase everything.
+    pub fn erase_offline(mut self, mut now: Instant) -> Result<bool, Error> {
+        let progress = self.compress_only_compressed_values();
+        let dirty_bytes = CheckpointPolicy::dirty_bytes_for(crate::process_memory());
+        let mut schedules =
+            Schedules::new(CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }, now);
+        schedules.defragmenter.request(Goal::Erase);
+        while schedules.defragmenter.is_running() {
+            now += OFFLINE_STEP;
+            if let Some(WriteOutcome::NoSpace { error, .. }) = schedules.step_offline(&mut self, now)? {
+                return Err(error);
+            }
+        }
+
+        schedules.finish(&mut self, None, now)?;
+        self.restore_progress(progress);
+        self.checkpoint_now()?;
+        Ok(!schedules.defragmenter.was_incomplete)
     }
 }

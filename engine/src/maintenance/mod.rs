@@ -8,23 +8,20 @@ mod compaction_lag;
 mod defragmentation;
 mod defragmenter;
 mod disk_space;
-mod maintainer;
-mod next_step;
-mod offline;
 mod pacer;
+mod schedules;
 mod slices;
 mod writer;
 
-pub use auto_defragment::AutoDefragment;
+pub use backpressure::Backpressure;
 pub use checkpoint_policy::{CheckpointPolicy, MemoryPressure};
+pub use checkpoint_schedule::Schedule;
+pub use compaction_lag::CompactionLag;
 #[cfg(test)]
 pub(crate) use defragmentation::Defragmentation;
 pub use defragmentation::READ_AHEAD_BYTES;
-pub use defragmenter::{DefragmentFinished, DefragmentStarted};
-pub use maintainer::{
-    BackgroundWriteOutcome, Maintainer, MaintenanceInput, MaintenanceOutput, TimedSlice,
-    VERIFICATION_LIFETIME,
-};
+pub use defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter, Goal};
 pub use pacer::Pacer;
+pub use schedules::{Schedules, Slices, TimedSlice, VERIFICATION_LIFETIME, WriteOutcome};
 pub use slices::SliceKind;
 pub use writer::{BackgroundWriter, WriterEvent};

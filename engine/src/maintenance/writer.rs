@@ -1,6 +1,5 @@
 //! The background thread that writes checkpoints and extents.
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -22,8 +21,6 @@ pub enum WriterEvent {
     Waits(Instant),
     /// The wait has ended after this time.
     Waited(Duration),
-    /// A checkpoint has ended after this time, including its pauses.
-    Checkpoint(Duration),
 }
 
 /// Runs one background write at a time. On drop it finishes the current write without a rate limit, because the file
@@ -34,19 +31,22 @@ pub struct BackgroundWriter {
     is_kept: bool,
     state: Arc<WriterState>,
     /// Receives the result of the write in progress.
-    done: Option<Receiver<Written>>,
+    done: Option<Receiver<Done>>,
+    checkpoint_time: Option<Duration>,
 }
 
 type Written = Result<BackgroundWriteDone, Error>;
+/// The result of a write, and its duration if it was a checkpoint.
+type Done = (Written, Option<Duration>);
 
 /// What the owner of a [`BackgroundWriter`] shares with the thread that runs its writes.
 struct WriterState {
     /// The write that no thread has taken yet.
-    queued: Mutex<Option<(BackgroundWrite, Sender<Written>)>>,
+    queued: Mutex<Option<(BackgroundWrite, Sender<Done>)>>,
     /// No thread could start for it.
     lacks_thread: AtomicBool,
     /// Bytes per second.
-    rate: Arc<AtomicU64>,
+    rate: AtomicU64,
     shares_device: AtomicBool,
     notify: Mutex<Box<dyn Fn(WriterEvent) + Send>>,
     on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -62,11 +62,7 @@ impl WriterState {
         let begun = Instant::now();
         let is_checkpoint = matches!(writing, BackgroundWrite::Checkpoint(_));
         let result = write(writing, rate, &self.shares_device, &**notify, Instant::now, thread::sleep);
-        if is_checkpoint {
-            notify(WriterEvent::Checkpoint(begun.elapsed()));
-        }
-
-        if report.send(result).is_ok() {
+        if report.send((result, is_checkpoint.then(|| begun.elapsed()))).is_ok() {
             self.wake_owner();
         }
     }
@@ -86,36 +82,13 @@ impl WriterState {
 }
 
 impl BackgroundWriter {
-    /// Starts the thread, which writes at [`Maintainer::rate`](super::Maintainer::rate). The thread calls `set_up`
-    /// before its first write, and `notify` for each event. It reads the system clock and sleeps. Its name is always
-    /// `graven-writer`.
-    pub fn start(
-        _name: &str,
-        rate: Arc<AtomicU64>,
-        set_up: impl FnOnce() + Send + 'static,
-        notify: impl Fn(WriterEvent) + Send + 'static,
-    ) -> io::Result<BackgroundWriter> {
-        let set_up = Cell::new(Some(set_up));
-        let mut writer = BackgroundWriter::on_demand(rate, move |event| {
-            if let Some(set_up) = set_up.take() {
-                set_up();
-            }
-            notify(event);
-        });
-        writer.keep_thread()?;
-        Ok(writer)
-    }
-
-    /// Like [`BackgroundWriter::start`], but a write starts the thread, which ends when it is idle. If it cannot start,
-    /// [`BackgroundWriter::wait`] or [`BackgroundWriter::fallback`] runs the write.
-    pub fn on_demand(
-        rate: Arc<AtomicU64>,
-        notify: impl Fn(WriterEvent) + Send + 'static,
-    ) -> BackgroundWriter {
+    /// A write starts the thread, which calls `notify` for each event, and ends when it is idle. If it cannot start,
+    /// [`BackgroundWriter::wait`] or [`BackgroundWriter::fallback`] runs the write. At first there is no rate limit.
+    pub fn new(notify: impl Fn(WriterEvent) + Send + 'static) -> BackgroundWriter {
         let state = WriterState {
             queued: Mutex::new(None),
             lacks_thread: AtomicBool::new(false),
-            rate,
+            rate: AtomicU64::new(u64::MAX),
             shares_device: AtomicBool::new(false),
             notify: Mutex::new(Box::new(notify)),
             on_done: OnceLock::new(),
@@ -125,6 +98,7 @@ impl BackgroundWriter {
             is_kept: false,
             state: Arc::new(state),
             done: None,
+            checkpoint_time: None,
         }
     }
 
@@ -147,15 +121,17 @@ impl BackgroundWriter {
         self.state.on_done.get_or_init(|| Box::new(wake));
     }
 
-    /// While this is set and the rate is the normal one, the thread pauses for as long as each chunk took.
-    pub fn share_device(&self, is_shared: bool) {
-        self.state.shares_device.store(is_shared, Ordering::Relaxed);
+    /// Sets the bytes per second, also for the write in progress. While the device is shared and the rate is the normal
+    /// one, the thread pauses for as long as each chunk took.
+    pub fn set_pace(&self, rate: u64, shares_device: bool) {
+        self.state.rate.store(rate, Ordering::Relaxed);
+        self.state.shares_device.store(shares_device, Ordering::Relaxed);
     }
 
-    /// The last argument of [`BackgroundWriter::share_device`].
+    /// The last arguments of [`BackgroundWriter::set_pace`].
     #[cfg(feature = "testing")]
-    pub fn shares_device(&self) -> bool {
-        self.state.shares_device.load(Ordering::Relaxed)
+    pub fn pace(&self) -> (u64, bool) {
+        (self.state.rate.load(Ordering::Relaxed), self.state.shares_device.load(Ordering::Relaxed))
     }
 
     /// Starts a write that a maintenance step has returned.
@@ -183,14 +159,25 @@ impl BackgroundWriter {
             return None;
         }
         self.done = None;
-        Some(received.expect(PANICKED))
+        Some(self.receive(received.expect(PANICKED)))
     }
 
     /// Removes the rate limit and waits for the result of the write in progress, if there is one.
     pub fn wait(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
         self.state.rate.store(u64::MAX, Ordering::Relaxed);
         self.state.run_if_no_thread();
-        self.done.take().map(|done| done.recv().expect(PANICKED))
+        let done = self.done.take()?.recv().expect(PANICKED);
+        Some(self.receive(done))
+    }
+
+    /// If the last result was of a checkpoint, how long that took with its pauses. It is returned once.
+    pub fn take_checkpoint_time(&mut self) -> Option<Duration> {
+        self.checkpoint_time.take()
+    }
+
+    fn receive(&mut self, (written, checkpoint_time): Done) -> Written {
+        self.checkpoint_time = checkpoint_time;
+        written
     }
 }
 
@@ -248,6 +235,8 @@ fn write(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
     use crate::tests::memory_file;
     use crate::{Options, Store};
@@ -282,13 +271,5 @@ mod tests {
         assert_eq!(pauses(CHECKPOINT_RATE, true)[..2], [10, 9]);
         assert_eq!(pauses(CHECKPOINT_RATE, false).first(), None);
         assert_eq!(pauses(CHECKPOINT_RATE + 1, true).first(), None);
-    }
-
-    #[test]
-    fn an_unused_thread_is_not_prepared() {
-        let (prepared, calls) = channel();
-        let prepare = move || prepared.send(()).unwrap();
-        drop(BackgroundWriter::start("writer", Arc::default(), prepare, |_| ()).unwrap());
-        assert_eq!(calls.try_recv(), Err(TryRecvError::Disconnected));
     }
 }

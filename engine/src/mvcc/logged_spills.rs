@@ -38,8 +38,9 @@ impl Write<'_> {
     }
 
     /// Moves all changes from memory to the file. No background write may be in progress. `pace` and the errors are as
-    /// in [`Checkpoint::run`](super::Checkpoint::run), and the reserve of the file counts as used.
-    pub(crate) fn spill(&mut self, pace: &mut dyn FnMut(u64)) -> Result<(), Error> {
+    /// in [`Checkpoint::run`](super::Checkpoint::run), and the reserve of the file counts as used. After any spill, the
+    /// owner calls [`Store::discard_incomplete_changes`] when it has published.
+    pub fn spill(&mut self, pace: &mut dyn FnMut(u64)) -> Result<(), Error> {
         let store = &mut *self.store;
         assert!(store.exclusive.is_none(), "an exclusive write has its own spills");
         if !store.has_spills {

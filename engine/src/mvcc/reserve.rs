@@ -18,8 +18,8 @@ impl Store {
         self.tree.restore_reserve()
     }
 
-    /// While the file cannot grow: the bytes that writes may add without using the reserve. Only a store with a
-    /// [`Maintainer`](crate::Maintainer) has one.
+    /// While the file cannot grow: the bytes that writes may add without using the reserve. Only a store with
+    /// [maintenance](crate::Schedules) has one.
     pub fn room_on_full_disk(&self) -> Option<u64> {
         self.tree.room_on_full_disk()
     }

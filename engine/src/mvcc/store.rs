@@ -322,7 +322,7 @@ impl Store {
         self.tree.expire_views(max_bytes);
     }
 
-    /// Makes the reads of all views verify each page again before they use it. [`Maintainer`](crate::Maintainer) calls
+    /// Makes the reads of all views verify each page again before they use it. [Maintenance](crate::Schedules) calls
     /// this periodically.
     pub fn expire_verifications(&self) {
         self.tree.expire_verifications();

@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::memory_file;
 use crate::{
-    Applied, BackgroundWrite, CheckpointPolicy, Compression, Error, KeyRange, Maintainer, Options,
+    Applied, BackgroundWrite, CheckpointPolicy, Compression, Error, KeyRange, Options, Schedules,
     SortedLeaseKeys, Store, View, Write,
 };
 
@@ -153,7 +153,7 @@ impl Script {
         };
         let before = self.model.clone();
         let reader = self.store.reader();
-        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, Instant::now());
+        let mut schedules = Schedules::new(CheckpointPolicy::default(), Instant::now());
         let mut write = self.store.begin();
         for _ in 0..self.rng.random_range(1..400) {
             change(&mut self.rng, &mut write, &mut self.model).unwrap();
@@ -161,7 +161,8 @@ impl Script {
                 let written = background.take().map(|background| background.run(&mut |_| ()));
                 let is_full = self.rng.random_bool(0.2);
                 self.disk.configure(|disk| disk.full = is_full);
-                unless_full(maintainer.spill(&mut write, written, Instant::now(), &mut |_| ()));
+                let finished = schedules.finish_within(&mut write, written, Instant::now());
+                unless_full(finished.and_then(|_| write.spill(&mut |_| ())));
                 self.disk.configure(|disk| disk.full = false);
             }
         }
@@ -174,7 +175,7 @@ impl Script {
         self.store.discard_incomplete_changes();
         drop(self.store.take_changes());
         let written = background.map(|background| background.run(&mut |_| ()));
-        maintainer.finish(&mut self.store, written, Instant::now()).unwrap();
+        schedules.finish(&mut self.store, written, Instant::now()).unwrap();
         self.hold(old, &before);
         assert_equal(&reader.view(), &self.model);
     }

@@ -4,9 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use engine::{
-    CheckpointPolicy, Maintainer, MaintenanceInput, MemoryPressure, Options, OsFile, Store, SystemBucket,
-};
+use engine::{CheckpointPolicy, MemoryPressure, Options, OsFile, Schedules, Store, SystemBucket};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Set for the child process: its additional address space, and the file.
@@ -39,7 +37,7 @@ fn child() {
     assert_eq!(store.reader().view().system_range(SystemBucket::Members).unwrap().len(), 20_000);
 }
 
-/// Writes until the maintainer reports full memory, while no background write ever ends.
+/// Writes until the schedules reports full memory, while no background write ever ends.
 #[test]
 fn overloaded_child() {
     let Ok(what) = std::env::var(CHILD) else { return };
@@ -51,16 +49,16 @@ fn overloaded_child() {
         Store::open(Arc::new(OsFile::open(Path::new(path)).unwrap()), Options::default()).unwrap();
     let policy = CheckpointPolicy { dirty_bytes: 256 << 20, ..Default::default() };
     let now = std::time::Instant::now();
-    let mut maintainer = Maintainer::new(policy, None, now);
+    let mut schedules = Schedules::new(policy, now);
     let mut writes = Vec::new();
     loop {
         let mut write = store.begin();
         write.put(b"key", &vec![1; 1 << 20], 0).unwrap();
         write.finish().unwrap();
         store.publish();
-        let output = maintainer.step(&mut store, MaintenanceInput::default(), &mut || now).unwrap();
-        writes.extend(output.write);
-        if output.memory == MemoryPressure::Overfull {
+        schedules.run_slices(&mut store, now, false, &mut || now).unwrap();
+        writes.extend(schedules.begin_write(&mut store, now, false).unwrap());
+        if schedules.pressure() == MemoryPressure::Overfull {
             return assert!(store.memory_bytes() <= limit / 8 / 2 + (2 << 20), "{}", store.memory_bytes());
         }
     }

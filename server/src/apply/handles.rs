@@ -1,6 +1,5 @@
 //! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +12,14 @@ use state::cluster::{ClusterOptions, Members};
 use state::compaction::AutoCompactionResult;
 use state::kv::{CompactionHashes, Quota, StoreSizes};
 use state::lease::{Clock, Lessor};
-use state::maintenance::{self, Events, MemoryPressure};
+use state::maintenance::MemoryPressure;
 
 use super::TaskNotifier;
 use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
 use crate::kv::request_log::header_revision;
-use crate::maintenance::{DefragmentRequests, Maintainer};
+use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;
 use crate::witness_handle::WitnessHandle;
 
@@ -122,14 +121,5 @@ impl Handles {
             clock,
             fail_stop,
         }
-    }
-
-    /// Starts the writer and background threads.
-    pub(crate) fn start_maintainer(
-        &self,
-        options: maintenance::Options,
-        events: Events,
-    ) -> io::Result<Maintainer> {
-        Maintainer::spawn(options, &self.clock, &self.metrics, &self.memory, &self.defragments, events)
     }
 }

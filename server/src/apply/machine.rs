@@ -20,6 +20,7 @@ use state::apply::{
 };
 use state::cluster;
 use state::kv::Failure;
+use state::maintenance::Maintainer;
 
 use super::concurrent_work::ApplyWork;
 use super::finisher::{Batch, Finisher, Response};
@@ -29,7 +30,7 @@ use super::log_writes::LogWrites;
 use super::prefetch::Prefetcher;
 use super::stopwatch::Stopwatch;
 use super::{ChangeSink, Handles, InternalProposal, Ticket, Waiter};
-use crate::maintenance::{DefragmentCalls, Maintainer};
+use crate::maintenance::DefragmentCalls;
 
 /// A member's replicated state machine.
 pub struct Applier {
@@ -67,7 +68,7 @@ impl Applier {
             alarms: handles.alarms.clone(),
             hashes: Some(Arc::clone(&handles.hashes)),
             sizes: Arc::clone(&handles.sizes),
-            maintainer: maintainer.work,
+            maintainer,
             host: Arc::new(ServerHost(handles.clone())),
         };
         let machine = StateMachine::new(store, parts)?;
@@ -87,7 +88,10 @@ impl Applier {
             inspector,
             is_detached: Cell::new(false),
             is_in_batch: false,
-            defragment_calls: maintainer.defragment_calls,
+            defragment_calls: DefragmentCalls::new(
+                Arc::clone(&handles.defragments),
+                Arc::clone(&handles.metrics),
+            ),
             compacting: Vec::new(),
             failed: Cell::new(false),
             handles: handles.clone(),
@@ -113,7 +117,7 @@ impl Applier {
     }
 
     #[cfg(test)]
-    pub(crate) fn maintainer_mut(&mut self) -> &mut state::maintenance::Maintainer {
+    pub(crate) fn maintainer_mut(&mut self) -> &mut Maintainer {
         self.machine.maintainer_mut()
     }
 
@@ -128,7 +132,7 @@ impl Applier {
     }
 
     /// Writes a last checkpoint. Call it after the driver has stopped without an error.
-    pub(crate) fn checkpoint_before_stop(&mut self) -> Result<(), state::maintenance::Error> {
+    pub(crate) fn checkpoint_before_stop(&mut self) -> Result<(), engine::Error> {
         if self.failed.get() { Ok(()) } else { self.machine.checkpoint_before_stop() }
     }
 

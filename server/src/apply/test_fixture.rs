@@ -89,7 +89,7 @@ impl Fixture {
         checkpoints: CheckpointPolicy,
         sink: impl FnOnce(&Store, Events) -> Box<dyn ChangeSink>,
     ) -> Fixture {
-        state::maintenance::priority::IS_FIXED.store(true, std::sync::atomic::Ordering::Relaxed);
+        state::maintenance::HAS_FIXED_PRIORITIES.store(true, std::sync::atomic::Ordering::Relaxed);
         let store = Store::open(file, engine::Options::default()).unwrap();
         let now = Arc::new(Mutex::new(Instant::now()));
         let time = now.clone();
@@ -115,7 +115,7 @@ impl Fixture {
             Handles::new(store.reader(), dependencies, loops.completions(), membership.election, membership);
         let long_view = Duration::from_secs(10);
         let options = maintenance::Options { checkpoints, auto_defragment: false, scrub: None, long_view };
-        let maintainer = handles.start_maintainer(options, Arc::new(|_| {})).unwrap();
+        let maintainer = handles.start_maintainer(options).unwrap();
         let sink = sink(&store, events.clone());
         let mut machine = Applier::open(store, &handles, maintainer, sink).unwrap();
         let at = machine.last_applied();

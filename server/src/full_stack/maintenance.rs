@@ -10,8 +10,8 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
 use harness::fake_disk::{FailingFile, Hooked, Operation};
-use harness::test_support::wait_until;
-use state::maintenance::{CheckpointPolicy, Event, Events};
+use harness::test_support::{until, wait_until};
+use state::maintenance::CheckpointPolicy;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Code;
 use tonic::transport::Channel;
@@ -78,11 +78,15 @@ fn file_bytes(dir: &Path) -> u64 {
     std::fs::metadata(dir.join("db")).unwrap().len()
 }
 
-/// Collects maintenance events in order.
-fn event_channel() -> (Events, UnboundedReceiver<Event>) {
-    let (sender, received) = unbounded_channel();
-    // The test may have dropped the receiver.
-    (Arc::new(move |event| sender.send(event).unwrap_or_default()), received)
+/// Waits until a metric exceeds `value`.
+async fn exceeds(member: &Running, name: &str, value: f64) {
+    until(name, async || Ok(metric(member, name) > value)).await.unwrap();
+}
+
+/// Waits for the end of a scrub pass.
+async fn scrubbed(member: &Running) {
+    let name = "graven_scrub_last_completed_seconds";
+    exceeds(member, name, metric(member, name)).await;
 }
 
 /// A fail-stop that reports the reason instead of exiting.
@@ -94,23 +98,17 @@ fn recording_fail_stop() -> (crate::apply::FailStop, UnboundedReceiver<String>) 
 #[test]
 fn scrubbing_verifies_an_intact_store() {
     run(|dir| async move {
-        let (events, mut received) = event_channel();
-        let setup = Setup { scrub_interval: Some(Duration::from_secs(1)), events, ..Setup::default() };
+        let setup = Setup { scrub_interval: Some(Duration::from_secs(1)), ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         for at in 0..100 {
             kv.put(put(&format!("k{at}"), &value(at))).await.unwrap();
         }
         // The pass in progress at the last put, and the next one.
-        while received.try_recv().is_ok() {}
-        let mut passes = Vec::new();
-        while passes.len() < 2 {
-            if let Event::Verified { bytes } = received.recv().await.unwrap() {
-                passes.push(bytes);
-            }
-        }
-        assert!(passes[1] > 100 * VALUE_BYTES as u64, "{passes:?}");
-        assert!(metric(&member, "graven_scrub_bytes_total") >= passes[1] as f64);
+        let before = metric(&member, "graven_scrub_bytes_total");
+        scrubbed(&member).await;
+        scrubbed(&member).await;
+        assert!(metric(&member, "graven_scrub_bytes_total") - before > 100.0 * VALUE_BYTES as f64);
         assert!(metric(&member, "graven_scrub_last_completed_seconds") > 1e9);
         assert_eq!(metric(&member, "graven_scrub_damage_total"), 0.0);
         member.stop();
@@ -174,14 +172,12 @@ fn logged(dir: &Path, seed: usize) -> (PathBuf, u64) {
 /// Puts continue during and after the detection, and no acknowledged put is lost.
 fn recovers_from_log_corruption(puts: usize, corrupt: usize, tail: bool) {
     run(|dir| async move {
-        let (events, mut received) = event_channel();
         let interval = Duration::from_secs(1);
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
         let setup = Setup {
             checkpoints: idle(),
             scrub_interval: Some(interval),
             file: Some(file.clone()),
-            events,
             ..Setup::default()
         };
         let member = Running::start_with(dir.path(), setup);
@@ -215,10 +211,10 @@ fn recovers_from_log_corruption(puts: usize, corrupt: usize, tail: bool) {
             }
             (acknowledged, rejected)
         });
-        while received.recv().await.unwrap() != Event::LogRenewed {}
+        exceeds(&member, "graven_log_renewals_total", 0.0).await;
         // Writes are accepted again, and the next pass finds no corruption.
         kv.put(put("after", "1")).await.unwrap();
-        while !matches!(received.recv().await.unwrap(), Event::Verified { .. }) {}
+        scrubbed(&member).await;
         stop.store(true, Ordering::Relaxed);
         let (acknowledged, rejected) = writer.await.unwrap();
         assert!(acknowledged > 0 && rejected > 0);
@@ -248,17 +244,14 @@ fn corruption_in_the_active_segment_loses_nothing() {
 #[test]
 fn reports_a_long_lived_view() {
     run(|dir| async move {
-        let (events, mut received) = event_channel();
         let long_view = Duration::from_millis(20);
-        let member = Running::start_with(dir.path(), Setup { long_view, events, ..Setup::default() });
+        let member = Running::start_with(dir.path(), Setup { long_view, ..Setup::default() });
         let mut kv = KvClient::new(member.channel().await);
         kv.put(put("k", "1")).await.unwrap();
         let view = member.reader.view();
-        let revision = view.revision();
         // After this put the view is no longer the newest.
         kv.put(put("k", "2")).await.unwrap();
-        while received.recv().await.unwrap() != (Event::LongView { revision }) {}
-        assert!(metric(&member, "graven_long_views_total") >= 1.0);
+        exceeds(&member, "graven_long_views_total", 0.0).await;
         drop(view);
         member.stop();
     });
@@ -482,15 +475,13 @@ mod long {
     #[ignore = "long: run by .ci/run long"]
     fn auto_defragment_shrinks_the_file() {
         run(|dir| async move {
-            let (events, mut received) = event_channel();
-            let setup = Setup { checkpoints: eager(), auto_defragment: true, events, ..Setup::default() };
+            let setup = Setup { checkpoints: eager(), auto_defragment: true, ..Setup::default() };
             let member = Running::start_with(dir.path(), setup);
             let mut kv = KvClient::new(member.channel().await);
             leave_holes(&mut kv, dir.path()).await;
             // On a busy machine a first run may begin before the compaction has ended.
-            let is_small = || file_bytes(dir.path()) < 16 << 20;
-            while !(received.recv().await.unwrap() == Event::AutoDefragmented && is_small()) {}
-            assert!(metric(&member, "graven_auto_defragments_total") >= 1.0);
+            wait_until("the file is small", || file_bytes(dir.path()) < 16 << 20);
+            exceeds(&member, "graven_auto_defragments_total", 0.0).await;
             assert_eq!(
                 metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
                 0.0,

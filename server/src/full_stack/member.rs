@@ -16,7 +16,7 @@ use replication::{Apply as _, Bootstrap, Driver, Identity, InitialMember, LogOpe
 use state::cluster::{cluster_id, encode_member, member_id};
 use state::kv::{Quota, StoreSizes};
 use state::lease::Clock;
-use state::maintenance::{self, CheckpointPolicy, Events, LONG_VIEW_THRESHOLD, ScrubParts};
+use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -45,7 +45,6 @@ pub(crate) struct Setup {
     pub(crate) io: Arc<dyn wal::Io>,
     pub(crate) fail_stop: FailStop,
     pub(crate) long_view: Duration,
-    pub(crate) events: Events,
     pub(crate) clock: Clock,
     pub(crate) request_timeout: Duration,
     pub(crate) auth: Auth,
@@ -68,7 +67,6 @@ impl Default for Setup {
             io: Arc::new(wal::OsIo::new()),
             fail_stop: Arc::new(|error| panic!("storage failed: {error}")),
             long_view: LONG_VIEW_THRESHOLD,
-            events: Arc::new(|_| {}),
             clock: Arc::new(Instant::now),
             // The tests do not retry, and a sync on a busy disk may take seconds.
             request_timeout: test_support::TIMEOUT,
@@ -120,7 +118,7 @@ impl Running {
             panic!("valid flags")
         };
         let Config { clients, cluster: timers, membership, .. } = Config::from_flags(&flags).unwrap();
-        let Setup { io, clock, fail_stop, checkpoints, auto_defragment, long_view, events, .. } = setup;
+        let Setup { io, clock, fail_stop, checkpoints, auto_defragment, long_view, .. } = setup;
         let (sizes, metrics) = (Arc::<StoreSizes>::default(), Arc::new(Metrics::new(2, "3.7.1")));
         let log_watch = raft.wal.watch.clone();
         let scrub = setup.scrub_interval.map(|interval| ScrubParts {
@@ -139,7 +137,7 @@ impl Running {
         };
         let assembly = Assembly::new(reader.clone(), dependencies, 2, timers.election, membership, watch);
         let maintenance = maintenance::Options { checkpoints, auto_defragment, scrub, long_view };
-        let (mut machine, _) = assembly.applier(store, maintenance, events, None).unwrap();
+        let (mut machine, _) = assembly.applier(store, maintenance, None).unwrap();
         let log = LogOpener::begin(&raft, io, machine.last_applied()).unwrap().replay(&mut machine).unwrap();
         let driver = replication::start_with_cores(raft, log, machine, Box::new(NoPeers), cores).unwrap();
         let mut limits = RequestLimits::new(clients.max_request_bytes, clients.max_txn_ops, timers.election);

@@ -1,6 +1,6 @@
 //! Tracks Defragment calls from request to response.
 //!
-//! The engine (`engine::Maintainer`) does the work, in slices and checkpoints beside normal traffic. A call that arrives
+//! The [`Maintainer`] does the work, in slices and checkpoints beside normal traffic. A call that arrives
 //! during a run waits for that run. A call succeeds only when deleted data is erased from the database and the log.
 
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use engine::DefragmentFinished;
 use net::front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use net::front::loops::Completions;
-use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
+use state::maintenance::{ErasureFailure, Maintainer};
 
 use crate::kv::request_log::warn_if_slow_maintenance;
 use crate::metrics::Metrics;
@@ -71,12 +71,11 @@ pub(crate) struct DefragmentCalls {
     queued: Arc<DefragmentRequests>,
     waiting: Vec<(CallId, Instant)>,
     metrics: Arc<Metrics>,
-    events: Events,
 }
 
 impl DefragmentCalls {
-    pub(crate) fn new(queued: Arc<DefragmentRequests>, metrics: Arc<Metrics>, events: Events) -> Self {
-        DefragmentCalls { queued, waiting: Vec::new(), metrics, events }
+    pub(crate) fn new(queued: Arc<DefragmentRequests>, metrics: Arc<Metrics>) -> Self {
+        DefragmentCalls { queued, waiting: Vec::new(), metrics }
     }
 
     pub(crate) fn poll(&mut self, maintainer: &mut Maintainer) {
@@ -105,7 +104,6 @@ impl DefragmentCalls {
         let calls = std::mem::take(&mut self.waiting);
         if calls.is_empty() {
             self.metrics.auto_defragments_total.inc();
-            (self.events)(Event::AutoDefragmented);
         } else {
             self.metrics.disk_backend_defrag_duration_seconds.observe(run.took.as_secs_f64());
             self.metrics.disk_defrag_inflight.set(0);

@@ -1,12 +1,8 @@
-//! The server's side of maintenance (`state::maintenance`): its metrics, Defragment calls, and the detection of disk
-//! stalls.
+//! The server's side of maintenance (`state::maintenance`): Defragment calls, and the detection of disk stalls.
 
 mod defragment;
 mod disk_watchdog;
-mod maintainer;
-mod observer;
 
 pub(crate) use defragment::DefragmentCalls;
 pub use defragment::DefragmentRequests;
 pub use disk_watchdog::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
-pub use maintainer::Maintainer;

@@ -10,7 +10,7 @@ use api::etcdserverpb::ResponseHeader;
 use engine::{Reader, Store};
 use net::front::loops::{Loops, PreparedLoops};
 use state::cluster::ClusterOptions;
-use state::maintenance::{self, Events};
+use state::maintenance;
 
 use super::environment::Environment;
 use super::{RaftHandles, RequestLimits};
@@ -50,8 +50,7 @@ pub(crate) fn assemble<R>(
 ) -> Result<AssembledMember<R>> {
     let Options { loops, election, membership, limits, watch, maintenance, learner_limits_file } = options;
     let assembly = Assembly::new(store.reader(), dependencies, loops, election, membership, watch);
-    let (applier, database_writes) =
-        assembly.applier(store, maintenance, Arc::new(|_| {}), learner_limits_file)?;
+    let (applier, database_writes) = assembly.applier(store, maintenance, learner_limits_file)?;
     let (raft, raft_handles) = start_raft(applier, &assembly.handles)?;
     let (member, loops) = assembly.finish(raft_handles, limits, environment);
     Ok(AssembledMember { member: Arc::new(member), raft, loops, database_writes })
@@ -99,21 +98,18 @@ impl Assembly {
         &self,
         store: Store,
         maintenance: maintenance::Options,
-        events: Events,
         learner_limits_file: Option<PathBuf>,
     ) -> Result<(Applier, wal::SyncMonitor)> {
-        let maintainer = self
-            .handles
-            .start_maintainer(maintenance, events)
-            .context("cannot start the maintenance thread")?;
+        let maintainer =
+            self.handles.start_maintainer(maintenance).context("cannot start the maintenance thread")?;
         // Without entries to apply, each few MiB of background work would otherwise wait for a tick.
         let proposer = Arc::clone(&self.proposer);
-        maintainer.work.on_done(move || {
+        maintainer.on_done(move || {
             if let Some(proposer) = proposer.get() {
                 proposer.request_maintenance();
             }
         });
-        let database_writes = maintainer.writes();
+        let database_writes = maintainer.stats().writes.clone();
         let mut applier = Applier::open(store, &self.handles, maintainer, Box::new(Arc::clone(&self.hub)))?;
         if let Some(file) = learner_limits_file {
             applier.open_learner_limits(file.clone()).with_context(|| {

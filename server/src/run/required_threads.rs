@@ -21,7 +21,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keep the reserve until the member's parts have started, and the holds until it has stopped.
 pub(super) fn start(config: &Config, hosting: &Hosting) -> Result<(Reserve, Vec<Hold>)> {
-    state::maintenance::priority::enable();
+    state::maintenance::enable_low_priorities();
     let pools = [threads::io(), threads::jobs(), net::dial::lookups(), SnapshotSlots::pool()];
     let counts = [
         (Kind::Loop, 1),

@@ -152,7 +152,7 @@ impl Process {
         }
         let start_raft = |mut applier: Applier, handles: &Handles| {
             let maintainer = applier.maintainer_mut();
-            maintainer.inline.turn_on(settings.checkpoint_turns);
+            maintainer.run_inline(settings.checkpoint_turns);
             maintainer.full_bytes = settings.memory_bytes.unwrap_or(maintainer.full_bytes);
             let mut state =
                 Observed::new(applier, Arc::clone(&handles.authorizer), port.clone(), host.disk.clone());

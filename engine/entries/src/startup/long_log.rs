@@ -107,7 +107,10 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
 
     /// Applies and publishes the entries that the state lacks, and returns the number of their proposals and membership
     /// changes. The state is stored whenever its memory is full.
-    pub(super) fn apply_all(mut self, entries: impl Iterator<Item = Result<Entry, Error>>) -> Result<u64, Error> {
+    pub(super) fn apply_all(
+        mut self,
+        entries: impl Iterator<Item = Result<Entry, Error>>,
+    ) -> Result<u64, Error> {
         let mut changes = 0;
         for entry in entries {
             let entry = entry?;

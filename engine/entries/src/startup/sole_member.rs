@@ -37,7 +37,8 @@ impl Log {
         let last_term = self.term_at(last).unwrap_or(0);
         let term = self.hard_state.term.max(last_term) + 1;
         let is_committed = self.hard_state.commit >= last;
-        let replayed = Window::new(state, config, last, self.before).apply_all(self.entries.into_iter().map(Ok))?;
+        let replayed =
+            Window::new(state, config, last, self.before).apply_all(self.entries.into_iter().map(Ok))?;
         Ok(SoleLog { wal: self.wal, term, replayed: self.replayed + replayed, is_committed })
     }
 }
@@ -65,7 +66,8 @@ impl LogOpener {
         let range = LogRange { before, last: summary.last_index, commit };
         range.check_state(applied, |index| summary.term_at(index).expect("the index is within the log"))?;
 
-        let entries = summary.entries(&self.config.wal_dir, &self.io, applied.index).map(|entry| from_wal(entry?));
+        let entries =
+            summary.entries(&self.config.wal_dir, &self.io, applied.index).map(|entry| from_wal(entry?));
         Window::new(state, &self.config, range.last, before).apply_all(entries)
     }
 }

@@ -4,7 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use base::files;
-use state::maintenance;
 use state::storage::StorageError;
 
 use super::{Error, directory};
@@ -44,13 +43,6 @@ impl Paths {
 
     pub(super) fn of_wal(&self, error: wal::Error) -> Error {
         self.of_log(error.into())
-    }
-
-    pub(super) fn of_maintenance(&self, error: maintenance::Error) -> Error {
-        match error {
-            maintenance::Error::Engine(error) => self.of_engine(error),
-            maintenance::Error::Log(error) => self.of_wal(error),
-        }
     }
 
     pub(super) fn of_storage(&self, error: StorageError) -> Error {

@@ -6,7 +6,7 @@
 //! A refresh reads the log first, and looks for a newer checkpoint afterward. If there is none, it applies the new
 //! entries. Otherwise it starts again from that checkpoint. The order matters: a large transaction is not in the log, but
 //! its checkpoint is stored before any later entry is appended. The writer bounds the memory that the entries after a
-//! checkpoint take here (`maintenance/replay_size.rs`).
+//! checkpoint take here (`Maintainer::limit_replay`).
 //!
 //! Each start has a state machine of its own, and the member's readers get only its last view. So they never see a
 //! revision again that they have passed.

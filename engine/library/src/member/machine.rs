@@ -20,7 +20,7 @@ use state::status::Status;
 
 use super::failures::io_error;
 use super::member_state::MemberState;
-use super::progress::{LastStep, Progress};
+use super::progress::Progress;
 use super::request::rejection;
 use super::{Error, Response, Settings, directory};
 
@@ -47,8 +47,7 @@ impl Machine {
     ) -> Result<(Machine, Worker), Error> {
         let paths = &shared.paths;
         let sizes = Arc::<StoreSizes>::default();
-        let last_step = Arc::<LastStep>::default();
-        let (maintainer, worker) = new_maintainer(&store, &sizes, &last_step, &shared, options);
+        let (maintainer, worker) = new_maintainer(&store, &sizes, &shared, options);
 
         let parts = apply::Parts {
             cluster_id: identity.cluster_id,
@@ -63,7 +62,7 @@ impl Machine {
             host: Arc::new(()),
         };
         let mut state = Box::new(StateMachine::new(store, parts).map_err(|error| paths.of_engine(error))?);
-        let progress = Progress::new(last_step, options, shared.status());
+        let progress = Progress::new(options, shared.status());
 
         let is_read_only = options.is_read_only;
         if is_read_only {
@@ -160,7 +159,7 @@ impl Machine {
     /// Runs one step of maintenance.
     pub(super) fn step(&mut self) -> Result<Maintenance, Error> {
         let stepped = self.progress.step(&mut self.state, &self.shared);
-        stepped.map_err(|error| self.shared.paths.of_maintenance(error))
+        stepped.map_err(|error| self.shared.paths.of_engine(error))
     }
 
     /// Returns whether there is more to do.
@@ -230,7 +229,6 @@ impl Machine {
 fn new_maintainer(
     store: &engine::Store,
     sizes: &Arc<StoreSizes>,
-    last_step: &Arc<LastStep>,
     shared: &MemberState,
     options: &Settings,
 ) -> (Maintainer, Worker) {
@@ -253,8 +251,7 @@ fn new_maintainer(
     };
     let timer = Arc::clone(&shared.timer);
     let wake = move || timer.set_now();
-    let (mut maintainer, worker) =
-        Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), wake);
+    let (mut maintainer, worker) = Maintainer::with_worker(maintenance, Arc::clone(&options.clock), wake);
 
     if let Some(bytes) = options.max_changed_bytes {
         maintainer.full_bytes = maintainer.full_bytes.min(bytes);

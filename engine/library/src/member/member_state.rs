@@ -296,7 +296,7 @@ impl MemberState {
         }
     }
 
-    /// Call it after each step: see [`engine::Maintainer::write_pause`].
+    /// Call it after each step: see `Maintainer::write_pause`.
     pub(super) fn set_write_pause(&self, pause: Option<Duration>) {
         let end = pause.map_or(0, |pause| (self.opened.elapsed() + pause).as_micros() as u64);
         if self.pause_end_micros.load(Ordering::Relaxed) != end {

@@ -82,7 +82,7 @@ fn checkpoint_all(machine: &mut Machine, paths: &Paths) -> Result<u64, Error> {
     let state = machine.state_mut();
     // Every applied entry was read from the log.
     state.maintainer_mut().log_durable(u64::MAX);
-    state.checkpoint_before_stop().map_err(|error| paths.of_maintenance(error))?;
+    state.checkpoint_before_stop().map_err(|error| paths.of_engine(error))?;
 
     // That call also succeeds on a full disk.
     let checkpointed = state.store().durable_applied();

@@ -1,14 +1,12 @@
 //! Runs maintenance, passes it the requests of waiting callers, and publishes how far it has got.
 
-use std::mem;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
+use engine::{TimedSlice, WriteOutcome};
 use entries::Maintenance;
 use state::apply::StateMachine;
-use state::maintenance;
+use state::maintenance::Report;
 
 use super::member_state::MemberState;
 use super::{MaintenanceStatus, Settings};
@@ -30,41 +28,8 @@ pub struct MaintenanceStep<'a> {
     pub changed_bytes: usize,
 }
 
-/// What the last step did.
-#[derive(Default)]
-struct Step {
-    finished_checkpoint: bool,
-    found_no_space: bool,
-    /// This may follow the other two.
-    began_checkpoint: bool,
-    slices: Vec<TimedSlice>,
-    removed_records: usize,
-}
-
-#[derive(Default)]
-pub(super) struct LastStep(Mutex<Step>);
-
-impl LastStep {
-    fn get(&self) -> MutexGuard<'_, Step> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl maintenance::Observer for LastStep {
-    fn stepped(&self, output: &MaintenanceOutput) {
-        *self.get() = Step {
-            finished_checkpoint: matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. })),
-            found_no_space: matches!(output.taken, Some(BackgroundWriteOutcome::NoSpace { .. })),
-            began_checkpoint: matches!(output.write, Some(BackgroundWrite::Checkpoint(_))),
-            slices: output.slices.clone(),
-            removed_records: output.compacted.map_or(0, |slice| slice.removed),
-        };
-    }
-}
-
 /// A request is served only by work that starts after it.
 pub(super) struct Progress {
-    last_step: Arc<LastStep>,
     observer: Option<Observer>,
     /// The changes in memory at which a checkpoint begins at once.
     urgent_bytes: usize,
@@ -76,9 +41,8 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(last_step: Arc<LastStep>, options: &Settings, status: MaintenanceStatus) -> Progress {
+    pub(super) fn new(options: &Settings, status: MaintenanceStatus) -> Progress {
         Progress {
-            last_step,
             observer: options.observer.clone(),
             urgent_bytes: options.max_changed_bytes.map_or(usize::MAX, |bytes| bytes / 2),
             status,
@@ -92,7 +56,7 @@ impl Progress {
         &mut self,
         state: &mut StateMachine,
         shared: &MemberState,
-    ) -> Result<Maintenance, maintenance::Error> {
+    ) -> Result<Maintenance, engine::Error> {
         let began = self.observer.is_some().then(Instant::now);
 
         // Requests that arrive after these loads are left to a later step.
@@ -112,22 +76,21 @@ impl Progress {
         }
         state.maintainer_mut().has_waiting_caller = shared.waiting_callers.load(Ordering::Relaxed) > 0;
 
-        let maintenance = state.run_maintenance(|store| {
+        let report = state.run_maintenance(|store| {
             let is_requested = requested_checkpoints > self.started_checkpoints;
             is_requested || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
         })?;
         state.populate_memory();
 
-        let step = mem::take(&mut *self.last_step.get());
-        self.count_checkpoints(&step, requested_checkpoints, state.store());
+        self.count_checkpoints(&report, requested_checkpoints, state.store());
         self.update_status(state);
         if let Some(observer) = &self.observer
             && let Some(began) = began
         {
             observer(&MaintenanceStep {
                 took: began.elapsed(),
-                slices: &step.slices,
-                removed_records: step.removed_records,
+                slices: &report.slices,
+                removed_records: report.compacted.map_or(0, |compacted| compacted.removed),
                 compression_threads: state.store().compression_threads(),
                 changed_bytes: self.status.changed_bytes,
             });
@@ -137,7 +100,7 @@ impl Progress {
         shared.set_memory(state);
         shared.set_write_pause(state.maintainer().write_pause());
         shared.set_status(self.status);
-        Ok(maintenance)
+        Ok(report.log)
     }
 
     fn update_status(&mut self, state: &StateMachine) {
@@ -160,18 +123,19 @@ impl Progress {
         }
     }
 
-    fn count_checkpoints(&mut self, step: &Step, requested: u64, store: &engine::Store) {
+    fn count_checkpoints(&mut self, report: &Report, requested: u64, store: &engine::Store) {
         let is_checkpointed = store.is_checkpointed();
         let status = &mut self.status;
-        if step.finished_checkpoint {
-            status.checkpoints += 1;
-            status.served_checkpoints = self.started_checkpoints;
-        }
-        if step.found_no_space {
+        match report.written {
+            Some(WriteOutcome::Checkpoint { .. }) => {
+                status.checkpoints += 1;
+                status.served_checkpoints = self.started_checkpoints;
+            }
             // The requests of the failed checkpoint need another one.
-            self.started_checkpoints = status.served_checkpoints;
+            Some(WriteOutcome::NoSpace { .. }) => self.started_checkpoints = status.served_checkpoints,
+            _ => {}
         }
-        if step.began_checkpoint || is_checkpointed {
+        if report.began_checkpoint || is_checkpointed {
             self.started_checkpoints = requested;
         }
         if is_checkpointed {

@@ -51,7 +51,8 @@ fn the_replay_of_a_large_deletion_spills() {
     let peak = Arc::new(AtomicUsize::new(0));
     let observed = Arc::clone(&peak);
     let options = small().retention(Retention::All).memory_bytes(8 * MIB).member_options(|member| {
-        member.observer = Some(Arc::new(move |step| _ = observed.fetch_max(step.changed_bytes, Ordering::SeqCst)));
+        member.observer =
+            Some(Arc::new(move |step| _ = observed.fetch_max(step.changed_bytes, Ordering::SeqCst)));
     });
     let store = options.open(&dir).unwrap();
     assert_eq!(store.member().recovery().entries, 1);

@@ -90,7 +90,7 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
-    use crate::{CheckpointPolicy, Maintainer, MaintenanceInput, Options, Store};
+    use crate::{CheckpointPolicy, Goal, Options, Schedules, Store};
 
     const FILE_PAGES: u64 = 2 * LARGE_FILE_BYTES / PAGE_BYTES as u64;
     const LEAVES: usize = 20_000;
@@ -140,13 +140,13 @@ mod tests {
         let file = std::sync::Arc::new(crate::tests::memory_file());
         let mut store = Store::open(file, Options::default()).unwrap();
         let now = std::time::Instant::now();
-        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
-        maintainer.defragment();
+        let mut schedules = Schedules::new(CheckpointPolicy::default(), now);
+        schedules.defragmenter.request(Goal::Erase);
         for expected in [Preference::ShortFile, Preference::FewWrites] {
-            maintainer.step(&mut store, MaintenanceInput::default(), &mut || now).unwrap();
+            schedules.run_slices(&mut store, now, false, &mut || now).unwrap();
             assert!(!store.tree.defragmentation.is_running());
             assert_eq!(store.tree.preference(), expected);
-            maintainer.stop_defragmenting(now);
+            schedules.defragmenter.stop(now);
         }
     }
 

@@ -73,8 +73,8 @@ impl Compression {
     }
 
     /// Compresses only once the store takes half of the memory, or has compressed values. In a smaller store,
-    /// compression saves no read from the device, and decompression makes reads twice as slow. It needs a
-    /// [`Maintainer`](crate::Maintainer).
+    /// compression saves no read from the device, and decompression makes reads twice as slow. It needs
+    /// [maintenance](crate::Schedules).
     #[must_use]
     pub fn only_in_large_store(self) -> Compression {
         Compression { waits_for_large_store: true, ..self }

@@ -14,7 +14,7 @@ use api::etcdserverpb::{CompactionResponse, PutRequest, ResponseHeader};
 use base::mutants::fault;
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, DeferredChanges, Store, View, WriteHints};
-use entries::{Leadership, Maintenance, MembershipChange, Position};
+use entries::{Leadership, MembershipChange, Position};
 use grpc::{Code, Status, framing};
 
 use super::alarm::AlarmApplier;
@@ -32,7 +32,7 @@ use crate::kv::{
     CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes,
 };
 use crate::lease::Lessor;
-use crate::maintenance::{self, Maintainer};
+use crate::maintenance::{Maintainer, Report};
 use crate::metrics::Executed;
 
 /// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
@@ -388,20 +388,20 @@ impl StateMachine {
         Ok((published, changes))
     }
 
-    /// One iteration of maintenance, between two batches. `wants_checkpoint` may request one before it is due.
+    /// One step of maintenance, between two batches. `wants_checkpoint` may request one before it is due.
     pub fn run_maintenance(
         &mut self,
         wants_checkpoint: impl FnOnce(&Store) -> bool,
-    ) -> Result<Maintenance, maintenance::Error> {
+    ) -> Result<Report, engine::Error> {
         self.sizes.set(&self.store);
         let wants_checkpoint = wants_checkpoint(&self.store);
         if self.store.is_checkpointed() {
             // The arena may still hold the allocation of a large response.
             self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
         }
-        let maintenance = self.maintainer.turn(&mut self.store, &self.sizes, wants_checkpoint);
+        let report = self.maintainer.step(&mut self.store, &self.sizes, wants_checkpoint);
         self.spills.begin_batch(&self.store, &self.maintainer);
-        maintenance
+        report
     }
 
     /// Runs a slice of compaction before the batch is published, and returns whether another may follow.
@@ -431,12 +431,12 @@ impl StateMachine {
     }
 
     /// Writes a last checkpoint. Call it after the last batch, unless apply has stopped with an error.
-    pub fn checkpoint_before_stop(&mut self) -> Result<(), maintenance::Error> {
+    pub fn checkpoint_before_stop(&mut self) -> Result<(), engine::Error> {
         self.maintainer.checkpoint_before_stop(&mut self.store)
     }
 
     /// Waits for the background write in progress, if there is one.
-    pub fn finish_background_write(&mut self) -> Result<(), maintenance::Error> {
+    pub fn finish_background_write(&mut self) -> Result<(), engine::Error> {
         self.maintainer.finish_write(&mut self.store)
     }
 
@@ -464,11 +464,6 @@ impl StateMachine {
     /// Gives free pages back to the file system after the last checkpoint.
     pub fn shrink_database(&mut self) -> Result<(), engine::Error> {
         self.store.shrink_file()
-    }
-
-    /// Ends the threads of maintenance and waits for them.
-    pub fn join(self) {
-        self.maintainer.join();
     }
 
     /// Returns a request without effect. etcd stores the keys of the v2 API apart from all other state, so the members

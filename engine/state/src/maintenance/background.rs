@@ -18,8 +18,7 @@ use base::threads::Kind;
 use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::priority;
-use super::scrub::{Corruption, Scrubber};
+use super::scrub::{ScrubError, Scrubber};
 use crate::kv::CompactionHashes;
 
 enum Job {
@@ -34,11 +33,7 @@ struct Submitted {
     yields: bool,
 }
 
-enum Done {
-    Hash(Result<(), engine::Error>),
-    Other(Result<Completion, engine::Error>),
-}
-
+type Done = Result<Completion, engine::Error>;
 type OnDone = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
 
 /// The jobs and the results of one [`Worker`].
@@ -70,11 +65,12 @@ pub(super) struct Background {
     pub(super) on_done: OnDone,
 }
 
-/// A finished job that the maintainer must handle.
+/// A finished job.
 pub(super) enum Completion {
+    Hashed,
     Read(ReadAhead),
     /// Scrubbing found corruption and stopped.
-    Corrupt(Corruption, Box<Scrubber>),
+    Corrupt(ScrubError, Box<Scrubber>),
 }
 
 /// After this time without a complete removal, further compactions get no hash.
@@ -94,6 +90,23 @@ pub fn urgent_cpu_time() -> Duration {
 
 fn thread_cpu_nanos() -> u64 {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default().as_nanos() as u64
+}
+
+/// Once set, no thread lowers its priority. Other tests in the same process would starve it.
+#[cfg(feature = "testing")]
+pub static HAS_FIXED_PRIORITIES: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+
+/// Call it before a background thread starts.
+pub fn enable_low_priorities() {
+    base::threads::lower_priorities_if(|| {
+        #[cfg(feature = "testing")]
+        if HAS_FIXED_PRIORITIES.load(Ordering::Relaxed) {
+            return false;
+        }
+        // Other systems would lower the whole process.
+        cfg!(all(target_os = "linux", not(feature = "portable")))
+            && base::files::OptionalCall::SetPriority.is_safe()
+    });
 }
 
 impl Queue {
@@ -151,7 +164,7 @@ impl Drop for Background {
 
 impl Background {
     pub(super) fn with_threads() -> io::Result<Background> {
-        priority::enable();
+        enable_low_priorities();
         let mut background = Background::default();
         for kind in [Kind::Background, Kind::Job] {
             background.queues.push(Queue::with_thread(kind, &background.on_done)?);
@@ -230,21 +243,16 @@ impl Background {
         self.is_hashing
     }
 
-    /// Collects finished jobs, up to the first that the caller must handle.
+    /// The next finished job. A hash is followed by the one that is queued.
     pub(super) fn collect(&mut self) -> Result<Option<Completion>, engine::Error> {
-        while let Some(done) = self.next_done() {
-            match done {
-                Done::Hash(hashed) => {
-                    hashed?;
-                    match self.next_hash.take() {
-                        Some(job) => self.submit(job),
-                        None => self.is_hashing = false,
-                    }
-                }
-                Done::Other(completion) => return completion.map(Some),
+        let completion = self.next_done().transpose()?;
+        if matches!(completion, Some(Completion::Hashed)) {
+            match self.next_hash.take() {
+                Some(job) => self.submit(job),
+                None => self.is_hashing = false,
             }
         }
-        Ok(None)
+        Ok(completion)
     }
 
     fn next_done(&self) -> Option<Done> {
@@ -304,9 +312,9 @@ impl Worker {
     fn run_job(&mut self, job: Job) -> Worked {
         let done = match job {
             Job::Hash { before, reader, revision, hashes } => {
-                Done::Hash(hashes.compute(before, &reader, revision))
+                hashes.compute(before, &reader, revision).map(|()| Completion::Hashed)
             }
-            Job::Read { ahead, reader } => Done::Other(self.read(ahead, &reader).map(Completion::Read)),
+            Job::Read { ahead, reader } => self.read(ahead, &reader).map(Completion::Read),
             Job::Scrub(scrubber) => {
                 self.scrubber = Some(scrubber);
                 return Worked::Progress;
@@ -335,7 +343,7 @@ impl Worker {
                 Worked::NoJob
             }
             // The maintainer gets the scrubber, so scrubbing stops until the corruption is handled.
-            Err(corruption) => self.report(Done::Other(Ok(Completion::Corrupt(corruption, scrubber)))),
+            Err(corruption) => self.report(Ok(Completion::Corrupt(corruption, scrubber))),
         }
     }
 

@@ -1,12 +1,11 @@
 //! The maintainer: its state, its threads, and the requests of its owner.
 //!
-//! One iteration is in `maintainer/step.rs`. The other files of that folder order checkpoints after the log, limit the
-//! memory of changes, and report to the observer and the log output.
+//! One step is in `maintainer/step.rs`. The other files of that folder order checkpoints after the log, limit the
+//! memory of changes, and make the report and the log output.
 
 mod checkpoints;
 mod limits;
-mod reports;
-mod spills;
+mod report;
 mod step;
 
 use std::io;
@@ -14,21 +13,22 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use checkpoints::HeldCheckpoint;
-use engine::{AutoDefragment, BackgroundWriter, CheckpointPolicy, DefragmentFinished, Reader, Store};
+use engine::{
+    BackgroundWriter, CheckpointPolicy, DefragmentFinished, Goal, Reader, Schedules, Store, WriteOutcome,
+    WriterEvent,
+};
+use limits::ReplaySize;
+pub use report::{Compacted, Report, ThreadStats};
+use step::Requests;
 
 use super::background::{Background, Worker};
 use super::erasure::{Erasure, ErasureFailure};
-use super::events::Event;
 use super::long_views::LongViews;
 use super::memory_pressure::MemoryPressure;
-use super::observer::Observer;
-use super::replay_size::ReplaySize;
-use super::requests::Requests;
 use super::scrub::{ScrubParts, Scrubber};
 use crate::kv::CompactionHashes;
 use crate::lease::Clock;
 use crate::memory::MemoryFollower;
-use crate::space::DatabaseSpace;
 
 /// What a [`Maintainer`] does, and when.
 pub struct Options {
@@ -44,17 +44,19 @@ pub struct Options {
 
 /// Runs checkpoints, compaction, defragmentation and scrubbing.
 pub struct Maintainer {
-    engine: engine::Maintainer,
+    schedules: Schedules,
     writer: BackgroundWriter,
     background: Background,
-    /// Requests an iteration.
+    /// Requests a step.
     wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
-    /// Started at the next iteration, because the log may not be open before the first.
+    /// Started at the next step, because the log may not be open before the first.
     scrubber: Option<Box<Scrubber>>,
     clock: Clock,
-    observer: Arc<dyn Observer>,
+    stats: Arc<ThreadStats>,
     memory: Arc<MemoryPressure>,
-    /// A defragmentation that has ended, until the host takes it.
+    /// The outcome of the last background write, until a step reports it.
+    written: Option<WriteOutcome>,
+    /// The same for a defragmentation of the database.
     defragmented: Option<DefragmentFinished>,
     erasure: Erasure,
     /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
@@ -84,22 +86,18 @@ pub struct Maintainer {
     replay_size: Option<ReplaySize>,
     /// The records that the pending compaction has removed so far.
     compacted_records: u64,
-    space: DatabaseSpace,
+    /// The last step found that the file cannot grow.
+    is_disk_full: bool,
     /// Replaces the threads in a simulation.
     #[cfg(feature = "testing")]
-    pub inline: super::inline::Inline,
+    inline: Option<step::Inline>,
 }
 
 impl Maintainer {
     /// Starts the writer and the two background threads.
-    pub fn spawn(
-        options: Options,
-        clock: Clock,
-        memory: Arc<MemoryPressure>,
-        observer: Arc<dyn Observer>,
-    ) -> io::Result<Maintainer> {
+    pub fn spawn(options: Options, clock: Clock, memory: Arc<MemoryPressure>) -> io::Result<Maintainer> {
         let background = Background::with_threads()?;
-        let mut maintainer = Maintainer::with_background(options, clock, memory, observer, background);
+        let mut maintainer = Maintainer::with_background(options, clock, memory, background);
         maintainer.writer.keep_thread()?;
         Ok(maintainer)
     }
@@ -109,11 +107,10 @@ impl Maintainer {
     pub fn with_worker(
         options: Options,
         clock: Clock,
-        observer: Arc<dyn Observer>,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> (Maintainer, Worker) {
         let (background, mut worker) = Background::without_thread();
-        let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background);
+        let maintainer = Maintainer::with_background(options, clock, Arc::default(), background);
         maintainer.writer.on_done(wake);
         worker.fallback_write = Some(maintainer.writer.fallback());
         (maintainer, worker)
@@ -123,19 +120,24 @@ impl Maintainer {
         options: Options,
         clock: Clock,
         memory: Arc<MemoryPressure>,
-        observer: Arc<dyn Observer>,
         background: Background,
     ) -> Maintainer {
         let Options { checkpoints, auto_defragment, scrub, long_view } = options;
         let now = clock();
+        let stats = Arc::<ThreadStats>::default();
         let scrubber =
-            scrub.map(|target| Box::new(Scrubber::new(target, Arc::clone(&clock), Arc::clone(&observer))));
-        let auto_defragment = auto_defragment.then(|| AutoDefragment::new(now));
-        let engine = engine::Maintainer::new(checkpoints, auto_defragment, now);
-        let writer_observer = Arc::clone(&observer);
-        let writer = BackgroundWriter::on_demand(engine.rate(), move |event| writer_observer.writer(event));
+            scrub.map(|target| Box::new(Scrubber::new(target, Arc::clone(&clock), Arc::clone(&stats))));
+        let mut schedules = Schedules::new(checkpoints, now);
+        if auto_defragment {
+            schedules.defragmenter.enable_automatic(now);
+        }
+        let writes = stats.writes.clone();
+        let writer = BackgroundWriter::new(move |event| match event {
+            WriterEvent::Waits(since) => writes.begin(since),
+            WriterEvent::Waited(latency) => writes.end(latency),
+        });
         Maintainer {
-            engine,
+            schedules,
             writer,
             background,
             wake: OnceLock::new(),
@@ -145,8 +147,9 @@ impl Maintainer {
             log_corruption: None,
             long_views: LongViews::new(long_view, now),
             clock,
-            observer,
+            stats,
             memory,
+            written: None,
             compacting_since: None,
             was_compaction_behind: false,
             is_compaction_awaited: false,
@@ -160,13 +163,13 @@ impl Maintainer {
             memory_follower: None,
             replay_size: None,
             compacted_records: 0,
-            space: DatabaseSpace::default(),
+            is_disk_full: false,
             #[cfg(feature = "testing")]
-            inline: Default::default(),
+            inline: None,
         }
     }
 
-    /// Has the threads call `wake` whenever they have a result for the next iteration. So does any thread that verifies
+    /// Has the threads call `wake` whenever they have a result for the next step. So does any thread that verifies
     /// a page while no timer runs for the expiry. Only the first call counts.
     pub fn on_done(&self, wake: impl Fn() + Clone + Send + Sync + 'static) {
         self.background.on_done.get_or_init(|| Box::new(wake.clone()));
@@ -174,20 +177,25 @@ impl Maintainer {
         self.writer.on_done(wake);
     }
 
+    /// What the threads do between the steps.
+    pub fn stats(&self) -> &Arc<ThreadStats> {
+        &self.stats
+    }
+
     /// Requests a defragmentation, which also erases deleted data. A request during a run is served by that run.
     pub fn defragment(&mut self) {
         self.erasure.request();
-        self.engine.defragment();
+        self.schedules.defragmenter.request(Goal::Erase);
     }
 
-    /// See [`engine::Maintainer::shrink`].
+    /// Requests a defragmentation that only gives space back, like an automatic one without its rate limit.
     pub fn shrink(&mut self) {
-        self.engine.shrink();
+        self.schedules.defragmenter.request(Goal::Shrink);
     }
 
     /// Whether a defragmentation is requested or running.
     pub fn is_defragmenting(&self) -> bool {
-        self.engine.is_defragmenting() || self.erasure.is_running()
+        self.schedules.defragmenter.is_running() || self.erasure.is_running()
     }
 
     /// Like [`Maintainer::is_defragmenting`], but one that only shrinks does not count.
@@ -198,13 +206,7 @@ impl Maintainer {
     /// Stops a defragmentation, and returns how long it ran.
     pub fn stop_defragmenting(&mut self) -> Option<Duration> {
         self.erasure.stop();
-        self.engine.stop_defragmenting((self.clock)())
-    }
-
-    /// The defragmentation that has ended since the last call, if any. A requested one ends when the log and the pages
-    /// of older views are erased too.
-    pub fn take_defragmented(&mut self) -> Option<DefragmentFinished> {
-        self.defragmented.take_if(|_| !self.erasure.is_running() && !self.engine.is_erasing())
+        self.schedules.defragmenter.stop((self.clock)())
     }
 
     /// See [`entries::Maintain::take_log_erasure_request`].
@@ -219,15 +221,10 @@ impl Maintainer {
 
     /// Why the last requested defragmentation has left deleted data, if it has.
     pub fn erasure_failure(&self) -> Option<ErasureFailure> {
-        if self.engine.is_erasure_incomplete() {
+        if self.schedules.defragmenter.was_incomplete {
             return Some(ErasureFailure::Database);
         }
         self.erasure.log_failure.clone().map(ErasureFailure::Log)
-    }
-
-    /// Ends the threads and waits for them. Dropping does not wait for the one that only reads.
-    pub fn join(mut self) {
-        self.join_on_drop();
     }
 
     /// Makes a drop wait for the threads that only read, for a caller that must outlive them.
@@ -238,8 +235,8 @@ impl Maintainer {
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
     pub fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
         #[cfg(feature = "testing")]
-        if self.inline.is_on() {
-            // The next iteration reports corruption.
+        if self.inline.is_some() {
+            // The next step reports corruption.
             let _ = hashes.compute(reader.view(), &reader, revision);
             return;
         }
@@ -257,16 +254,16 @@ impl Maintainer {
         self.background.is_hashing()
     }
 
-    /// See [`engine::Maintainer::time_to_next_step`]. A held checkpoint needs a write of the log at once.
+    /// See [`Schedules::time_to_next_step`]. A held checkpoint needs a write of the log at once.
     pub fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
         if self.holds_checkpoint() {
             Some(Duration::ZERO)
         } else {
-            [self.engine.time_to_next_step(max_backoff), self.full_speed_in].into_iter().flatten().min()
+            [self.schedules.time_to_next_step(max_backoff), self.full_speed_in].into_iter().flatten().min()
         }
     }
 
-    /// For how long no iteration is needed after the last one, unless entries are applied or a thread calls `wake`.
+    /// For how long no step is needed after the last one, unless entries are applied or a thread calls `wake`.
     pub fn maintenance_delay(&self) -> Duration {
         let is_busy = self.holds_checkpoint()
             || self.is_hashing()
@@ -276,63 +273,29 @@ impl Maintainer {
             || self.scrubber.is_some()
             || self.log_corruption.is_some()
             || self.long_views.has_views();
-        if is_busy { Duration::ZERO } else { self.engine.idle_time((self.clock)()) }
+        if is_busy { Duration::ZERO } else { self.schedules.idle_time((self.clock)()) }
     }
 
-    /// See [`engine::Maintainer::memory_read_ahead`].
+    /// See [`Schedules::begin_memory_read`].
     pub fn populate_memory(&mut self, store: &mut Store) {
-        if let Some(ahead) = self.engine.memory_read_ahead(store) {
+        if let Some(ahead) = self.schedules.begin_memory_read(store) {
             self.background.read_ahead(ahead, store.reader());
         }
     }
 
-    /// See [`engine::Maintainer::compact_while_waiting`].
+    /// See [`Schedules::compact_while_waiting`].
     pub fn compact_while_waiting(&mut self, store: &mut Store) -> Result<bool, engine::Error> {
-        Ok(!self.is_hashing() && self.engine.compact_while_waiting(store, &mut || (self.clock)())?)
+        Ok(!self.is_hashing() && self.schedules.compact_while_waiting(store, &mut || (self.clock)())?)
     }
 
-    /// The corrupt part of the log is no longer needed.
-    pub fn log_restarted(&mut self) {
-        if let Some(mut scrubber) = self.log_corruption.take() {
-            tracing::warn!(
-                "the state is stored and the log begun anew, nothing is lost; the disk should be looked at"
-            );
-            scrubber.restart();
-            self.scrubber = Some(scrubber);
-            self.observer.event(Event::LogRenewed);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kv::StoreSizes;
-    use crate::maintenance::LONG_VIEW_THRESHOLD;
-
-    #[test]
-    fn the_writer_shares_the_device_while_a_light_load_lasts() {
-        let file = engine::OsFile::new(harness::fake_disk::memory_file());
-        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
-        let options = Options {
-            checkpoints: CheckpointPolicy::default(),
-            auto_defragment: false,
-            scrub: None,
-            long_view: LONG_VIEW_THRESHOLD,
-        };
-        let start = Instant::now();
-        let (mut maintainer, _worker) =
-            Maintainer::with_worker(options, Arc::new(move || start), Arc::new(()), || ());
-        for (second, has_put) in [(0, false), (1, true), (2, false)] {
-            if has_put {
-                let mut write = store.begin();
-                write.put(b"key", b"value", 0).unwrap();
-                write.finish().unwrap();
-                store.publish();
-            }
-            maintainer.clock = Arc::new(move || start + Duration::from_secs(second));
-            maintainer.turn(&mut store, &StoreSizes::default(), false).unwrap();
-            assert_eq!(maintainer.writer.shares_device(), has_put, "second {second}");
-        }
+    /// The log has begun anew. Returns whether that has replaced a corrupt part.
+    pub fn log_restarted(&mut self) -> bool {
+        let Some(mut scrubber) = self.log_corruption.take() else { return false };
+        tracing::warn!(
+            "the state is stored and the log begun anew, nothing is lost; the disk should be looked at"
+        );
+        scrubber.restart();
+        self.scrubber = Some(scrubber);
+        true
     }
 }

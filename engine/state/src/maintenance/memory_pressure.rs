@@ -20,13 +20,8 @@ pub enum MemoryEffect {
 }
 
 impl MemoryPressure {
-    /// Returns whether the level changed.
-    pub fn set(&self, level: engine::MemoryPressure) -> bool {
-        self.set_with_cause(level, false)
-    }
-
-    /// Like [`MemoryPressure::set`], and records why writes are stopped, if they are.
-    pub fn set_with_cause(&self, level: engine::MemoryPressure, is_due_to_compaction: bool) -> bool {
+    /// Sets the level, and records why writes are stopped, if they are.
+    pub fn set(&self, level: engine::MemoryPressure, is_due_to_compaction: bool) {
         if level >= engine::MemoryPressure::Full {
             self.is_due_to_compaction.store(is_due_to_compaction, Ordering::Relaxed);
             let was_stopped = self.rejects(MemoryEffect::Grows);
@@ -34,8 +29,7 @@ impl MemoryPressure {
                 self.stops.fetch_add(1, Ordering::Relaxed);
             }
         }
-        let previous = self.level.swap(level as u8, Ordering::Relaxed);
-        previous != level as u8
+        self.level.store(level as u8, Ordering::Relaxed);
     }
 
     /// Whether writes were last stopped for a compaction, and not for a checkpoint.
@@ -73,7 +67,7 @@ mod tests {
             (engine::MemoryPressure::Overfull, true, true),
         ];
         for (load, takes, frees) in cases {
-            pressure.set(load);
+            pressure.set(load, false);
             assert_eq!(
                 (pressure.rejects(MemoryEffect::Grows), pressure.rejects(MemoryEffect::Frees)),
                 (takes, frees),

@@ -7,48 +7,35 @@
 //!    begins and ends checkpoints    <--                            scrubbing
 //! ```
 //!
-//! All decisions depend only on numbers and times, and are tested that way. The engine (`engine::Maintainer`) decides what
-//! an iteration does, and when a checkpoint or defragmentation is due. This module adds the threads and logging
-//! (`maintainer/step.rs` has one iteration), paces scrubbing (`scrub_rate.rs`), and detects long-lived views
-//! (`long_views.rs`).
+//! The owner of the store calls [`Maintainer::step`] between two batches (`maintainer/step.rs`), and gets a [`Report`].
+//! The server makes metrics of it, and the library wakes its callers. What is due, and when, is decided by
+//! [`engine::Schedules`] from numbers and times alone. This module has the threads, the limits and the log output.
 //!
-//! The owner of the store runs the iterations between two batches, and tells the maintainer how far the log is durable.
-//! A checkpoint is held back until the log has all its entries (`maintainer/checkpoints.rs`). An iteration then tells
-//! the owner which part of the log a finished checkpoint has made obsolete.
+//! The owner tells the maintainer how far the log is durable. A checkpoint is held back until the log has all its entries
+//! (`maintainer/checkpoints.rs`). A report then says which part of the log a finished checkpoint has made obsolete.
 //!
 //! A compaction or defragmentation slice touches only pages that the background thread has already read
 //! (`engine::ReadAhead`), because a read from the device would delay the next request. The exception is a compaction at
-//! full speed (`requests.rs`), which reads the leaves of a file that fits into the memory itself.
+//! full speed, which reads the leaves of a file that fits into the memory itself.
 //!
 //! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,
 //! and a slice is either part of the next checkpoint or lost entirely.
 
 mod background;
 mod erasure;
-mod error;
-mod events;
-#[cfg(feature = "testing")]
-mod inline;
 mod long_views;
 mod maintainer;
 mod memory_pressure;
-mod observer;
-pub mod priority;
-mod replay_size;
-mod requests;
 mod scrub;
-mod scrub_rate;
 #[cfg(test)]
 mod tests;
 
-pub use background::urgent_cpu_time;
-pub use background::{Worked, Worker};
+#[cfg(feature = "testing")]
+pub use background::HAS_FIXED_PRIORITIES;
+pub use background::{Worked, Worker, enable_low_priorities, urgent_cpu_time};
 pub use engine::CheckpointPolicy;
 pub use erasure::ErasureFailure;
-pub use error::Error;
-pub use events::{Event, Events};
 pub use long_views::LONG_VIEW_THRESHOLD;
-pub use maintainer::{Maintainer, Options};
+pub use maintainer::{Compacted, Maintainer, Options, Report, ThreadStats};
 pub use memory_pressure::{MemoryEffect, MemoryPressure};
-pub use observer::Observer;
 pub use scrub::ScrubParts;

@@ -17,14 +17,37 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use engine::{Pacer, Reader, ScrubCursor};
 
-use super::scrub_rate::{SLICE_BYTES, rate};
-use super::{Event, Observer};
+use super::ThreadStats;
 use crate::kv::StoreSizes;
 use crate::lease::Clock;
+
+/// The minimum rate in bytes a second, so that a small store finishes quickly.
+const MIN_RATE: u64 = 1 << 20;
+
+/// The minimum is lower if it would read more than this in one interval. At the default interval, an idle member then
+/// wakes up for about one slice a minute.
+const MIN_PASS_BYTES: u64 = 512 << 20;
+
+/// The maximum in bytes a second. A store that is too large for its interval takes longer.
+const MAX_RATE: u64 = 64 << 20;
+
+/// The bytes read in one slice.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// Bytes a second for a pass over `bytes` that starts every `interval`: fast enough to finish in time, and slow enough
+/// not to affect requests.
+fn rate(bytes: u64, interval: Duration) -> u64 {
+    // Leave a tenth of the time for interruptions.
+    let seconds = (interval.as_secs_f64() * 0.9).max(1.0);
+    let rate_for = |bytes: u64| (bytes as f64 / seconds) as u64;
+    let min_rate = rate_for(MIN_PASS_BYTES).min(MIN_RATE);
+    rate_for(bytes).clamp(min_rate, MAX_RATE)
+}
 
 /// What to scrub.
 pub struct ScrubParts {
@@ -38,30 +61,23 @@ pub struct ScrubParts {
     pub sizes: Arc<StoreSizes>,
 }
 
-#[derive(Debug)]
-pub(super) enum Corruption {
-    Engine(engine::Error),
-    Log(wal::Error),
-}
-
 /// The wait after a transient error.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Why a slice could not be read.
 #[derive(Debug)]
-enum ScrubError {
+pub(super) enum ScrubError {
     Engine(engine::Error),
     Log(wal::Error),
 }
 
 impl ScrubError {
-    /// Returns the corruption, or `Err` for a transient error.
-    fn classify(self) -> Result<Corruption, ScrubError> {
+    /// Any other error is transient.
+    fn is_corruption(&self) -> bool {
         match self {
-            ScrubError::Engine(engine::Error::Io { ref source, .. }) if !is_media_error(source) => Err(self),
-            ScrubError::Log(wal::Error::Io { ref source, .. }) if !is_media_error(source) => Err(self),
-            ScrubError::Engine(error) => Ok(Corruption::Engine(error)),
-            ScrubError::Log(error) => Ok(Corruption::Log(error)),
+            ScrubError::Engine(engine::Error::Io { source, .. })
+            | ScrubError::Log(wal::Error::Io { source, .. }) => is_media_error(source),
+            ScrubError::Engine(_) | ScrubError::Log(_) => true,
         }
     }
 }
@@ -88,7 +104,7 @@ fn is_media_error(error: &io::Error) -> bool {
 pub(super) struct Scrubber {
     target: ScrubParts,
     clock: Clock,
-    observer: Arc<dyn Observer>,
+    stats: Arc<ThreadStats>,
     pass: Option<Pass>,
     /// The time of the next slice.
     due: Instant,
@@ -110,9 +126,9 @@ enum Phase {
 }
 
 impl Scrubber {
-    pub(super) fn new(target: ScrubParts, clock: Clock, observer: Arc<dyn Observer>) -> Scrubber {
+    pub(super) fn new(target: ScrubParts, clock: Clock, stats: Arc<ThreadStats>) -> Scrubber {
         let due = clock();
-        Scrubber { target, clock, observer, pass: None, due }
+        Scrubber { target, clock, stats, pass: None, due }
     }
 
     /// Discards the current pass, after its corruption was handled.
@@ -126,14 +142,13 @@ impl Scrubber {
         self.due.saturating_duration_since((self.clock)())
     }
 
-    /// Verifies the next slice. After a transient error it succeeds, and the slice is repeated later.
-    pub(super) fn slice(&mut self) -> Result<(), Corruption> {
+    /// Verifies the next slice, and fails for corruption. After a transient error it succeeds, and the slice is repeated later.
+    pub(super) fn slice(&mut self) -> Result<(), ScrubError> {
         let Err(error) = self.read() else { return Ok(()) };
-        let transient = match error.classify() {
-            Ok(corruption) => return Err(corruption),
-            Err(transient) => transient,
-        };
-        tracing::warn!(error = %transient, retry_in = ?RETRY_DELAY, "could not read what is stored to verify it");
+        if error.is_corruption() {
+            return Err(error);
+        }
+        tracing::warn!(%error, retry_in = ?RETRY_DELAY, "could not read what is stored to verify it");
         self.due = (self.clock)() + RETRY_DELAY;
         Ok(())
     }
@@ -151,7 +166,7 @@ impl Scrubber {
         pass.pace.set_rate(rate(stored_bytes.max(pass.bytes), target.interval));
 
         let (bytes, is_done) = pass.read_slice(target)?;
-        self.observer.scrubbed(bytes);
+        self.stats.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
         pass.bytes += bytes;
 
         let now = (self.clock)();
@@ -159,7 +174,7 @@ impl Scrubber {
         if is_done {
             let took = now.saturating_duration_since(pass.started);
             tracing::info!(bytes = pass.bytes, ?took, "verified everything stored");
-            self.observer.event(Event::Verified { bytes: pass.bytes });
+            self.stats.scrubbed_at.store(base::text::since_epoch().as_secs(), Ordering::Relaxed);
             self.due = (pass.started + target.interval).max(self.due);
             self.pass = None;
         }
@@ -234,7 +249,7 @@ mod tests {
         };
         let now = Instant::now();
         let clock: Clock = Arc::new(move || now);
-        Scrubber::new(parts, clock, Arc::new(()))
+        Scrubber::new(parts, clock, Arc::default())
     }
 
     fn is_in_log(scrubber: &Scrubber) -> bool {
@@ -300,9 +315,26 @@ mod tests {
         *fault.lock().unwrap() = Some((4, EIO));
         let corruption = (0..10).find_map(|_| scrubber.slice().err());
         assert!(
-            matches!(corruption, Some(Corruption::Log(wal::Error::Io { operation: "read", .. }))),
+            matches!(corruption, Some(ScrubError::Log(wal::Error::Io { operation: "read", .. }))),
             "{corruption:?}"
         );
+    }
+
+    #[test]
+    fn a_pass_is_done_within_its_interval() {
+        let day = Duration::from_secs(24 * 3600);
+        for (bytes, interval, expected) in [
+            (0, day, MIN_PASS_BYTES * 10 / 9 / 86_400),
+            (50 << 30, day, (50 << 30) * 10 / 9 / 86_400),
+            (0, Duration::from_secs(60), MIN_RATE),
+            (1 << 40, day, (1u64 << 40) * 10 / 9 / 86_400),
+            (4 << 30, Duration::from_secs(600), (4u64 << 30) / 540),
+            (1 << 40, Duration::from_secs(60), MAX_RATE),
+            (1 << 20, Duration::from_nanos(1), MIN_RATE),
+        ] {
+            let found = rate(bytes, interval);
+            assert!(found.abs_diff(expected) <= 1, "{bytes} in {interval:?}: {found}");
+        }
     }
 
     #[test]

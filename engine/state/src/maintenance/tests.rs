@@ -8,12 +8,8 @@ use std::time::{Duration, Instant};
 use engine::{CheckpointPolicy, OsFile, Store};
 
 use crate::kv::StoreSizes;
-use crate::maintenance::{LONG_VIEW_THRESHOLD, Maintainer, Observer, Options};
+use crate::maintenance::{LONG_VIEW_THRESHOLD, Maintainer, Options};
 use crate::memory::MemoryFollower;
-
-struct Silent;
-
-impl Observer for Silent {}
 
 #[test]
 fn the_limits_follow_the_memory_at_most_once_a_second() {
@@ -33,7 +29,7 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
         long_view: LONG_VIEW_THRESHOLD,
     };
     let clock = Arc::new(move || start + Duration::from_millis(read_millis.load(SeqCst)));
-    let (mut maintainer, _worker) = Maintainer::with_worker(options, clock, Arc::new(Silent), || ());
+    let (mut maintainer, _worker) = Maintainer::with_worker(options, clock, || ());
     maintainer.follow_memory(MemoryFollower::new(move || read_memory.load(SeqCst)).with_checkpoints());
     for (at, bytes, limit, exceeds) in [
         (0, 8192 * MIB, 512 * MIB, false),
@@ -43,7 +39,7 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
     ] {
         millis.store(at, SeqCst);
         memory.store(bytes, SeqCst);
-        maintainer.turn(&mut store, &StoreSizes::default(), false).unwrap();
+        maintainer.step(&mut store, &StoreSizes::default(), false).unwrap();
         assert_eq!(
             (maintainer.full_bytes as u64, store.contents().exceeds_memory()),
             (limit, exceeds),
@@ -73,8 +69,7 @@ fn the_limit_for_changes_follows_an_index_that_fits() {
         scrub: None,
         long_view: LONG_VIEW_THRESHOLD,
     };
-    let (mut maintainer, _worker) =
-        Maintainer::with_worker(options, Arc::new(Instant::now), Arc::new(Silent), || ());
+    let (mut maintainer, _worker) = Maintainer::with_worker(options, Arc::new(Instant::now), || ());
     let mut limit_in = |memory_bytes: u64, store: &Store| {
         maintainer
             .follow_memory(MemoryFollower::new(move || memory_bytes).with_checkpoints().with_dirty_index());

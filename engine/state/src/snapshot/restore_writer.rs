@@ -3,9 +3,6 @@
 //! History is immutable, so a thread writes one batch while the next is built. The key index changes everywhere, and
 //! stays in memory up to a limit.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-
 use engine::{BackgroundWrite, BackgroundWriteDone, BackgroundWriter, Store};
 
 use crate::snapshot::Error;
@@ -35,9 +32,8 @@ pub struct RestoreWriter {
 impl RestoreWriter {
     /// For records in the order of their revisions.
     pub fn start() -> Result<RestoreWriter, Error> {
-        let unpaced = Arc::new(AtomicU64::new(u64::MAX));
         Ok(RestoreWriter {
-            writer: BackgroundWriter::on_demand(unpaced, |_| ()),
+            writer: BackgroundWriter::new(|_| ()),
             max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
             compresses: false,
             held_bytes: 0,

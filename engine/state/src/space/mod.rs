@@ -91,11 +91,9 @@
 //! 4. The client does so, and compacts. The changed pages go into the reserve, and a checkpoint frees the old ones.
 //! 5. The next attempt to grow finds enough free pages in the file. The state is `Available`, and puts are accepted.
 
-mod database;
 mod range_deletions;
 mod waiting_deletion;
 pub mod write_cost;
 
-pub(crate) use database::DatabaseSpace;
 pub use range_deletions::{DISK_TOO_FULL, Deletions};
 pub use waiting_deletion::{Decision, WaitingDeletion};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::mutants::ErasureFault;
-use engine::{KeyRange, Store, SystemBucket};
+use engine::{Goal, KeyRange, Store, SystemBucket};
 use harness::fake_disk::{Disk, Image, Sampling, crash_points};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -172,7 +172,7 @@ impl Subject {
     fn request(&mut self) {
         self.store.compact(self.store.revision()).unwrap();
         self.store.publish();
-        self.driver.maintainer.defragment();
+        self.driver.schedules.defragmenter.request(Goal::Erase);
     }
 
     /// Runs steps while `goes_on`, which may change the store between them.
@@ -187,14 +187,14 @@ impl Subject {
     }
 
     fn is_defragmenting(&mut self) -> bool {
-        self.driver.maintainer.is_defragmenting()
+        self.driver.schedules.defragmenter.is_running()
     }
 
     fn check(&self, model: &Model) -> Result<(), String> {
         assert!(contents_of(&self.store) == *model);
         assert_eq!(self.store.contents().audit().unwrap(), [""; 0]);
         assert_eq!(engine::check(&self.disk.database()).unwrap().findings, []);
-        assert!(!self.driver.maintainer.is_erasure_incomplete());
+        assert!(!self.driver.schedules.defragmenter.was_incomplete);
         find_mark(&self.disk.durable_image().files[0])
     }
 }
@@ -273,11 +273,11 @@ fn the_pages_of_a_view_are_erased_after_it_is_dropped() {
     let hash = view.hash_all().unwrap();
     subject.request();
     subject.run_while(Subject::is_defragmenting);
-    assert!(subject.driver.maintainer.is_erasing() && subject.check(&model).is_err());
+    assert!(subject.driver.schedules.is_erasing() && subject.check(&model).is_err());
     subject.store.expire_verifications();
     assert_eq!(view.hash_all().unwrap(), hash);
     drop(view);
-    subject.run_while(|subject| subject.driver.maintainer.is_erasing());
+    subject.run_while(|subject| subject.driver.schedules.is_erasing());
     subject.check(&model).unwrap();
 }
 
@@ -285,7 +285,7 @@ fn the_pages_of_a_view_are_erased_after_it_is_dropped() {
 fn a_request_during_a_run_erases_what_was_compacted_since_its_start() {
     let (mut subject, model) = Subject::with_marks(3);
     let generation = subject.store.open_info().generation;
-    subject.driver.maintainer.defragment();
+    subject.driver.schedules.defragmenter.request(Goal::Erase);
     subject.run_while(|subject| subject.store.open_info().generation < generation + 2);
     assert!(subject.is_defragmenting());
     subject.request();
@@ -315,13 +315,13 @@ fn a_file_that_cannot_grow_is_erased() {
 fn zeros_without_space_are_reported() {
     let (mut subject, model) = Subject::with_marks(5);
     subject.request();
-    subject.run_while(|subject| !subject.driver.maintainer.is_erasing());
+    subject.run_while(|subject| !subject.driver.schedules.is_erasing());
     subject.disk.configure(|behavior| {
         behavior.full = true;
         behavior.copy_on_write = true;
     });
     subject.run_while(Subject::is_defragmenting);
-    assert!(subject.driver.maintainer.is_erasure_incomplete() && contents_of(&subject.store) == model);
+    assert!(subject.driver.schedules.defragmenter.was_incomplete && contents_of(&subject.store) == model);
 }
 
 #[test]

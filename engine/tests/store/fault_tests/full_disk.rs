@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use engine::{
-    BackgroundWriteOutcome, CheckpointPolicy, Compression, Error, ExpiryCause, Maintainer, MaintenanceInput,
-    Options, READ_AHEAD_BYTES, Store,
+    BackgroundWrite, BackgroundWriteDone, CheckpointPolicy, Compression, Error, ExpiryCause, Goal, Options,
+    READ_AHEAD_BYTES, ReadAhead, Schedules, Slices, Store,
 };
 use harness::fake_disk::FailingFile;
 use rand::{Rng, SeedableRng};
@@ -14,39 +14,63 @@ use rand::{Rng, SeedableRng};
 const KEYS: usize = 16 << 10;
 
 pub(super) struct Driver {
-    pub(super) maintainer: Maintainer,
-    input: MaintenanceInput,
+    pub(super) schedules: Schedules,
+    written: Option<Result<BackgroundWriteDone, Error>>,
+    read: Option<ReadAhead>,
+    wants_checkpoint: bool,
     now: Instant,
 }
 
 impl Driver {
     pub(super) fn new() -> Driver {
-        let now = Instant::now();
-        let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
-        Driver { maintainer: Maintainer::new(policy, None, now), input: MaintenanceInput::default(), now }
+        Driver::with(CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() })
     }
 
-    /// Runs one step. Returns its background write, which has not run.
-    fn step(&mut self, store: &mut Store) -> Option<engine::BackgroundWrite> {
-        self.maintainer.step(store, std::mem::take(&mut self.input), &mut || self.now).unwrap().write
+    fn with(policy: CheckpointPolicy) -> Driver {
+        let now = Instant::now();
+        Driver {
+            schedules: Schedules::new(policy, now),
+            written: None,
+            read: None,
+            wants_checkpoint: false,
+            now,
+        }
+    }
+
+    /// Runs one step, and its read-ahead of at most `read_bytes`. Also returns its background write, which has not run.
+    fn step_reading(&mut self, store: &mut Store, read_bytes: usize) -> (Slices, Option<BackgroundWrite>) {
+        let Driver { schedules, now, .. } = self;
+        if let Some(ahead) = self.read.take() {
+            schedules.complete_read(store, ahead);
+        }
+        if let Some(written) = self.written.take() {
+            schedules.complete_write(store, written, *now).unwrap();
+        }
+        let slices = schedules.run_slices(store, *now, false, &mut || *now).unwrap();
+        let read = schedules.begin_read(store);
+        let write = schedules.begin_write(store, *now, std::mem::take(&mut self.wants_checkpoint)).unwrap();
+        self.read = read.map(|read| read.read(&store.reader().view(), read_bytes).unwrap());
+        (slices, write)
+    }
+
+    fn step(&mut self, store: &mut Store) -> Option<BackgroundWrite> {
+        self.step_reading(store, READ_AHEAD_BYTES).1
     }
 
     /// Runs one step, and its background work.
     pub(super) fn step_and_run(&mut self, store: &mut Store) {
         self.now += Duration::from_millis(10);
-        let output = self.maintainer.step(store, std::mem::take(&mut self.input), &mut || self.now).unwrap();
-        self.input.read = output.read.map(|read| read.read(&store.reader().view(), 64 << 10).unwrap());
-        self.input.written = output.write.map(|write| write.run(&mut |_| ()));
+        self.written = self.step_reading(store, 64 << 10).1.map(|write| write.run(&mut |_| ()));
     }
 
     /// Runs steps and their writes, until there is none left.
     pub(super) fn write_all(&mut self, store: &mut Store) {
         for _ in 0..1000 {
             self.now += Duration::from_millis(10);
-            self.input.wants_checkpoint = !store.is_rewriting_values();
-            self.input.written = self.step(store).map(|write| write.run(&mut |_| ()));
-            assert!(!matches!(self.input.written, Some(Err(_))), "a checkpoint does not fit");
-            if self.input.written.is_none() && store.is_checkpointed() {
+            self.wants_checkpoint = !store.is_rewriting_values();
+            self.written = self.step(store).map(|write| write.run(&mut |_| ()));
+            assert!(!matches!(self.written, Some(Err(_))), "a checkpoint does not fit");
+            if self.written.is_none() && store.is_checkpointed() {
                 return;
             }
         }
@@ -55,24 +79,21 @@ impl Driver {
 
     /// Simulates the slowest possible disk: compaction repacks as much as it may before each write completes. Returns
     /// how often a checkpoint ran out of space.
-    fn compact(&mut self, store: &mut Store) -> Result<u32, Error> {
-        let Driver { maintainer, input, now } = self;
+    fn compact(&mut self, store: &mut Store) -> u32 {
         let mut writing = None;
         let mut no_space = 0;
-        let deadline = *now + Duration::from_secs(3600);
-        while no_space < 20 && *now < deadline {
+        let deadline = self.now + Duration::from_secs(3600);
+        while no_space < 20 && self.now < deadline {
             if !store.compaction_pending() && store.is_checkpointed() {
-                return Ok(no_space);
+                return no_space;
             }
-            *now += Duration::from_millis(1);
-            let output = maintainer.step(store, std::mem::take(input), &mut || *now)?;
-            no_space += u32::from(matches!(output.taken, Some(BackgroundWriteOutcome::NoSpace { .. })));
-            writing = writing.or(output.write);
-            let read = output.read.map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES));
-            input.read = read.transpose()?;
-            if output.compacted.is_none() && input.read.is_none() {
-                input.written = writing.take().map(|writing| writing.run(&mut |_| ()));
-                *now += Duration::from_secs(u64::from(input.written.is_none()));
+            self.now += Duration::from_millis(1);
+            no_space += u32::from(matches!(self.written, Some(Err(_))));
+            let (slices, write) = self.step_reading(store, READ_AHEAD_BYTES);
+            writing = writing.or(write);
+            if slices.compacted.is_none() && self.read.is_none() {
+                self.written = writing.take().map(|writing| writing.run(&mut |_| ()));
+                self.now += Duration::from_secs(u64::from(self.written.is_none()));
             }
         }
         panic!(
@@ -94,10 +115,8 @@ fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
     let written = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
     store.end_checkpoint(written).unwrap();
     store.publish();
-    let now = Instant::now();
-    let maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
-    let mut driver = Driver { maintainer, input: MaintenanceInput::default(), now };
-    assert_eq!(driver.compact(&mut store).unwrap(), 0);
+    let mut driver = Driver::with(CheckpointPolicy::default());
+    assert_eq!(driver.compact(&mut store), 0);
 }
 
 /// The writer thread is busy, so no early write can grow the file, or report that it cannot.
@@ -107,15 +126,14 @@ fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
         let mut store = Store::open(file.clone(), Options::default()).unwrap();
-        let now = Instant::now();
-        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
+        let mut driver = Driver::with(CheckpointPolicy::default());
         let mut put_and_step = |store: &mut Store, bytes: usize| {
             let mut write = store.begin();
             write.put(b"key", &vec![1; bytes], 0).unwrap();
             write.finish().unwrap();
             store.publish();
-            let input = MaintenanceInput { wants_checkpoint: true, ..MaintenanceInput::default() };
-            maintainer.step(store, input, &mut || now).unwrap().write
+            driver.wants_checkpoint = true;
+            driver.step(store)
         };
         let checkpoint = put_and_step(&mut store, 1 << 20).unwrap();
         file.max_bytes.store(if is_full { 4 << 20 } else { u64::MAX }, Ordering::Relaxed);
@@ -175,7 +193,7 @@ fn maintenance_leaves_a_small_disk_to_a_backup() {
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
         let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20);
         let priority = has_priority.then(|| view.prioritize());
-        driver.maintainer.shrink();
+        driver.schedules.defragmenter.request(Goal::Shrink);
         for _ in 0..2000 {
             driver.step_and_run(&mut store);
             store.expire_views(u64::MAX);
@@ -184,7 +202,7 @@ fn maintenance_leaves_a_small_disk_to_a_backup() {
         assert!(store.compaction_pending() || !has_priority, "the copies wait");
 
         drop((view, priority));
-        assert_eq!(driver.compact(&mut store).unwrap(), 0);
+        assert_eq!(driver.compact(&mut store), 0);
     }
 }
 
@@ -204,7 +222,7 @@ fn a_backup_ends_before_writes_fill_the_disk() {
     let mut keys = 48..1000;
     while !view.is_expired() {
         put(&mut store, keys.next().unwrap(), 256 << 10);
-        driver.input.wants_checkpoint = true;
+        driver.wants_checkpoint = true;
         (0..100).for_each(|_| driver.step_and_run(&mut store));
         store.expire_views(u64::MAX);
         assert_eq!(store.room_on_full_disk(), None);
@@ -229,7 +247,7 @@ fn a_full_disk_is_noticed_while_the_writer_thread_is_busy() {
         put(&mut store, keys.next().expect("puts are accepted that the file cannot hold"), 256 << 10);
         assert!(driver.step(&mut store).is_none());
     }
-    driver.input.written = Some(job.run(&mut |_| ()));
+    driver.written = Some(job.run(&mut |_| ()));
     driver.write_all(&mut store);
 }
 
@@ -268,7 +286,7 @@ fn compression_leaves_the_reserve() {
     let (mut store, mut driver) = with_reserve(&dir, 0);
     store.set_compression(Some(Compression::except(["secret"])));
     while store.is_rewriting_values() {
-        driver.input.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));
+        driver.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));
         let backlog = store.checkpoint_backlog();
         assert!(backlog.dirty_bytes as u64 + (2 << 20) <= backlog.room_bytes, "{backlog:?}");
     }
@@ -296,9 +314,9 @@ fn values_that_were_written_plain_are_compressed_on_the_full_disk() {
         store.set_applied(engine::Applied { index, ..store.applied() });
         store.publish();
         driver.now += Duration::from_millis(100);
-        driver.input.wants_checkpoint = !was_full;
-        driver.input.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));
-        assert!(!matches!(driver.input.written, Some(Err(_))), "a checkpoint does not fit");
+        driver.wants_checkpoint = !was_full;
+        driver.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));
+        assert!(!matches!(driver.written, Some(Err(_))), "a checkpoint does not fit");
         was_full |= store.room_on_full_disk() == Some(0);
     }
     assert!(was_full && store.room_on_full_disk().is_none(), "{was_full} {:?}", store.sizes());
@@ -359,10 +377,10 @@ mod long {
                 write.finish().unwrap();
             }
             store.publish();
-            driver.compact(&mut store).unwrap();
+            driver.compact(&mut store);
             file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
             store.compact(store.revision()).unwrap();
-            let no_space = driver.compact(&mut store).unwrap();
+            let no_space = driver.compact(&mut store);
             assert_eq!(no_space, 0, "with {free_bytes} bytes left");
             let sizes = store.sizes();
             assert!(sizes.in_use_bytes < 24 << 20, "{sizes:?}");
@@ -382,7 +400,7 @@ mod long {
             (0..48).for_each(|key| put(&mut store, key, 256 << 10));
             store.compact(store.revision()).unwrap();
             store.publish();
-            driver.compact(&mut store).unwrap();
+            driver.compact(&mut store);
             store.publish();
             file.max_bytes.fetch_add(freed_later, Ordering::Relaxed);
             store.expire_views(u64::MAX);

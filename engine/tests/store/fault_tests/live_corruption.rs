@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use engine::{
-    CheckpointPolicy, Defragment, Error, KeyRange, Maintainer, MaintenanceInput, Store, SystemBucket,
-    VERIFICATION_LIFETIME, View,
+    CheckpointPolicy, Defragment, Error, KeyRange, Schedules, Store, SystemBucket, VERIFICATION_LIFETIME,
+    View,
 };
 use harness::fake_disk::{Disk, Image};
 use rand::{RngExt, SeedableRng};
@@ -117,10 +117,9 @@ impl Trial {
             }
             Use::ReadLater => {
                 let opened = Instant::now();
-                let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, opened);
-                let later = &mut || opened + VERIFICATION_LIFETIME;
-                let input = MaintenanceInput { holds_compaction: true, ..MaintenanceInput::default() };
-                maintainer.step(&mut self.runner.store, input, later)?;
+                let mut schedules = Schedules::new(CheckpointPolicy::default(), opened);
+                let later = opened + VERIFICATION_LIFETIME;
+                schedules.run_slices(&mut self.runner.store, later, true, &mut || later)?;
                 results.push(read(&view)?);
             }
         }
@@ -313,9 +312,8 @@ fn maintenance_fails_after_a_reader_has_found_corruption() {
     let image = sample(SAMPLES[1], 1);
     let mut trial = Trial::new(&image, (Targets::of(&image).value_pages[0] * PAGE + 100, 1));
     let now = Instant::now();
-    let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
-    let mut step =
-        |trial: &mut Trial| maintainer.step(&mut trial.runner.store, Default::default(), &mut || now);
+    let mut schedules = Schedules::new(CheckpointPolicy::default(), now);
+    let mut step = |trial: &mut Trial| schedules.step_offline(&mut trial.runner.store, now);
     trial.flip();
     step(&mut trial).unwrap();
     let found = trial.view().hash_all().unwrap_err();

@@ -1,13 +1,58 @@
-//! Runs the state machine's maintenance between batches, and responds to the calls that wait for it.
+//! Runs the state machine's maintenance between batches, makes metrics of it, and responds to the calls that wait for it.
 
-use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use std::{io, mem};
 
 use net::front::grpc::Frame;
 use replication::{Maintain, Maintenance};
+use state::maintenance::{Compacted, Maintainer, Options, Report};
 
 use super::Applier;
 use crate::apply::Handles;
+use crate::member::advance_counter;
+use crate::metrics::Metrics;
+
+impl Handles {
+    /// Starts the writer and background threads, whose progress each scrape then reads.
+    pub(crate) fn start_maintainer(&self, options: Options) -> io::Result<Maintainer> {
+        let maintainer = Maintainer::spawn(options, Arc::clone(&self.clock), Arc::clone(&self.memory))?;
+        let (stats, clock) = (Arc::clone(maintainer.stats()), Arc::clone(&self.clock));
+        self.metrics.on_scrape(move |families| {
+            families
+                .database_stall_seconds
+                .set(stats.writes.in_flight(clock()).unwrap_or_default().as_secs_f64());
+            families.scrub_last_completed_seconds.set(stats.scrubbed_at.load(Relaxed).cast_signed());
+            advance_counter(&families.scrub_bytes_total, stats.scrubbed_bytes.load(Relaxed));
+            advance_counter(&families.scrub_damage_total, stats.corruptions.load(Relaxed));
+        });
+        Ok(maintainer)
+    }
+}
+
+fn record(report: &Report, metrics: &Metrics) {
+    if let Some(took) = report.checkpoint_time {
+        metrics.disk_backend_commit_duration_seconds.observe(took.as_secs_f64());
+    }
+    if report.log.short_of_space {
+        metrics.checkpoint_no_space_total.inc();
+    }
+    if let Some(Compacted { removed, took, total }) = report.compacted {
+        metrics.debugging_mvcc_db_compaction_keys_total.inc_by(removed as u64);
+        metrics.debugging_mvcc_db_compaction_pause_duration_milliseconds.observe(took.as_millis() as f64);
+        if let Some(total) = total {
+            metrics
+                .debugging_mvcc_db_compaction_total_duration_milliseconds
+                .observe(total.as_millis() as f64);
+            metrics.compaction_ended();
+        }
+    }
+    if let Some(bytes) = report.held_bytes {
+        metrics.held_by_views_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        metrics.long_views_total.inc_by(report.long_views);
+    }
+}
 
 impl Maintain for Applier {
     fn run_maintenance(&mut self) -> Maintenance {
@@ -15,15 +60,16 @@ impl Maintain for Applier {
             return Maintenance::default();
         }
         self.defragment_calls.poll(self.machine.maintainer_mut());
-        let Handles { quota, witness, .. } = &self.handles;
-        let maintenance = self.machine.run_maintenance(|store| {
+        let Handles { quota, witness, metrics, .. } = &self.handles;
+        let report = self.machine.run_maintenance(|store| {
             quota.wants_checkpoint(store.checkpoint_backlog()) || witness.wants_checkpoint()
         });
-        let Ok(maintenance) = maintenance.inspect_err(|error| self.fail(error)) else {
+        let Ok(report) = report.inspect_err(|error| self.fail(error)) else {
             return Maintenance::default();
         };
+        record(&report, metrics);
         witness.checkpoint_reached(self.machine.store().durable_applied().index);
-        if let Some(run) = self.machine.maintainer_mut().take_defragmented() {
+        if let Some(run) = report.defragmented {
             self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
         }
         if !self.compacting.is_empty() && !self.machine.is_compacting() {
@@ -32,7 +78,7 @@ impl Maintain for Applier {
                 self.handles.completions.complete(id, self.handles.budget.hand_over(id, Ok(frame)));
             }
         }
-        maintenance
+        report.log
     }
 
     fn maintenance_delay(&self) -> Duration {
@@ -61,7 +107,9 @@ impl Maintain for Applier {
     }
 
     fn log_restarted(&mut self) {
-        self.machine.maintainer_mut().log_restarted();
+        if self.machine.maintainer_mut().log_restarted() {
+            self.handles.metrics.log_renewals_total.inc();
+        }
     }
 
     fn take_log_erasure_request(&mut self) -> bool {

@@ -141,7 +141,7 @@ mod tests {
     fn a_limited_number_of_small_writes_is_accepted_each_time_the_memory_is_full() {
         let (bounds, memory) = (WriteBounds::default(), MemoryPressure::default());
         let accepted = |level, class| {
-            memory.set(level);
+            memory.set(level, false);
             (0..2000).filter(|_| bounds.admit(class, 0, &memory).is_ok()).count()
         };
         for _ in 0..2 {

@@ -5,7 +5,6 @@ use std::error::Error;
 use std::io;
 
 use rustix::io::Errno;
-use state::maintenance;
 use state::storage::StorageError;
 
 pub(super) fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
@@ -14,7 +13,6 @@ pub(super) fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
             || error.downcast_ref().is_some_and(of_engine)
             || error.downcast_ref().is_some_and(of_log)
             || error.downcast_ref().is_some_and(of_replication)
-            || error.downcast_ref().is_some_and(of_maintenance)
     })
 }
 
@@ -54,13 +52,6 @@ fn of_replication(error: &replication::Error) -> bool {
     }
 }
 
-fn of_maintenance(error: &maintenance::Error) -> bool {
-    match error {
-        maintenance::Error::Engine(error) => of_engine(error),
-        maintenance::Error::Log(error) => of_log(error),
-    }
-}
-
 /// A bad sector, a file system checksum error, or a truncated file.
 fn is_unreadable(operation: &str, error: &io::Error) -> bool {
     let is_bad = matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::NODATA));
@@ -79,9 +70,8 @@ mod tests {
             offset: 0,
             source: errno.into(),
         };
-        let cases: [(anyhow::Error, bool); 8] = [
+        let cases: [(anyhow::Error, bool); 7] = [
             (io("read", Errno::IO).into(), true),
-            (maintenance::Error::from(io("read", Errno::IO)).into(), true),
             (replication::Error::StateBehindLog { applied: 0, first: 9 }.into(), true),
             (io("read", Errno::NOMEM).into(), false),
             (engine::Error::Inconsistent { file: String::new(), reason: String::new() }.into(), false),

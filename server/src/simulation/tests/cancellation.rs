@@ -308,7 +308,7 @@ impl Trial<'_> {
             Place::Room => {
                 // Maintenance would set the true level again.
                 cluster.world.begin_fault(id, Kind::StuckApply, cluster.world.now + HOLD);
-                self.member.memory().set(Overfull);
+                self.member.memory().set(Overfull, false);
             }
             Place::Forwarding => {
                 cluster.partition(&[id]);
@@ -325,7 +325,7 @@ impl Trial<'_> {
         cluster.world.rpcs.keeps_batches_open = false;
         match self.case.place {
             Place::CatchUp => cluster.resume(self.leader),
-            Place::Room => _ = self.member.memory().set(Normal),
+            Place::Room => _ = self.member.memory().set(Normal, false),
             Place::Forwarding => {
                 cluster.heal();
                 cluster.run_until("a leader", |cluster| cluster.status(id).leader() != 0);
@@ -483,7 +483,7 @@ fn planted_faults_of_cancellation_are_found() {
 fn a_write_that_is_canceled_while_it_resumes_does_not_wait_on() {
     let cluster = &mut cluster(1);
     let member = Arc::clone(&cluster.world.process(1).member);
-    member.memory().set(Overfull);
+    member.memory().set(Overfull, false);
     let call = front::testing::call(1);
     let (sender, waited) = mpsc::channel();
     member.resume_on_loop(member.cancellation(call), move |member| {

@@ -33,8 +33,8 @@ impl Machine {
         let checkpoints = CheckpointPolicy::default();
         let options =
             Options { checkpoints, auto_defragment: false, scrub: None, long_view: LONG_VIEW_THRESHOLD };
-        let mut maintainer = Maintainer::spawn(options, Arc::clone(&clock), Arc::default(), Arc::new(()))?;
-        maintainer.inline.turn_on(0);
+        let mut maintainer = Maintainer::spawn(options, Arc::clone(&clock), Arc::default())?;
+        maintainer.run_inline(0);
         let parts = Parts {
             cluster_id: 1,
             member_id: 1,
@@ -97,7 +97,7 @@ impl Machine {
     fn maintain(&mut self) -> Result<()> {
         let mut idle = 0;
         for _ in 0..MAX_ITERATIONS {
-            let is_busy = self.state.run_maintenance(|_| false)?.again_soon
+            let is_busy = self.state.run_maintenance(|_| false)?.log.again_soon
                 || self.state.is_compacting()
                 || self.state.maintainer().is_defragmenting();
             self.state.publish_batch(|_| ())?;

@@ -24,7 +24,7 @@ impl Committer {
         if self.may_leave_entries_in_log() {
             // That write usually only grows the file. But it may be a checkpoint, or find the disk full.
             let finished = self.machine.state_mut().finish_background_write();
-            finished.map_err(|error| self.shared.paths.of_maintenance(error))?;
+            finished.map_err(|error| self.shared.paths.of_engine(error))?;
         }
         if !self.may_leave_entries_in_log() {
             self.checkpoint_now()?;

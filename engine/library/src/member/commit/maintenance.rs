@@ -126,6 +126,6 @@ impl Committer {
         self.log.append_and_sync(&self.shared, None)?;
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let written = self.machine.state_mut().checkpoint_before_stop();
-        written.map_err(|error| self.shared.paths.of_maintenance(error))
+        written.map_err(|error| self.shared.paths.of_engine(error))
     }
 }

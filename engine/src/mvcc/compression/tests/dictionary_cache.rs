@@ -85,7 +85,7 @@ fn a_cached_location_stays_valid_after_a_defragmentation() {
 
     fixture.put_all("pod/", |number| similar(2, number));
     fixture.store.compact(fixture.store.revision()).unwrap();
-    fixture.maintainer.defragment();
+    fixture.schedules.defragmenter.request(Goal::Erase);
     fixture.settle();
     assert!(!fixture.dictionaries().contains(&expected));
     assert_eq!(dictionary(view.contents(), id), Some(&expected[..]));

@@ -16,10 +16,7 @@ use super::*;
 use crate::mvcc::layout::record::split_at_value;
 use crate::mvcc::layout::varint;
 use crate::tests::memory_file;
-use crate::{
-    CheckpointPolicy, Error, File, KeyRange, Maintainer, MaintenanceInput, Options, READ_AHEAD_BYTES, Store,
-    schema,
-};
+use crate::{CheckpointPolicy, Error, File, Goal, KeyRange, Options, Schedules, Store, schema};
 
 const KEYS: u64 = 200;
 const VALUE_BYTES: usize = 3000;
@@ -46,7 +43,7 @@ fn settings() -> Option<Compression> {
 struct Fixture {
     file: Arc<dyn File>,
     store: Store,
-    maintainer: Maintainer,
+    schedules: Schedules,
     now: Instant,
 }
 
@@ -59,7 +56,7 @@ impl Fixture {
         let mut store = Store::open(Arc::clone(&file), Options::default()).unwrap();
         store.set_compression(settings);
         let now = Instant::now();
-        Fixture { file, store, maintainer: Maintainer::new(CheckpointPolicy::default(), None, now), now }
+        Fixture { file, store, schedules: Schedules::new(CheckpointPolicy::default(), now), now }
     }
 
     fn put_all(&mut self, prefix: &str, value: impl Fn(u64) -> Vec<u8>) {
@@ -73,19 +70,14 @@ impl Fixture {
 
     /// Runs maintenance until it has nothing left to do.
     fn settle(&mut self) {
-        let Fixture { store, maintainer, now, .. } = self;
-        let mut input = MaintenanceInput::default();
+        let Fixture { store, schedules, now, .. } = self;
         for _ in 0..10_000 {
             *now += Duration::from_secs(4);
-            let output = maintainer.step(store, input, &mut || *now).unwrap();
-            input = MaintenanceInput {
-                written: output.write.map(|write| write.run(&mut |_| ())),
-                read: output.read.map(|read| read.read(&store.reader().view(), READ_AHEAD_BYTES).unwrap()),
-                ..MaintenanceInput::default()
-            };
-            let is_busy =
-                maintainer.is_defragmenting() || store.is_rewriting_values() || store.compaction_pending();
-            if !is_busy && store.is_checkpointed() && input.written.is_none() && input.read.is_none() {
+            let has_written = schedules.step_offline(store, *now).unwrap().is_some();
+            let is_busy = schedules.defragmenter.is_running()
+                || store.is_rewriting_values()
+                || store.compaction_pending();
+            if !is_busy && store.is_checkpointed() && !has_written {
                 assert_eq!(store.contents().audit().unwrap(), [""; 0]);
                 return assert_eq!(crate::check(&*self.file).unwrap().findings, []);
             }
@@ -122,7 +114,7 @@ fn maintenance_and_exports_yield_to_requests() {
             fixture.store.compact(revision).unwrap();
             fixture.settle();
         }
-        fixture.maintainer.defragment();
+        fixture.schedules.defragmenter.request(Goal::Erase);
         fixture.settle();
         let view = fixture.store.reader().view();
         view.hash_kv(0).unwrap();
@@ -355,7 +347,7 @@ fn an_existing_store_is_compressed_and_defragmentation_follows_the_settings() {
     let reopen = |settings, defragments| {
         let mut fixture = Fixture::open(Arc::clone(&file), settings);
         if defragments {
-            fixture.maintainer.defragment();
+            fixture.schedules.defragmenter.request(Goal::Erase);
         }
         fixture.settle();
         assert_eq!(fixture.store.contents().hash_all().unwrap(), hash);
@@ -604,7 +596,7 @@ fn compress_beside_compactions() {
         fixture.put_all("pod/", |number| similar(kind, number));
         fixture.settle();
     }
-    // Once a maintainer has run, slices wait for its read-ahead.
+    // Once a schedules has run, slices wait for its read-ahead.
     let file = Arc::clone(&fixture.file);
     drop(fixture);
     let mut fixture = Fixture::open(file, settings());

@@ -68,8 +68,8 @@ fn at_most_one_hash_is_queued() {
     };
     assert_eq!((submitted(), submitted()), (Some(1), None));
     for (expected, hashing) in [(Some(100), true), (None, false)] {
-        report.send(Done::Hash(Ok(()))).unwrap();
-        assert!(background.collect().unwrap().is_none());
+        report.send(Ok(Completion::Hashed)).unwrap();
+        assert!(background.collect().unwrap().is_some());
         assert_eq!((submitted(), background.is_hashing()), (expected, hashing));
     }
 }
@@ -139,8 +139,8 @@ fn slow_hashes_do_not_delay_the_removal_forever() {
     for elapsed in [Duration::ZERO, MAX_REMOVAL_DELAY / 2, MAX_REMOVAL_DELAY] {
         compact(&mut background, true, elapsed);
     }
-    report.send(Done::Hash(Ok(()))).unwrap();
-    assert!(background.collect().unwrap().is_none() && !background.is_hashing());
+    report.send(Ok(Completion::Hashed)).unwrap();
+    assert!(background.collect().unwrap().is_some() && !background.is_hashing());
     compact(&mut background, false, 2 * MAX_REMOVAL_DELAY);
     assert!(background.is_hashing());
 }

@@ -1,10 +1,16 @@
-//! Keeps the database from getting ahead of the log, and writes the last checkpoint.
+//! Keeps the database from getting ahead of the log, and has the writes that the owner waits for: the last checkpoint,
+//! and the spills of a batch (`apply/spills.rs`).
+
+use std::time::Duration;
 
 use base::mutants::fault;
-use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, Store};
+use engine::{BackgroundWrite, Error, Store, Write, WriteOutcome};
 
 use super::Maintainer;
-use crate::maintenance::Error;
+use super::report::log_write;
+
+/// The time between two attempts to spill on a full disk.
+const SPILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A checkpoint that has begun, and that no thread writes yet.
 pub(super) struct HeldCheckpoint {
@@ -26,24 +32,26 @@ impl Maintainer {
 
     /// Waits for the background write in progress, if there is one.
     pub(crate) fn finish_write(&mut self, store: &mut Store) -> Result<(), Error> {
-        let written = self.writer.wait();
-        if let Some(outcome) = self.engine.finish(store, written, (self.clock)())? {
-            self.report_write(&outcome, store);
+        let written = self.wait_for_write();
+        if let Some(outcome) = self.schedules.finish(store, written, (self.clock)())? {
+            log_write(&outcome, store);
         }
         Ok(())
     }
 
-    /// Takes a new checkpoint out of `output`, and puts the held one there once the log has its entries.
+    /// Returns the write for the writer thread. A new checkpoint is held until the log has its entries.
     ///
     /// Entries may be applied before they are in this member's log: those that only a quorum of others has written, and
     /// the library's unsynced writes. A crash must not leave them in the database without the log.
-    pub(super) fn order_checkpoint_after_log(&mut self, output: &mut MaintenanceOutput, store: &Store) {
-        if let Some(write) = output.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_))) {
+    pub(super) fn order_after_log(
+        &mut self,
+        mut new: Option<BackgroundWrite>,
+        store: &Store,
+    ) -> Option<BackgroundWrite> {
+        if let Some(write) = new.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_))) {
             self.held_checkpoint = Some(HeldCheckpoint { applied_index: store.applied().index, write });
         }
-        if output.write.is_none() {
-            output.write = self.release_checkpoint();
-        }
+        new.or_else(|| self.release_checkpoint())
     }
 
     /// The held checkpoint, if the log has all its entries.
@@ -65,25 +73,46 @@ impl Maintainer {
 
         // Only one write runs at a time, so the one in progress is completed first.
         if let Some(checkpoint) = self.release_checkpoint() {
-            self.writer.begin(checkpoint);
+            self.begin_write(checkpoint);
         }
-        let written = self.writer.wait();
-        let mut outcome = self.engine.finish(store, written, (self.clock)())?;
+        let written = self.wait_for_write();
+        let mut outcome = self.schedules.finish(store, written, (self.clock)())?;
 
         // A checkpoint begins only from a published state. This one runs on the calling thread, without pauses.
         store.publish();
-        if let Some(checkpoint) = self.engine.begin_checkpoint(store, (self.clock)()) {
+        if let Some(checkpoint) = self.schedules.begin_checkpoint(store, (self.clock)()) {
             let written = checkpoint.run(&mut |_| ());
-            outcome = self.engine.finish(store, Some(written), (self.clock)())?;
+            outcome = self.schedules.finish(store, Some(written), (self.clock)())?;
         }
 
         match outcome {
-            Some(BackgroundWriteOutcome::NoSpace { error, .. }) => {
+            Some(WriteOutcome::NoSpace { error, .. }) => {
                 tracing::warn!(%error, "no space for a last checkpoint; the newest changes are only in the log");
             }
-            Some(outcome) => self.report_write(&outcome, store),
+            Some(outcome) => log_write(&outcome, store),
             None => {}
         }
         Ok(())
+    }
+
+    /// Completes the background write in progress, and moves all changes from memory to the file. `on_chunk` is called
+    /// whenever a part of them is written.
+    pub(crate) fn spill(
+        &mut self,
+        write: &mut Write<'_>,
+        on_chunk: &mut dyn FnMut(u64),
+    ) -> Result<(), Error> {
+        // The log's progress is reported only between batches, so a held checkpoint would never start.
+        self.held_checkpoint = None;
+        let written = self.wait_for_write();
+        if let Some(outcome) = self.schedules.finish_within(write, written, (self.clock)())? {
+            self.written = Some(outcome);
+        }
+        write.spill(on_chunk)
+    }
+
+    /// For a batch that cannot continue until the disk has space.
+    pub(crate) fn pause_before_next_spill(&self) {
+        std::thread::sleep(SPILL_RETRY_INTERVAL);
     }
 }

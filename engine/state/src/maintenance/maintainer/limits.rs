@@ -1,13 +1,12 @@
 //! The limits on changes in memory, at which writes wait or are rejected.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use engine::{CheckpointPolicy, Store};
 
 use super::Maintainer;
-use crate::maintenance::replay_size::ReplaySize;
 use crate::memory::MemoryFollower;
-use crate::space::DatabaseSpace;
 
 impl Maintainer {
     /// From now on, the limits that depend on the memory of the process follow its changes.
@@ -28,12 +27,16 @@ impl Maintainer {
             dirty_bytes = CheckpointPolicy::dirty_bytes_for_index(bytes, store.estimate_index_bytes()?);
             // An index that has just outgrown its share is still dirty, and a lower limit would stop writes at once.
             if store.checkpoint_backlog().dirty_bytes >= 2 * dirty_bytes {
-                let current =
-                    self.engine.dirty_bytes().min(CheckpointPolicy::max_dirty_bytes_for_index(bytes));
+                let current = self
+                    .schedules
+                    .checkpoints
+                    .policy()
+                    .dirty_bytes
+                    .min(CheckpointPolicy::max_dirty_bytes_for_index(bytes));
                 dirty_bytes = dirty_bytes.max(current);
             }
         }
-        self.engine.set_dirty_bytes(dirty_bytes);
+        self.schedules.checkpoints.set_dirty_bytes(dirty_bytes);
         self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
         Ok(())
     }
@@ -73,19 +76,19 @@ impl Maintainer {
     /// extents or the history are at their hard limits. A leader that stays full transfers its leadership.
     pub fn is_full(&self, store: &Store) -> bool {
         store.checkpoint_backlog().dirty_bytes >= self.max_dirty_bytes(store)
-            || self.engine.is_backlog_at_limit()
-            || self.engine.is_history_at_hard_limit(store)
+            || self.schedules.backpressure.is_at_limit()
+            || self.schedules.lag.is_at_hard_limit(store)
     }
 
     /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
     /// compaction, which another leader would have too.
     pub fn stops_writes(&self, store: &Store) -> bool {
-        self.is_full(store) || self.engine.is_compaction_behind(store) || self.is_replay_at_limit(store)
+        self.is_full(store) || self.schedules.lag.is_behind(store) || self.is_replay_at_limit(store)
     }
 
-    /// See [`engine::Maintainer::write_pause`].
+    /// How long the writes that add data should wait after the last step, because extents wait to be written.
     pub fn write_pause(&self) -> Option<Duration> {
-        self.engine.write_pause()
+        self.schedules.backpressure.pause()
     }
 
     /// Whether the member also rejects writes that free space. They may use as much memory again.
@@ -104,11 +107,66 @@ impl Maintainer {
 
     /// While the database's disk is full: the bytes that writes may still add. See `space`.
     pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
-        DatabaseSpace::room(store, &self.engine, self.max_dirty_bytes(store))
+        let in_file = match store.room_on_full_disk() {
+            Some(bytes) => bytes,
+            // The last checkpoint has failed, so the changes stay in memory, and only that limits them.
+            None if self.is_out_of_space() => u64::MAX,
+            None => return None,
+        };
+        // An eighth of the memory is for the entries in flight.
+        let usable_memory = self.max_dirty_bytes(store) / 8 * 7;
+        let in_memory = usable_memory.saturating_sub(store.checkpoint_backlog().dirty_bytes);
+        Some(in_file.min(in_memory as u64))
+    }
+
+    /// The most changes that may stay in memory while the disk has no space for them: half of the process's memory, but
+    /// at least what writes that free space may always take.
+    pub(crate) fn max_unspilled_bytes(&mut self, store: &Store) -> usize {
+        let memory = self.memory_follower.as_mut().map_or(u64::MAX, |follower| follower.read_now());
+        let half = usize::try_from(memory / 2).unwrap_or(usize::MAX);
+        half.max(self.full_bytes.saturating_mul(2)).min(2 * store.max_dirty_bytes())
     }
 
     /// Whether the last checkpoint found no space.
     pub fn is_out_of_space(&self) -> bool {
-        self.engine.is_out_of_space()
+        self.schedules.checkpoints.is_out_of_space()
+    }
+}
+
+/// About the memory of an entry that was read from the log, beyond its bytes.
+const ENTRY_OVERHEAD_BYTES: u64 = 128;
+
+/// The memory that another process needs to read a shared store. Such a reader applies the entries after the last
+/// checkpoint in its own memory. It can neither store them nor ask for a checkpoint, so the writer keeps them few.
+#[derive(Default)]
+pub(super) struct ReplaySize {
+    /// The index of each entry that the last checkpoint may lack, and `total_bytes` before that entry.
+    entries: VecDeque<(u64, u64)>,
+    /// The memory of all entries so far.
+    total_bytes: u64,
+}
+
+impl ReplaySize {
+    fn add_entry(&mut self, index: u64, bytes: usize) {
+        self.entries.push_back((index, self.total_bytes));
+        self.total_bytes += bytes as u64 + ENTRY_OVERHEAD_BYTES;
+    }
+
+    pub(super) fn forget_checkpointed(&mut self, store: &Store) {
+        self.entries.drain(..self.count_checkpointed(store));
+    }
+
+    /// The memory of the entries after the last checkpoint, and of their changes.
+    fn bytes(&self, store: &Store) -> u64 {
+        let Some((_, bytes_before)) = self.entries.get(self.count_checkpointed(store)) else { return 0 };
+        // The writer stores or compresses new records early, but a reader has all of them in memory.
+        let backlog = store.checkpoint_backlog();
+        let changed_bytes = backlog.record_bytes.max(backlog.dirty_bytes as u64);
+        self.total_bytes - bytes_before + changed_bytes
+    }
+
+    fn count_checkpointed(&self, store: &Store) -> usize {
+        let checkpointed = store.durable_applied().index;
+        self.entries.partition_point(|(index, _)| *index <= checkpointed)
     }
 }

@@ -1,27 +1,41 @@
-//! One iteration of maintenance: takes the results of the threads, runs the engine's step, and hands out the new work.
+//! One step of maintenance: takes the results of the threads, runs the slices, and hands out the new work.
 
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use engine::{BackgroundWriteOutcome, MaintenanceInput, MaintenanceOutput, ReadAhead, SliceKind, Store};
-use entries::Maintenance;
+use engine::{BackgroundWrite, BackgroundWriteDone, Error, ReadAhead, Store};
 
-use super::Maintainer;
-use crate::events;
+use super::{Maintainer, Report};
 use crate::kv::StoreSizes;
 use crate::maintenance::background::Completion;
-use crate::maintenance::scrub::{Corruption, Scrubber};
-use crate::maintenance::{Error, Event};
+use crate::maintenance::scrub::{ScrubError, Scrubber};
+
+/// Maintenance keeps its normal pace for this long after a request.
+const REQUEST_PERIOD: Duration = Duration::from_millis(200);
+
+/// Notices the requests between two steps. While there is none, the work that a caller waits for runs at full speed.
+pub(super) struct Requests {
+    applied_index: u64,
+    /// See [`base::threads::has_new_requests`].
+    seen: u64,
+    last: Instant,
+}
+
+impl Requests {
+    pub(super) fn new(now: Instant) -> Requests {
+        Requests { applied_index: 0, seen: 0, last: now }
+    }
+}
 
 impl Maintainer {
-    /// One iteration, of about a millisecond at most. Before the address space for changes runs out, it waits for the
-    /// writer thread, because committed entries cannot be rejected.
-    pub(crate) fn turn(
+    /// Works for about a millisecond at most. Before the address space for changes runs out, it waits for the writer
+    /// thread, because committed entries cannot be rejected. After an error, storage cannot be trusted.
+    pub(crate) fn step(
         &mut self,
         store: &mut Store,
         sizes: &StoreSizes,
         wants_checkpoint: bool,
-    ) -> Result<Maintenance, Error> {
+    ) -> Result<Report, Error> {
         if let Some(scrubber) = self.scrubber.take() {
             self.background.scrub(scrubber);
         }
@@ -33,60 +47,57 @@ impl Maintainer {
         self.update_erasing(store);
         self.update_priority(store);
 
-        // Take the results of the background threads and of the writer thread.
-        let read = self.collect_background_results()?;
+        // 1. Take the results of the threads, because they decide what may run next.
+        self.collect_background_results(store)?;
+        let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
+        let written = if lacks_address_space { self.wait_for_write() } else { self.finished_write() };
         let now = (self.clock)();
         self.adjust_to_memory(store, now)?;
         self.update_speed(store, now);
-        let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
-        self.background.observe_removal(store.compaction_pending(), || (self.clock)());
-        let written = if lacks_address_space { self.writer.wait() } else { self.writer.finished() };
-
-        // Let the engine finish that work, run its slices, and begin what is due.
-        let holds_compaction = self.background.is_hashing();
+        self.background.observe_removal(store.compaction_pending(), || now);
         let wants_checkpoint =
             wants_checkpoint || self.log_waits_for_checkpoint() || self.is_replay_long(store);
-        let input = MaintenanceInput { written, read, holds_compaction, wants_checkpoint };
-        #[cfg(feature = "testing")]
-        let input = self.inline.finish_due_work(input, store)?;
-        let mut output = self.engine.step(store, input, &mut || (self.clock)())?;
-        self.observer.stepped(&output);
-        self.pace_writer(store);
-        self.order_checkpoint_after_log(&mut output, store);
-        #[cfg(feature = "testing")]
-        let output = self.inline.take_new_work(output);
-
-        // Apply the backpressure and the limits that follow from the step.
-        let is_due_to_compaction = self.engine.is_pressure_due_to_compaction();
-        let has_pressure_changed = self.memory.set_with_cause(output.memory, is_due_to_compaction);
-        if has_pressure_changed {
-            self.observer.event(Event::MemoryLoad);
+        if let Some(written) = written {
+            self.written = Some(self.schedules.complete_write(store, written, now)?);
         }
-        self.report_compaction_lag(store);
+
+        // 2. Work on this thread.
+        let slices =
+            self.schedules.run_slices(store, now, self.background.is_hashing(), &mut || (self.clock)())?;
+
+        // 3. Give the threads new work, which includes the changes of the slices.
+        let read = self.schedules.begin_read(store);
+        let write = self.schedules.begin_write(store, now, wants_checkpoint)?;
+        let began_checkpoint = matches!(write, Some(BackgroundWrite::Checkpoint(_)));
+        self.pace_writer(store);
+        if let Some(write) = self.order_after_log(write, store) {
+            self.begin_write(write);
+        }
+        if let Some(ahead) = read {
+            self.begin_read(ahead, store);
+        }
+
+        // 4. Apply the backpressure and the limits that follow.
+        self.memory.set(self.schedules.pressure(), self.schedules.lag.stops_writes);
         self.expire_views(store);
         if let Some(size) = &mut self.replay_size {
             size.forget_checkpointed(store);
         }
-        self.space.log_changes(store, sizes);
-        if self.long_views.is_due(now) {
-            self.report_long_views(store, now);
-        }
-
-        Ok(self.handle_output(output, store, sizes))
+        Ok(self.report(slices, began_checkpoint, store, sizes, now))
     }
 
     /// Writes soon wait for the checkpoint of a long replay, so it makes no pauses.
     fn pace_writer(&mut self, store: &Store) {
-        let is_replay_long = self.is_replay_long(store);
-        if is_replay_long {
-            self.engine.rate().store(u64::MAX, Ordering::Relaxed);
+        if self.is_replay_long(store) {
+            self.writer.set_pace(u64::MAX, false);
+        } else {
+            self.writer.set_pace(self.schedules.rate(), self.schedules.should_share_device(store));
         }
-        self.writer.share_device(!is_replay_long && self.engine.should_share_device(store));
     }
 
     /// Tells the readers when an erasure begins or ends.
     fn update_erasing(&mut self, store: &Store) {
-        let is_erasing = self.erasure.is_running() || self.engine.is_erasing();
+        let is_erasing = self.erasure.is_running() || self.schedules.is_erasing();
         if is_erasing != self.is_erasing {
             self.is_erasing = is_erasing;
             store.reader().set_erasing(is_erasing);
@@ -99,7 +110,7 @@ impl Maintainer {
         if !is_compacting {
             self.is_compaction_awaited = false;
         }
-        let is_overdue = self.engine.is_compaction_overdue(store);
+        let is_overdue = self.schedules.lag.is_overdue(store);
         self.background.is_overdue = is_overdue;
         self.background.is_urgent =
             self.is_compaction_awaited || self.is_erasing || self.is_out_of_space() || is_overdue;
@@ -108,96 +119,90 @@ impl Maintainer {
     /// Work that a caller waits for runs at full speed, until another request needs the store.
     fn update_speed(&mut self, store: &Store, now: Instant) {
         let is_awaited = self.has_waiting_caller || self.is_compaction_awaited || self.erasure.is_running();
-        self.requests.observe_writes(store.applied().index, now);
-
         // The reads of other tests in the process must not change a simulation.
         let observes_reads = is_awaited;
         #[cfg(feature = "testing")]
-        let observes_reads = observes_reads && !self.inline.is_on();
-        if observes_reads {
-            self.requests.observe_reads(now);
+        let observes_reads = observes_reads && self.inline.is_none();
+
+        let Requests { applied_index, seen, last } = &mut self.requests;
+        let has_written = std::mem::replace(applied_index, store.applied().index) != store.applied().index;
+        // The server reports its reads for the whole process. Each call makes the next read a little slower.
+        let has_read = observes_reads && base::threads::has_new_requests(seen);
+        if has_written || has_read {
+            *last = now;
         }
-        let delay = self.requests.time_to_full_speed(now);
-        self.engine.set_full_speed(is_awaited && delay.is_zero());
+        let delay = (*last + REQUEST_PERIOD).saturating_duration_since(now);
+        self.schedules.is_full_speed = is_awaited && delay.is_zero();
         self.full_speed_in = (is_awaited && !delay.is_zero()).then_some(delay);
     }
 
-    /// Returns the read-ahead that has finished, if any.
-    fn collect_background_results(&mut self) -> Result<Option<ReadAhead>, Error> {
-        let mut read = None;
-        while let Some(completion) = self.background.collect()? {
-            match completion {
-                Completion::Read(ahead) => read = Some(ahead),
-                Completion::Corrupt(corruption, scrubber) => self.handle_corruption(corruption, scrubber)?,
-            }
-        }
-        Ok(read)
-    }
-
     /// Whether the log must be replaced or erased, which needs a checkpoint with all its entries.
-    fn log_waits_for_checkpoint(&self) -> bool {
+    pub(super) fn log_waits_for_checkpoint(&self) -> bool {
         self.log_corruption.is_some() || self.erasure.needs_checkpoints()
     }
 
-    /// Passes the new work of a step to the threads, and reports what has finished. Returns the tasks of the log's
-    /// owner.
-    fn handle_output(&mut self, output: MaintenanceOutput, store: &Store, sizes: &StoreSizes) -> Maintenance {
-        if let Some(write) = output.write {
-            self.writer.begin(write);
+    fn begin_read(&mut self, ahead: ReadAhead, store: &Store) {
+        #[cfg(feature = "testing")]
+        if let Some(inline) = &mut self.inline {
+            inline.read = Some(ahead);
+            return;
         }
-        if let Some(ahead) = output.read {
-            self.background.read_ahead(ahead, store.reader());
-        }
+        self.background.read_ahead(ahead, store.reader());
+    }
 
-        let has_checkpointed = matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. }));
-        let lacks_space = matches!(
-            output.taken,
-            Some(BackgroundWriteOutcome::NoRoom | BackgroundWriteOutcome::NoSpace { .. })
-        );
-        if let Some(outcome) = output.taken {
-            self.report_write(&outcome, store);
+    fn collect_background_results(&mut self, store: &mut Store) -> Result<(), Error> {
+        #[cfg(feature = "testing")]
+        if let Some(ahead) = self.inline.as_mut().and_then(|inline| inline.read.take()) {
+            let ahead = ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES)?;
+            self.schedules.complete_read(store, ahead);
         }
+        while let Some(completion) = self.background.collect()? {
+            match completion {
+                Completion::Hashed => {}
+                Completion::Read(ahead) => self.schedules.complete_read(store, ahead),
+                Completion::Corrupt(corruption, scrubber) => self.handle_corruption(corruption, scrubber)?,
+            }
+        }
+        Ok(())
+    }
 
-        if let Some(started) = output.defragmenting {
-            events::storage::defragmenting(started);
+    pub(super) fn begin_write(&mut self, write: BackgroundWrite) {
+        #[cfg(feature = "testing")]
+        if let Some(inline) = &mut self.inline {
+            inline.write = Some((write, inline.steps_per_write));
+            return;
         }
-        if let Some(run) = output.defragmented {
-            // Update the size first: a caller that was rejected for the quota retries immediately.
-            sizes.set(store);
-            events::storage::defragmented(&run);
-            self.defragmented = Some(run);
-            self.erasure.database_defragmented();
-        }
+        self.writer.begin(write);
+    }
 
-        if let Some(slice) = output.compacted
-            && let Some(timed) = output.slices.iter().find(|slice| slice.work == SliceKind::Compact)
-        {
-            self.report_compaction(slice, timed, store, sizes);
+    /// The result of the background write, if it has ended. Call it once in a step.
+    fn finished_write(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
+        #[cfg(feature = "testing")]
+        if let Some(Inline { write: Some((_, steps_left)), .. }) = &mut self.inline {
+            let Some(fewer) = steps_left.checked_sub(1) else { return self.wait_for_write() };
+            *steps_left = fewer;
         }
+        self.writer.finished()
+    }
 
-        let mut maintenance = Maintenance {
-            again_soon: output.again,
-            short_of_space: lacks_space,
-            log_damaged: self.log_corruption.is_some(),
-            ..Maintenance::default()
-        };
-        // While the log waits, every iteration repeats the release: only the log's owner knows whether the checkpoint
-        // has all its entries.
-        if has_checkpointed || self.log_waits_for_checkpoint() {
-            maintenance.release_before = Some(store.durable_applied().index + 1);
+    /// The result of the background write, if there is one.
+    pub(super) fn wait_for_write(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
+        #[cfg(feature = "testing")]
+        if let Some((write, _)) = self.inline.as_mut().and_then(|inline| inline.write.take()) {
+            return Some(write.run(&mut |_| ()));
         }
-        maintenance
+        self.writer.wait()
     }
 
     /// A corrupt database stops the member. A corrupt log is replaced; see `scrub`.
-    fn handle_corruption(&mut self, corruption: Corruption, scrubber: Box<Scrubber>) -> Result<(), Error> {
-        self.observer.scrub_failed();
+    fn handle_corruption(&mut self, corruption: ScrubError, scrubber: Box<Scrubber>) -> Result<(), Error> {
+        self.stats.corruptions.fetch_add(1, Ordering::Relaxed);
         match corruption {
-            Corruption::Engine(error) => {
+            ScrubError::Engine(error) => {
                 tracing::error!(%error, "stored bytes were read again and are damaged");
-                Err(error.into())
+                Err(error)
             }
-            Corruption::Log(error) => {
+            ScrubError::Log(error) => {
                 tracing::error!(
                     %error,
                     "stored bytes of the log were read again and are damaged; nothing is written until the state is stored and the log begun anew"
@@ -209,39 +214,73 @@ impl Maintainer {
     }
 }
 
+/// The work that would be on the threads.
+#[cfg(feature = "testing")]
+pub(super) struct Inline {
+    steps_per_write: u32,
+    /// With the steps for which it still lasts.
+    write: Option<(BackgroundWrite, u32)>,
+    read: Option<ReadAhead>,
+}
+
+#[cfg(feature = "testing")]
+impl Maintainer {
+    /// From now on the steps also do the work of the threads, so that a simulation is deterministic.
+    pub fn run_inline(&mut self, steps_per_write: u32) {
+        self.inline = Some(Inline { steps_per_write, write: None, read: None });
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::time::Duration;
+    use std::sync::{Arc, Mutex};
 
     use engine::{Applied, CheckpointPolicy, OsFile};
 
     use super::*;
-    use crate::maintenance::{LONG_VIEW_THRESHOLD, Observer, Options};
+    use crate::maintenance::{LONG_VIEW_THRESHOLD, Options, Worker};
 
-    struct Silent;
-
-    impl Observer for Silent {}
-
-    #[test]
-    fn awaited_work_runs_at_full_speed_while_no_request_arrives() {
-        let dir = harness::test_support::memory_dir();
-        let file = OsFile::open(&dir.path().join("db")).unwrap();
-        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    /// Also returns a function that advances the clock by some milliseconds, runs a step, and returns the writer's pace.
+    fn fixture() -> (Store, Maintainer, Worker, impl Fn(u64, &mut Maintainer, &mut Store) -> (u64, bool)) {
+        let file = OsFile::new(harness::fake_disk::memory_file());
+        let store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
         let options = Options {
             checkpoints: CheckpointPolicy::default(),
             auto_defragment: false,
             scrub: None,
             long_view: LONG_VIEW_THRESHOLD,
         };
-        let time = Arc::new(std::sync::Mutex::new(Instant::now()));
+        let time = Arc::new(Mutex::new(Instant::now()));
         let read_time = Arc::clone(&time);
         let clock = Arc::new(move || *read_time.lock().unwrap());
-        let (mut maintainer, _worker) = Maintainer::with_worker(options, clock, Arc::new(Silent), || ());
-        let is_full_speed_after = |millis, maintainer: &mut Maintainer, store: &mut Store| {
+        let (maintainer, worker) = Maintainer::with_worker(options, clock, || ());
+        let pace_after = move |millis, maintainer: &mut Maintainer, store: &mut Store| {
             *time.lock().unwrap() += Duration::from_millis(millis);
-            maintainer.turn(store, &StoreSizes::default(), false).unwrap();
-            maintainer.engine.rate().load(Ordering::Relaxed) == u64::MAX
+            maintainer.step(store, &StoreSizes::default(), false).unwrap();
+            maintainer.writer.pace()
+        };
+        (store, maintainer, worker, pace_after)
+    }
+
+    #[test]
+    fn the_writer_shares_the_device_while_a_light_load_lasts() {
+        let (mut store, mut maintainer, _worker, pace_after) = fixture();
+        for (millis, has_put) in [(0, false), (1000, true), (1000, false)] {
+            if has_put {
+                let mut write = store.begin();
+                write.put(b"key", b"value", 0).unwrap();
+                write.finish().unwrap();
+                store.publish();
+            }
+            assert_eq!(pace_after(millis, &mut maintainer, &mut store).1, has_put);
+        }
+    }
+
+    #[test]
+    fn awaited_work_runs_at_full_speed_while_no_request_arrives() {
+        let (mut store, mut maintainer, _worker, pace_after) = fixture();
+        let is_full_speed_after = |millis, maintainer: &mut Maintainer, store: &mut Store| {
+            pace_after(millis, maintainer, store).0 == u64::MAX
         };
         assert!(!is_full_speed_after(200, &mut maintainer, &mut store), "no caller waits");
 

@@ -1,5 +1,7 @@
 //! Steps of maintenance with a fake clock.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -7,7 +9,7 @@ use super::*;
 use crate::maintenance::compaction_lag::MIN_OVERDUE_REVISIONS;
 use crate::mvcc::{Applied, Options};
 use crate::tests::memory_file;
-use crate::{READ_AHEAD_BYTES, SliceKind};
+use crate::{BackgroundWriteDone, Error, Goal, READ_AHEAD_BYTES, ReadAhead, SliceKind};
 
 const KEYS: u64 = 4096;
 const VALUE_BYTES: u64 = 500;
@@ -16,8 +18,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 /// Runs the background work between two steps, with a fake clock that advances on each read.
 struct Fixture {
     store: Store,
-    maintainer: Maintainer,
-    input: MaintenanceInput,
+    schedules: Schedules,
+    next: Next,
     now: Instant,
     /// The time between two reads of the clock.
     tick: Duration,
@@ -25,12 +27,28 @@ struct Fixture {
     transferred_bytes: u64,
 }
 
+/// What the next step gets.
+#[derive(Default)]
+struct Next {
+    written: Option<Result<BackgroundWriteDone, Error>>,
+    read: Option<ReadAhead>,
+    holds_compaction: bool,
+    wants_checkpoint: bool,
+}
+
+/// What a step has done.
+struct Step {
+    taken: Option<WriteOutcome>,
+    memory: MemoryPressure,
+    slices: Slices,
+}
+
 impl Fixture {
     fn empty(policy: CheckpointPolicy, tick: Duration) -> Fixture {
         let store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
         let now = Instant::now();
-        let maintainer = Maintainer::new(policy, None, now);
-        Fixture { store, maintainer, input: MaintenanceInput::default(), now, tick, transferred_bytes: 0 }
+        let schedules = Schedules::new(policy, now);
+        Fixture { store, schedules, next: Next::default(), now, tick, transferred_bytes: 0 }
     }
 
     /// A store with 16 MiB of changes.
@@ -57,46 +75,48 @@ impl Fixture {
         store.publish();
     }
 
-    fn step(&mut self) -> MaintenanceOutput {
-        let Fixture { store, maintainer, input, now, tick, transferred_bytes, .. } = self;
+    fn step(&mut self) -> Step {
+        let Fixture { store, schedules, next, now, tick, transferred_bytes } = self;
+        let Next { written, read, holds_compaction, wants_checkpoint } = std::mem::take(next);
         let mut clock = || {
             *now += *tick;
             *now
         };
-        let mut output = maintainer.step(store, std::mem::take(input), &mut clock).unwrap();
-        input.written =
-            output.write.take().map(|writing| writing.run(&mut |bytes| *transferred_bytes += bytes));
-        let read = output.read.take().map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES));
-        input.read = read.transpose().unwrap();
-        output
+        let began = clock();
+        if let Some(ahead) = read {
+            schedules.complete_read(store, ahead);
+        }
+        let taken = written.map(|written| schedules.complete_write(store, written, began).unwrap());
+        let slices = schedules.run_slices(store, began, holds_compaction, &mut clock).unwrap();
+        let read = schedules.begin_read(store);
+        let write = schedules.begin_write(store, began, wants_checkpoint).unwrap();
+        next.written = write.map(|write| write.run(&mut |bytes| *transferred_bytes += bytes));
+        next.read = read.map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES).unwrap());
+        Step { taken, memory: schedules.pressure(), slices }
     }
 
     /// Runs steps until `condition` holds, and returns the last output. The clock advances after an idle step.
-    fn until(
-        &mut self,
-        what: &str,
-        condition: impl Fn(&MaintenanceOutput, &Store) -> bool,
-    ) -> MaintenanceOutput {
+    fn until(&mut self, what: &str, condition: impl Fn(&Step, &Store) -> bool) -> Step {
         for _ in 0..10_000 {
             let output = self.step();
             if condition(&output, &self.store) {
                 return output;
             }
-            self.now += Duration::from_millis(if output.again { 0 } else { 10 });
+            self.now += Duration::from_millis(if output.slices.again { 0 } else { 10 });
         }
         panic!("never: {what}");
     }
 
-    /// Runs only the steps that the maintainer asks for, and one after each background write. Returns their outputs,
+    /// Runs only the steps that the schedules asks for, and one after each background write. Returns their outputs,
     /// each with the whole seconds since this call.
-    fn until_idle(&mut self) -> Vec<(u64, MaintenanceOutput)> {
+    fn until_idle(&mut self) -> Vec<(u64, Step)> {
         let begun = self.now;
         let mut steps = Vec::new();
         while steps.len() < 10_000 {
             let output = self.step();
             steps.push(((self.now - begun).as_secs(), output));
-            match self.maintainer.time_to_next_step(MAX_BACKOFF) {
-                _ if self.input.written.is_some() => {}
+            match self.schedules.time_to_next_step(MAX_BACKOFF) {
+                _ if self.next.written.is_some() => {}
                 Some(delay) => self.now += delay,
                 None => return steps,
             }
@@ -133,17 +153,17 @@ fn writes_pause_and_then_stop_while_their_extents_are_not_written() {
     for batch in 0..29 {
         fixture.put_all(batch * 2000..(batch + 1) * 2000);
         let memory = fixture.step().memory;
-        unfinished_write = fixture.input.written.take().or(unfinished_write);
-        let Fixture { maintainer, .. } = &fixture;
-        let pause = maintainer.write_pause();
-        assert_eq!(memory == MemoryPressure::Full, pause.is_some() || maintainer.is_backlog_at_limit());
-        assert!(pause.is_none_or(|pause| maintainer.time_to_next_step(Duration::MAX) <= Some(pause)));
-        states.push((pause.is_some(), maintainer.is_backlog_at_limit()));
+        unfinished_write = fixture.next.written.take().or(unfinished_write);
+        let Fixture { schedules, .. } = &fixture;
+        let pause = schedules.backpressure.pause();
+        assert_eq!(memory == MemoryPressure::Full, pause.is_some() || schedules.backpressure.is_at_limit());
+        assert!(pause.is_none_or(|pause| schedules.time_to_next_step(Duration::MAX) <= Some(pause)));
+        states.push((pause.is_some(), schedules.backpressure.is_at_limit()));
     }
     states.dedup();
     assert_eq!(states, [(false, false), (true, false), (true, true)]);
 
-    fixture.input.written = unfinished_write;
+    fixture.next.written = unfinished_write;
     fixture.until("writes continue", |output, _| output.memory == MemoryPressure::Normal);
 }
 
@@ -152,10 +172,10 @@ fn a_compaction_at_full_speed_has_no_rate_limit_and_publishes_less() {
     let [normal, full_speed] = [false, true].map(|is_full_speed| {
         // The slices seem slow, so they stay small.
         let mut fixture = compacting(Duration::from_millis(2));
-        fixture.maintainer.set_full_speed(is_full_speed);
+        fixture.schedules.is_full_speed = is_full_speed;
         let epoch = fixture.store.tree.epoch();
         fixture.until("the compaction ends", |_, store| !store.compaction_pending());
-        assert_eq!(fixture.maintainer.rate().load(Ordering::Relaxed) == u64::MAX, is_full_speed);
+        assert_eq!(fixture.schedules.rate() == u64::MAX, is_full_speed);
 
         let view = fixture.store.reader().view();
         assert!(view.is_compacted());
@@ -168,28 +188,28 @@ fn a_compaction_at_full_speed_has_no_rate_limit_and_publishes_less() {
 #[test]
 fn a_checkpoint_can_begin_while_a_compaction_defers_its_publish() {
     let mut fixture = compacting(Duration::from_millis(2));
-    fixture.maintainer.set_full_speed(true);
-    fixture.until("records are dropped", |output, _| output.compacted.is_some());
-    fixture.input.wants_checkpoint = true;
+    fixture.schedules.is_full_speed = true;
+    fixture.until("records are dropped", |output, _| output.slices.compacted.is_some());
+    fixture.next.wants_checkpoint = true;
     fixture.step();
     assert!(fixture.store.compaction_is_within_list());
-    assert!(matches!(fixture.input.written, Some(Ok(crate::BackgroundWriteDone::Checkpoint(_)))));
+    assert!(matches!(fixture.next.written, Some(Ok(BackgroundWriteDone::Checkpoint(_)))));
 }
 
 #[test]
 fn at_full_speed_a_compaction_is_not_interrupted_by_a_checkpoint_or_a_defragmentation() {
     let mut fixture = compacting(Duration::from_millis(20));
     fixture.put_all(0..1);
-    fixture.maintainer.set_full_speed(true);
-    fixture.maintainer.defragment();
+    fixture.schedules.is_full_speed = true;
+    fixture.schedules.defragmenter.request(Goal::Erase);
     let generation = fixture.store.tree.generation();
     fixture.until("the compaction ends", |output, store| {
-        let has_defragmented = output.slices.iter().any(|slice| slice.work == SliceKind::Defragment);
+        let has_defragmented = output.slices.timed.iter().any(|slice| slice.work == SliceKind::Defragment);
         assert!(!has_defragmented || !store.compaction_pending());
         !store.compaction_pending()
     });
     assert_eq!(fixture.store.tree.generation(), generation);
-    fixture.until("the defragmentation ends", |output, _| output.defragmented.is_some());
+    fixture.until("the defragmentation ends", |output, _| output.slices.defragmented.is_some());
 }
 
 #[test]
@@ -206,10 +226,9 @@ fn at_full_speed_a_checkpoint_starts_when_it_frees_much() {
     fixture.store.publish();
 
     for is_full_speed in [false, true] {
-        fixture.maintainer.set_full_speed(is_full_speed);
+        fixture.schedules.is_full_speed = is_full_speed;
         fixture.step();
-        let has_checkpointed =
-            matches!(fixture.input.written, Some(Ok(crate::BackgroundWriteDone::Checkpoint(_))));
+        let has_checkpointed = matches!(fixture.next.written, Some(Ok(BackgroundWriteDone::Checkpoint(_))));
         assert_eq!(has_checkpointed, is_full_speed);
     }
 }
@@ -233,7 +252,7 @@ fn the_writer_shares_the_device_only_under_a_light_load() {
         fixture.put_all(0..puts);
         fixture.now += Duration::from_millis(250);
         fixture.step();
-        assert_eq!(fixture.maintainer.should_share_device(&fixture.store), expected, "{puts} puts");
+        assert_eq!(fixture.schedules.should_share_device(&fixture.store), expected, "{puts} puts");
     }
 }
 
@@ -241,37 +260,42 @@ fn the_writer_shares_the_device_only_under_a_light_load() {
 fn steps_checkpoint_compact_and_defragment_a_store() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let changed = fixture.store.memory_bytes();
-    fixture.until("extents", |output, _| matches!(output.taken, Some(BackgroundWriteOutcome::Extents)));
+    fixture.until("extents", |output, _| matches!(output.taken, Some(WriteOutcome::Extents)));
     fixture.until("readers find them in the file", |_, store| store.memory_bytes() < changed / 2);
-    fixture.until("a checkpoint", |output, _| {
-        matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. }))
-    });
+    fixture.until("a checkpoint", |output, _| matches!(output.taken, Some(WriteOutcome::Checkpoint { .. })));
     fixture.until("nothing is left in memory", |_, store| store.memory_bytes() < 1 << 20);
 
     fixture.compact();
     for _ in 0..100 {
-        fixture.input.holds_compaction = true;
-        assert!(fixture.step().compacted.is_none(), "compaction is paused");
+        fixture.next.holds_compaction = true;
+        assert!(fixture.step().slices.compacted.is_none(), "compaction is paused");
     }
-    fixture.until("the end of the compaction", |output, _| output.compacted.is_some_and(|slice| slice.done));
-    fixture.maintainer.defragment();
-    let report = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
+    fixture.until("the end of the compaction", |output, _| {
+        output.slices.compacted.is_some_and(|slice| slice.done)
+    });
+    fixture.schedules.defragmenter.request(Goal::Erase);
+    let report = fixture
+        .until("a defragmentation", |output, _| output.slices.defragmented.is_some())
+        .slices
+        .defragmented;
     assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes), "{report:?}");
-    assert!(!fixture.maintainer.is_defragmenting() && !fixture.store.compaction_pending());
+    assert!(!fixture.schedules.defragmenter.is_running() && !fixture.store.compaction_pending());
 }
 
 #[test]
 fn a_defragmentation_that_shrinks_erases_only_if_another_request_needs_that() {
-    let shrink: fn(&mut Maintainer) = Maintainer::shrink;
-    let erase: fn(&mut Maintainer) = Maintainer::defragment;
+    let (shrink, erase) = (Goal::Shrink, Goal::Erase);
     for (first, second, erases) in [(shrink, shrink, false), (shrink, erase, true), (erase, shrink, true)] {
         for steps_between in [0, 1] {
             let mut fixture = compacting(Duration::from_micros(10));
             fixture.until_idle();
-            first(&mut fixture.maintainer);
+            fixture.schedules.defragmenter.request(first);
             (0..steps_between).for_each(|_| _ = fixture.step());
-            second(&mut fixture.maintainer);
-            let report = fixture.until("it ends", |output, _| output.defragmented.is_some()).defragmented;
+            fixture.schedules.defragmenter.request(second);
+            let report = fixture
+                .until("it ends", |output, _| output.slices.defragmented.is_some())
+                .slices
+                .defragmented;
             assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes / 2), "{report:?}");
             assert_eq!(fixture.store.tree.has_begun_erasure(), erases);
         }
@@ -287,12 +311,13 @@ fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
     assert_eq!(seconds, [0, 5], "it sleeps until the checkpoint is due");
     assert!(fixture.store.is_checkpointed() && fixture.store.memory_bytes() < 1 << 20);
 
-    fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
+    fixture.schedules = Schedules::new(policy, fixture.now);
+    fixture.schedules.defragmenter.enable_automatic(fixture.now);
     fixture.compact();
     let steps = fixture.until_idle();
-    let started = steps.iter().find_map(|(second, output)| output.defragmenting.and(Some(*second)));
+    let started = steps.iter().find_map(|(second, output)| output.slices.defragmenting.and(Some(*second)));
     assert_eq!(started, Some(10), "a defragmentation starts when it is due");
-    let report = steps.iter().find_map(|(_, output)| output.defragmented);
+    let report = steps.iter().find_map(|(_, output)| output.slices.defragmented);
     assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes), "{report:?}");
     assert!(fixture.store.is_checkpointed() && !fixture.store.compaction_pending());
 }
@@ -301,12 +326,12 @@ fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
 fn an_idle_store_needs_steps_only_to_expire_verifications() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     fixture.step();
-    assert_eq!(fixture.maintainer.idle_time(fixture.now), Duration::ZERO);
+    assert_eq!(fixture.schedules.idle_time(fixture.now), Duration::ZERO);
     fixture.until_idle();
     for _ in 0..3 {
-        fixture.now += fixture.maintainer.idle_time(fixture.now);
+        fixture.now += fixture.schedules.idle_time(fixture.now);
         fixture.step();
-        let idle_time = fixture.maintainer.idle_time(fixture.now);
+        let idle_time = fixture.schedules.idle_time(fixture.now);
         assert!(
             (VERIFICATION_LIFETIME * 9 / 10..=VERIFICATION_LIFETIME).contains(&idle_time),
             "{idle_time:?}"
@@ -326,12 +351,12 @@ fn only_a_verification_starts_the_timer_for_its_expiry() {
     fixture.store.wake_on_verification(&wake);
     for round in 1..=3 {
         for _ in 0..2 {
-            let idle_time = fixture.maintainer.idle_time(fixture.now);
+            let idle_time = fixture.schedules.idle_time(fixture.now);
             assert!(idle_time <= VERIFICATION_LIFETIME, "round {round}: {idle_time:?}");
             fixture.now += idle_time;
             fixture.step();
         }
-        assert_eq!(fixture.maintainer.idle_time(fixture.now), Duration::MAX, "round {round}");
+        assert_eq!(fixture.schedules.idle_time(fixture.now), Duration::MAX, "round {round}");
         let view = fixture.store.reader().view();
         let read = crate::count_pages(|| {
             (0..100_u64).for_each(|key| assert!(view.get(&key.to_be_bytes(), 0).unwrap().is_some()));
@@ -349,9 +374,9 @@ fn work_that_cannot_continue_is_polled_with_backoff() {
     fixture.compact();
     let mut delays = Vec::new();
     for _ in 0..1000 {
-        fixture.input.holds_compaction = true;
+        fixture.next.holds_compaction = true;
         fixture.step();
-        delays.push(fixture.maintainer.time_to_next_step(MAX_BACKOFF).unwrap().as_millis());
+        delays.push(fixture.schedules.time_to_next_step(MAX_BACKOFF).unwrap().as_millis());
     }
     delays.dedup();
     assert!(delays.ends_with(&[8, 16, 32, 64, 100]), "{delays:?}");
@@ -364,7 +389,7 @@ fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
     let mut removed = 0;
     let mut is_done = false;
     for index in 1..10_000 {
-        let Fixture { store, maintainer, now, tick, .. } = &mut fixture;
+        let Fixture { store, schedules, now, tick, .. } = &mut fixture;
         let published = store.revision();
         let may_run = !store.compaction_awaits_read_ahead();
         store.set_applied(Applied { index, ..store.applied() });
@@ -375,15 +400,15 @@ fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
             *now += *tick;
             *now
         };
-        while maintainer.compact_while_waiting(store, &mut clock).unwrap() {}
+        while schedules.compact_while_waiting(store, &mut clock).unwrap() {}
         assert_eq!(store.reader().view().revision(), published);
         let waited_until = *now;
         store.publish();
         let output = fixture.step();
-        let mut slices = output.slices.iter().filter(|slice| slice.work == SliceKind::Compact);
+        let mut slices = output.slices.timed.iter().filter(|slice| slice.work == SliceKind::Compact);
         assert!(!may_run || slices.all(|slice| slice.began < waited_until), "the step has compacted");
-        removed += output.compacted.map_or(0, |slice| slice.removed);
-        is_done = output.compacted.is_some_and(|slice| slice.done);
+        removed += output.slices.compacted.map_or(0, |slice| slice.removed);
+        is_done = output.slices.compacted.is_some_and(|slice| slice.done);
         if is_done {
             break;
         }
@@ -399,16 +424,16 @@ fn an_overdue_compaction_runs_in_every_step() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
     fixture.compact();
     fixture.step();
-    assert!(!fixture.maintainer.is_compaction_overdue(&fixture.store));
+    assert!(!fixture.schedules.lag.is_overdue(&fixture.store));
     fixture.store.state.revision += MIN_OVERDUE_REVISIONS;
     for index in 1..=10 {
         fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
         let may_run = !fixture.store.compaction_awaits_read_ahead();
-        assert!(fixture.step().compacted.is_some() || !may_run, "step {index}");
-        assert!(fixture.maintainer.is_compaction_overdue(&fixture.store));
+        assert!(fixture.step().slices.compacted.is_some() || !may_run, "step {index}");
+        assert!(fixture.schedules.lag.is_overdue(&fixture.store));
     }
     fixture.until_idle();
-    assert!(!fixture.maintainer.is_compaction_overdue(&fixture.store));
+    assert!(!fixture.schedules.lag.is_overdue(&fixture.store));
 }
 
 #[test]
@@ -416,18 +441,18 @@ fn an_overdue_compaction_gets_time_in_proportion_to_the_new_records() {
     let slices_after = |puts: u64| {
         // Each slice exceeds half of the usual budget, so their size stays the same.
         let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(600));
-        fixture.maintainer.lag.min_growth_bytes = 0;
+        fixture.schedules.lag.min_growth_bytes = 0;
         fixture.compact();
         // The history grows by a third.
         for _ in 0..20 {
             fixture.put_all(KEYS..KEYS + 550);
-            fixture.input.holds_compaction = true;
+            fixture.next.holds_compaction = true;
             fixture.step();
         }
-        assert!(fixture.maintainer.is_compaction_overdue(&fixture.store));
+        assert!(fixture.schedules.lag.is_overdue(&fixture.store));
         fixture.put_all(0..puts);
         let output = fixture.step();
-        let timed = output.slices.iter().find(|slice| slice.work == SliceKind::Compact).unwrap();
+        let timed = output.slices.timed.iter().find(|slice| slice.work == SliceKind::Compact).unwrap();
         (timed.ended - timed.began).as_micros() / fixture.tick.as_micros()
     };
     assert_eq!([1, 300].map(slices_after), [2, 3]);
@@ -440,8 +465,8 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
     const BATCH: u64 = 100;
     const BATCHES_PER_COMPACTION: u64 = 5;
     let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-    fixture.maintainer.lag.min_growth_bytes = 512 << 10;
-    fixture.maintainer.lag.min_rate = 0;
+    fixture.schedules.lag.min_growth_bytes = 512 << 10;
+    fixture.schedules.lag.min_rate = 0;
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let mut peak = 0;
     let mut stops = 0;
@@ -452,10 +477,10 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
             fixture.store.publish();
         }
         peak = peak.max(fixture.store.extent_bytes());
-        fixture.input.holds_compaction = true;
+        fixture.next.holds_compaction = true;
         if fixture.step().memory >= MemoryPressure::Full {
-            assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
-            assert!(fixture.maintainer.is_pressure_due_to_compaction());
+            assert!(fixture.schedules.lag.is_behind(&fixture.store));
+            assert!(fixture.schedules.lag.stops_writes);
             fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
             stops += 1;
         }
@@ -468,16 +493,16 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
 #[test]
 fn a_stuck_compaction_stops_no_slow_load_and_a_fast_one_for_half_a_second() {
     let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-    fixture.maintainer.lag.min_growth_bytes = 256 << 10;
+    fixture.schedules.lag.min_growth_bytes = 256 << 10;
     fixture.put_all(0..100);
     fixture.store.compact(fixture.store.revision()).unwrap();
     let mut is_stopped_after = |puts: u64, millis| {
         fixture.put_all((0..puts).map(|number| number % 100));
         fixture.now += Duration::from_millis(millis);
-        fixture.input.holds_compaction = true;
+        fixture.next.holds_compaction = true;
         let is_stopped = fixture.step().memory >= MemoryPressure::Full;
         // That would make a leader transfer its leadership, and a follower drop entries.
-        assert!(!fixture.maintainer.is_history_at_hard_limit(&fixture.store));
+        assert!(!fixture.schedules.lag.is_at_hard_limit(&fixture.store));
         is_stopped
     };
     // About 3 MiB a second.
@@ -494,16 +519,16 @@ fn history_stops_growing_at_the_hard_limit_however_long_a_compaction_is_stuck() 
     const GROWTH: u64 = 256 << 10;
     for batch in [100, 6000] {
         let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-        fixture.maintainer.lag.min_growth_bytes = GROWTH;
-        fixture.maintainer.lag.min_rise_bytes = 4 * GROWTH;
+        fixture.schedules.lag.min_growth_bytes = GROWTH;
+        fixture.schedules.lag.min_rise_bytes = 4 * GROWTH;
         fixture.put_all(0..100);
         fixture.store.compact(fixture.store.revision()).unwrap();
         let hard_limit = fixture.store.extent_bytes() + 5 * GROWTH;
         for _ in 0..100 {
             fixture.now += Duration::from_secs(1);
-            fixture.input.holds_compaction = true;
+            fixture.next.holds_compaction = true;
             let is_stopped = fixture.step().memory >= MemoryPressure::Full;
-            assert_eq!(fixture.maintainer.is_history_at_hard_limit(&fixture.store), is_stopped);
+            assert_eq!(fixture.schedules.lag.is_at_hard_limit(&fixture.store), is_stopped);
             if !is_stopped {
                 fixture.put_all((0..batch).map(|number| number % 100));
             }
@@ -511,7 +536,7 @@ fn history_stops_growing_at_the_hard_limit_however_long_a_compaction_is_stuck() 
         let bytes = fixture.store.extent_bytes();
         assert!((hard_limit..hard_limit + batch * (VALUE_BYTES + 60)).contains(&bytes), "{batch}: {bytes}");
         fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
-        assert!(!fixture.maintainer.is_history_at_hard_limit(&fixture.store));
+        assert!(!fixture.schedules.lag.is_at_hard_limit(&fixture.store));
     }
 }
 
@@ -524,24 +549,24 @@ fn neither_a_larger_snapshot_nor_new_keys_count_as_growth() {
         fixture.store.publish();
         fixture
     });
-    fixture.maintainer.lag.min_growth_bytes = 0;
-    fixture.maintainer.lag.observe(&fixture.store, fixture.now);
+    fixture.schedules.lag.min_growth_bytes = 0;
+    fixture.schedules.lag.observe(&fixture.store, fixture.now);
     fixture.store.install(snapshot.store);
-    assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
-    fixture.maintainer.lag.observe(&fixture.store, fixture.now);
+    assert!(!fixture.schedules.lag.is_behind(&fixture.store));
+    fixture.schedules.lag.observe(&fixture.store, fixture.now);
     fixture.put_all(100..600);
-    assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
+    assert!(!fixture.schedules.lag.is_behind(&fixture.store));
     fixture.put_all(0..60);
-    assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
+    assert!(fixture.schedules.lag.is_behind(&fixture.store));
 }
 
 #[test]
 fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
-    let Fixture { store, maintainer, .. } = &mut fixture;
-    assert!(maintainer.next_read_ahead(store).is_none());
-    maintainer.memory_read_ahead(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
-    assert!(maintainer.memory_read_ahead(store).is_none(), "one at a time");
+    let Fixture { store, schedules, .. } = &mut fixture;
+    assert!(schedules.begin_read(store).is_none());
+    schedules.begin_memory_read(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
+    assert!(schedules.begin_memory_read(store).is_none(), "one at a time");
     let ranges: Vec<_> = std::iter::from_fn(|| store.tree.slots_to_populate()).take(100).collect();
     assert!(ranges.is_sorted_by(|one, next| one.first + one.pages <= next.first), "{ranges:?}");
     assert!((1024..3072).contains(&ranges.iter().map(|range| range.pages).sum::<u32>()), "{ranges:?}");
@@ -562,20 +587,20 @@ fn requests_come_first_unless_memory_runs_out() {
     fixture.compact();
     let slices = |fixture: &mut Fixture, index| {
         fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
-        fixture.step().slices.len()
+        fixture.step().slices.timed.len()
     };
     let worked: Vec<usize> = (1..=100).map(|index| slices(&mut fixture, index)).collect();
     assert!(worked.iter().all(|&slices| slices <= 1), "{worked:?}");
     let share = worked.iter().sum::<usize>();
     assert!((10..=50).contains(&share), "{worked:?}");
-    assert_eq!(fixture.maintainer.rate().load(Ordering::Relaxed), CHECKPOINT_RATE);
+    assert_eq!(fixture.schedules.rate(), CHECKPOINT_RATE);
 
     // Writes are rejected at 32 MiB at the earliest, and three quarters of that is urgent.
     let small = CheckpointPolicy { dirty_bytes: 1 << 20, ..CheckpointPolicy::default() };
     let mut fixture = Fixture::new(small, Duration::from_micros(300));
     let output = fixture.step();
     assert!(output.memory > MemoryPressure::Normal);
-    assert!(fixture.maintainer.rate().load(Ordering::Relaxed) > CHECKPOINT_RATE);
+    assert!(fixture.schedules.rate() > CHECKPOINT_RATE);
 }
 
 mod long {
@@ -588,7 +613,8 @@ mod long {
         const PUTS_A_SECOND: u64 = 400;
         let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };
         let mut fixture = Fixture::empty(policy, Duration::from_micros(10));
-        fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
+        fixture.schedules = Schedules::new(policy, fixture.now);
+        fixture.schedules.defragmenter.enable_automatic(fixture.now);
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
         let mut marked = 1;
         // For each minute: the file, the peaks of the data, the memory and the summaries, and the bytes
@@ -610,7 +636,7 @@ mod long {
                 memory = memory.max(store.memory_bytes());
                 summaries = summaries.max(store.summary_bytes() as u64);
                 fixture.now += Duration::from_millis(100);
-                assert!(fixture.step().defragmenting.is_none(), "the load needs the free pages");
+                assert!(fixture.step().slices.defragmenting.is_none(), "the load needs the free pages");
             }
             let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
             minutes.push([fixture.store.sizes().file_bytes, data, memory, summaries, written]);

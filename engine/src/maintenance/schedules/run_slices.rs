@@ -2,22 +2,97 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Maintainer, MaintenanceOutput, TimedSlice};
+use super::{Progress, Schedules};
 use crate::error::Error;
+use crate::maintenance::checkpoint_policy::MemoryPressure;
+use crate::maintenance::defragmenter::{DefragmentFinished, DefragmentStarted};
 use crate::maintenance::disk_space;
 use crate::maintenance::slices::SliceKind;
 use crate::mvcc::{Slice, Store};
 
-impl Maintainer {
+/// What the slices of one step have done.
+#[derive(Default)]
+pub struct Slices {
+    /// The slices in order; at most one of each kind, after those of a wait for the log.
+    pub timed: Vec<TimedSlice>,
+    /// The sum of the slices of compaction.
+    pub compacted: Option<Slice>,
+    /// Set if a defragmentation started.
+    pub defragmenting: Option<DefragmentStarted>,
+    /// Set if a defragmentation ended.
+    pub defragmented: Option<DefragmentFinished>,
+    /// Whether more are ready.
+    pub again: bool,
+}
+
+/// The timing of one slice.
+#[derive(Clone, Copy, Debug)]
+pub struct TimedSlice {
+    /// The kind of slice.
+    pub work: SliceKind,
+    /// When it began.
+    pub began: Instant,
+    /// When it ended.
+    pub ended: Instant,
+}
+
+impl Schedules {
+    /// Measures the load, and works for at most about a millisecond, unless a compaction is overdue. `holds_compaction`
+    /// pauses that, because the obsolete records are still needed.
+    ///
+    /// Fails if any thread has found a corrupt page, so that the owner of the store learns of it even if that thread
+    /// only reports the error to a client.
+    pub fn run_slices(
+        &mut self,
+        store: &mut Store,
+        now: Instant,
+        holds_compaction: bool,
+        clock: &mut dyn FnMut() -> Instant,
+    ) -> Result<Slices, Error> {
+        store.check_corruption()?;
+        self.configure(store);
+        self.expire_verifications_if_due(store, now);
+        // Writes that were admitted earlier still arrive, and only the swap frees memory for them.
+        while self.is_swapping && self.memory_pressure(store) == MemoryPressure::Overfull {
+            self.swap(store)?;
+        }
+
+        let mut done = Slices { defragmenting: self.defragmenter.poll(store, now), ..Slices::default() };
+        if let Some((slice, timed)) = self.compacted.take() {
+            done.compacted = Some(slice);
+            done.timed.push(timed);
+        }
+        store.tree.set_prefers_short_file(self.defragmenter.is_running());
+        self.observe_load(store, now);
+
+        let is_overdue = self.lag.is_overdue(store);
+        let has_had_its_share = !is_overdue && self.slices.is_compaction_ahead(now);
+        let load = self.checkpoints.policy().load(store.checkpoint_backlog().dirty_bytes);
+        if let Some(budget) = self.slices.budget(now, is_overdue || load >= MemoryPressure::Urgent) {
+            self.run_each_kind(store, now, budget, holds_compaction || has_had_its_share, clock, &mut done)?;
+        }
+        if self.is_erasing {
+            done.again |= store.tree.reclaim_pages();
+            self.defragmenter.was_incomplete |= store.tree.zeroing_lacked_space();
+        }
+
+        if done.again {
+            self.record(Progress::Unfinished);
+        } else if done.timed.iter().any(|slice| slice.work != SliceKind::Release) {
+            self.record(Progress::Some);
+        }
+        Ok(done)
+    }
+
     /// Runs one slice of each kind that has work, until the time budget is used.
-    pub(super) fn run_slices(
+    fn run_each_kind(
         &mut self,
         store: &mut Store,
         begun: Instant,
         budget: Duration,
         holds_compaction: bool,
         clock: &mut dyn FnMut() -> Instant,
-        output: &mut MaintenanceOutput,
+        done: &mut Slices,
     ) -> Result<(), Error> {
         let mut now = begun;
         for kind in self.slices.order() {
@@ -26,26 +101,26 @@ impl Maintainer {
                 continue;
             }
             if now.saturating_duration_since(begun) >= budget {
-                output.again = true;
+                done.again = true;
                 break;
             }
 
-            let mut has_more = self.slice(kind, store, now, output)?;
+            let mut has_more = self.slice(kind, store, now, done)?;
             let mut ended = clock();
             self.slices.took(kind, ended.saturating_duration_since(now), budget, has_more);
 
             // A batch can add more history than the largest slice removes, so an overdue compaction gets more slices.
             while kind == SliceKind::Compact
-                && self.is_compaction_overdue(store)
+                && self.lag.is_overdue(store)
                 && ended.saturating_duration_since(begun) < budget.max(self.lag.budget())
                 && self.is_wanted(kind, store, ended)
             {
-                has_more = self.slice(kind, store, ended, output)?;
+                has_more = self.slice(kind, store, ended, done)?;
                 ended = clock();
             }
 
-            output.again |= has_more;
-            output.slices.push(TimedSlice { work: kind, began: now, ended });
+            done.again |= has_more;
+            done.timed.push(TimedSlice { work: kind, began: now, ended });
             now = ended;
         }
         self.slices.ended(now, now.saturating_duration_since(begun));
@@ -70,7 +145,7 @@ impl Maintainer {
             return false;
         }
         // If the checkpoint does not fit, only compaction can make it smaller.
-        self.is_out_of_space() || !disk_space::pauses_compaction(store)
+        self.checkpoints.is_out_of_space() || !disk_space::pauses_compaction(store)
     }
 
     /// At full speed a compaction goes first, because a defragmentation would copy records that it is about to drop.
@@ -81,13 +156,13 @@ impl Maintainer {
 
     fn may_repack(&self, store: &Store) -> bool {
         !self.is_swapping
-            && self.schedule.may_repack(store.checkpoint_backlog())
+            && self.checkpoints.may_repack(store.checkpoint_backlog())
             && !self.yields_to_backup(store)
     }
 
     /// On a small disk, copies would take the space without which a backup must end. But writes never wait for a backup.
     fn yields_to_backup(&self, store: &Store) -> bool {
-        store.tree.is_space_kept_for_view() && !self.is_compaction_behind(store)
+        store.tree.is_space_kept_for_view() && !self.lag.is_behind(store)
     }
 
     /// Runs one slice. Returns whether more work of this kind is ready.
@@ -96,15 +171,15 @@ impl Maintainer {
         kind: SliceKind,
         store: &mut Store,
         now: Instant,
-        output: &mut MaintenanceOutput,
+        done: &mut Slices,
     ) -> Result<bool, Error> {
         let size = self.slices.size(kind);
         match kind {
             SliceKind::Swap => self.swap(store),
             SliceKind::Compact => {
                 let (slice, more) = self.compact(store, size, now)?;
-                let removed = slice.removed + output.compacted.map_or(0, |earlier| earlier.removed);
-                output.compacted = Some(Slice { removed, ..slice });
+                let removed = slice.removed + done.compacted.map_or(0, |earlier| earlier.removed);
+                done.compacted = Some(Slice { removed, ..slice });
                 // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
                 // publish lets the end of the scan become durable. But after it, the slices copy each leaf again.
                 let defers_publish = self.is_full_speed && store.compaction_is_within_list();
@@ -115,7 +190,7 @@ impl Maintainer {
             }
             SliceKind::Defragment => {
                 let (more, ended) = self.defragmenter.slice(store, size, now)?;
-                output.defragmented = ended;
+                done.defragmented = ended;
                 Ok(more)
             }
             SliceKind::Release => {
@@ -133,7 +208,7 @@ impl Maintainer {
         let slice = store.compact_slice(records)?;
         // All obsolete records are dropped, so a checkpoint that found no space may fit now.
         if slice.done || store.compaction_is_repacking() {
-            self.schedule.retry_now(now);
+            self.checkpoints.retry_now(now);
         }
         if slice.done {
             self.lag.reset();

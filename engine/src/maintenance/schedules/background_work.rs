@@ -1,21 +1,97 @@
-//! Starting the next background write, and applying its result. At most one runs at a time.
+//! Chooses the next read-ahead and the next background write, and applies their results. At most one of each runs at a
+//! time.
 
 use std::time::{Duration, Instant};
 
-use super::{BackgroundWriteOutcome, Maintainer};
+use super::{Progress, Schedules};
 use crate::error::Error;
 use crate::maintenance::checkpoint_schedule::{
     EXTENTS_BYTES, MAX_EXTENTS_BYTES, Repacking, Urgency, frees_much,
 };
-use crate::maintenance::disk_space;
-use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, Store};
+use crate::maintenance::{READ_AHEAD_BYTES, disk_space};
+use crate::mvcc::{
+    BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, ReadAhead, Store, Write,
+};
 
 /// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
 const MAX_POSTPONEMENTS: u32 = 32;
 
-impl Maintainer {
+/// The outcome of a background write.
+#[derive(Debug)]
+pub enum WriteOutcome {
+    /// The checkpoint is durable: see [`Store::durable_applied`].
+    Checkpoint {
+        /// The previous attempt ran out of space.
+        had_no_space: bool,
+    },
+    /// The extents were written, or the file has grown for later changes.
+    Extents,
+    /// The file could not grow. If extents were waiting for that, a checkpoint follows to free space.
+    NoRoom,
+    /// The checkpoint ran out of space and will be retried. Reads continue, and so do writes that free space.
+    NoSpace {
+        /// The cause.
+        error: Error,
+        /// The backoff before the retry.
+        retry_in: Duration,
+        /// Whether this is the first failure in a row.
+        is_first: bool,
+    },
+}
+
+type Written = Result<BackgroundWriteDone, Error>;
+
+impl Schedules {
+    /// The pages that the next slices need, for a thread that calls [`ReadAhead::read`].
+    pub fn begin_read(&mut self, store: &Store) -> Option<ReadAhead> {
+        if self.is_reading {
+            return None;
+        }
+        let ahead = store.compaction_read_ahead().or_else(|| self.defragmenter.next_read_ahead(store));
+        self.is_reading = ahead.is_some();
+        ahead
+    }
+
+    /// Like [`Schedules::begin_read`], but it takes the page faults of the next changes. Its thread needs a normal
+    /// priority, because it holds a lock of the address space.
+    pub fn begin_memory_read(&mut self, store: &mut Store) -> Option<ReadAhead> {
+        if self.is_reading {
+            return None;
+        }
+        let ahead = store.memory_read_ahead()?;
+        self.is_reading = true;
+        Some(ahead)
+    }
+
+    /// Takes a read-ahead that has run.
+    pub fn complete_read(&mut self, store: &mut Store, ahead: ReadAhead) {
+        self.is_reading = false;
+        store.finish_read_ahead(ahead);
+    }
+
+    /// Ends a step, and returns the write that is due. `wants_checkpoint` requests a checkpoint at once.
+    pub fn begin_write(
+        &mut self,
+        store: &mut Store,
+        now: Instant,
+        wants_checkpoint: bool,
+    ) -> Result<Option<BackgroundWrite>, Error> {
+        let write = self.choose_write(store, now, wants_checkpoint);
+        if write.is_some() {
+            self.record(Progress::Some);
+        }
+        self.is_erasing = store.tree.has_unerased_pages();
+        store.tree.request_growth();
+        // Pages count twice during a swap.
+        if !self.is_swapping {
+            disk_space::keep_reserve(store, write.is_some() && self.growth.is_running())?;
+        }
+        self.plan_next_step(store, now);
+        Ok(write)
+    }
+
     /// Starts the most important write that is due, unless the background writer or the swap is still busy.
-    pub(super) fn begin_writing(
+    fn choose_write(
         &mut self,
         store: &mut Store,
         now: Instant,
@@ -31,7 +107,7 @@ impl Maintainer {
         let makes_room = self.is_full_speed && !store.compaction_is_within_list() && frees_much(backlog);
         let is_urgent = wants_checkpoint || makes_room || disk_space::needs_checkpoint(store);
         let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
-        let due_in = self.schedule.due_in(now, backlog, urgency);
+        let due_in = self.checkpoints.due_in(now, backlog, urgency);
         if has_changes {
             self.checkpoint_in = due_in;
         }
@@ -61,7 +137,7 @@ impl Maintainer {
     fn backlog_to_schedule(&self, store: &Store, has_changes: bool) -> CheckpointBacklog {
         let mut backlog = store.checkpoint_backlog();
         // The next slices would change the leaves that a checkpoint has just written. A full disk needs it anyway.
-        let has_slices_left = store.compaction_pending() || self.is_defragmenting();
+        let has_slices_left = store.compaction_pending() || self.defragmenter.is_running();
         let waits_for_slices = has_slices_left && store.tree.disk_state().can_grow();
         if waits_for_slices && self.is_full_speed {
             backlog.entries = 0;
@@ -75,7 +151,7 @@ impl Maintainer {
 
     /// Starts a batch of compression in place of a checkpoint that is due, if that checkpoint may still wait.
     fn compress_before_checkpoint(&self, store: &mut Store) -> Option<ExtentWrite> {
-        let may_wait = self.postponed < MAX_POSTPONEMENTS && self.schedule.had_space();
+        let may_wait = self.postponed < MAX_POSTPONEMENTS && self.checkpoints.had_space();
         if !may_wait || !store.has_values_to_compress() {
             return None;
         }
@@ -92,10 +168,10 @@ impl Maintainer {
     ) -> Option<ExtentWrite> {
         let is_repacking = store.compaction_is_repacking() || self.wants_to_defragment(store, now);
         let repacking = if is_repacking { Repacking::HasWork } else { Repacking::Idle };
-        let are_extents_due = self.schedule.extents_are_due(backlog, repacking)
-            || (store.is_compression_due() && self.schedule.had_space());
+        let are_extents_due = self.checkpoints.extents_are_due(backlog, repacking)
+            || (store.is_compression_due() && self.checkpoints.had_space());
         let wanted_bytes =
-            if self.is_full_speed { MAX_EXTENTS_BYTES } else { self.schedule.new_extent_bytes };
+            if self.is_full_speed { MAX_EXTENTS_BYTES } else { self.checkpoints.new_extent_bytes };
         let bytes = wanted_bytes.clamp(EXTENTS_BYTES, MAX_EXTENTS_BYTES);
         if are_extents_due && let Some(write) = store.begin_extents(bytes) {
             return Some(write);
@@ -103,13 +179,13 @@ impl Maintainer {
 
         // The extents may be waiting for compression, but repacking needs the space that their write reserves.
         if is_repacking
-            && self.schedule.extents_are_due(store.checkpoint_backlog(), repacking)
+            && self.checkpoints.extents_are_due(store.checkpoint_backlog(), repacking)
             && let Some(write) = store.begin_extents_as_they_are(bytes)
         {
             return Some(write);
         }
 
-        let is_defragmenting = self.is_defragmenting();
+        let is_defragmenting = self.defragmenter.is_running();
         if let Some(write) = self.growth.begin(store, now, is_defragmenting) {
             return Some(write);
         }
@@ -117,43 +193,44 @@ impl Maintainer {
     }
 
     /// Starts a checkpoint regardless of the schedule, if there is anything to write. For callers outside the step
-    /// loop. No background write or swap may be in progress: see [`Maintainer::finish`].
+    /// loop. No background write or swap may be in progress: see [`Schedules::finish`].
     pub fn begin_checkpoint(&mut self, store: &mut Store, now: Instant) -> Option<BackgroundWrite> {
         if let Some(checkpoint) = store.begin_checkpoint() {
-            self.schedule.begun(now);
+            self.checkpoints.begun(now);
             self.is_writing = true;
             return Some(BackgroundWrite::Checkpoint(Box::new(checkpoint)));
         }
         // The store also starts none after a failure or with an unpublished change. Then nothing has become durable.
         if store.is_checkpointed() {
-            self.schedule.found_nothing(now);
+            self.checkpoints.found_nothing(now);
             self.defragmenter.checkpoint_completed();
         }
         None
     }
 
     /// Passes the result of a background write to the store and to the schedules.
-    pub(super) fn complete_write(
+    pub fn complete_write(
         &mut self,
         store: &mut Store,
-        written: Result<BackgroundWriteDone, Error>,
+        written: Written,
         now: Instant,
-    ) -> Result<BackgroundWriteOutcome, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let outcome = self.complete_write_unpublished(store, written, now)?;
-        if matches!(outcome, BackgroundWriteOutcome::Extents) {
+        if matches!(outcome, WriteOutcome::Extents) {
             // The published view still pins the memory of the written extents.
             store.publish();
         }
         Ok(outcome)
     }
 
-    pub(super) fn complete_write_unpublished(
+    fn complete_write_unpublished(
         &mut self,
         store: &mut Store,
-        written: Result<BackgroundWriteDone, Error>,
+        written: Written,
         now: Instant,
-    ) -> Result<BackgroundWriteOutcome, Error> {
+    ) -> Result<WriteOutcome, Error> {
         self.is_writing = false;
+        self.record(Progress::Some);
         // This is set if the write only grew the file.
         let state_before_growth = self.growth.end();
         // A write that ran out of space has not returned the free pages with its result.
@@ -162,25 +239,25 @@ impl Maintainer {
             Ok(BackgroundWriteDone::Checkpoint(done)) => {
                 store.swap_begin(*done);
                 self.is_swapping = true;
-                Ok(BackgroundWriteOutcome::Checkpoint { had_no_space: self.schedule.completed(now) })
+                Ok(WriteOutcome::Checkpoint { had_no_space: self.checkpoints.completed(now) })
             }
             Ok(BackgroundWriteDone::Extents(done)) => {
                 store.end_extents(done)?;
                 // The disk was full, so a checkpoint that found no space may fit now.
                 if state_before_growth.is_some_and(|before| !before.can_grow()) {
-                    self.schedule.retry_now(now);
+                    self.checkpoints.retry_now(now);
                 }
-                Ok(BackgroundWriteOutcome::Extents)
+                Ok(WriteOutcome::Extents)
             }
             Ok(BackgroundWriteDone::NoRoom) => {
                 if state_before_growth.is_none() {
-                    self.schedule.extents_found_no_space();
+                    self.checkpoints.extents_found_no_space();
                 }
-                Ok(BackgroundWriteOutcome::NoRoom)
+                Ok(WriteOutcome::NoRoom)
             }
             Err(error) if error.is_lack_of_space() => {
-                let (retry_in, is_first) = self.schedule.found_no_space(now);
-                Ok(BackgroundWriteOutcome::NoSpace { error, retry_in, is_first })
+                let (retry_in, is_first) = self.checkpoints.found_no_space(now);
+                Ok(WriteOutcome::NoSpace { error, retry_in, is_first })
             }
             Err(error) => Err(error),
         }
@@ -190,16 +267,44 @@ impl Maintainer {
     pub fn finish(
         &mut self,
         store: &mut Store,
-        written: Option<Result<BackgroundWriteDone, Error>>,
+        written: Option<Written>,
         now: Instant,
-    ) -> Result<Option<BackgroundWriteOutcome>, Error> {
-        let outcome = match written {
-            Some(written) => Some(self.complete_write(store, written, now)?),
-            None => None,
-        };
+    ) -> Result<Option<WriteOutcome>, Error> {
+        let outcome = written.map(|written| self.complete_write(store, written, now)).transpose()?;
         while self.is_swapping {
             self.swap(store)?;
         }
         Ok(outcome)
+    }
+
+    /// Like [`Schedules::finish`], in the middle of a write, which can then [spill](Write::spill). It publishes nothing.
+    /// Without a result, the caller has dropped any checkpoint that has not run.
+    pub fn finish_within(
+        &mut self,
+        write: &mut Write<'_>,
+        written: Option<Written>,
+        now: Instant,
+    ) -> Result<Option<WriteOutcome>, Error> {
+        let store = write.store_mut();
+        let outcome =
+            written.map(|written| self.complete_write_unpublished(store, written, now)).transpose()?;
+        if std::mem::take(&mut self.is_writing) {
+            self.checkpoints.dropped();
+        }
+        while self.is_swapping {
+            self.swap_unpublished(store)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Runs a step and its background work on this thread, for a store that serves nobody.
+    pub fn step_offline(&mut self, store: &mut Store, now: Instant) -> Result<Option<WriteOutcome>, Error> {
+        self.run_slices(store, now, false, &mut || now)?;
+        if let Some(ahead) = self.begin_read(store) {
+            let ahead = ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?;
+            self.complete_read(store, ahead);
+        }
+        let write = self.begin_write(store, now, false)?;
+        write.map(|write| self.complete_write(store, write.run(&mut |_| ()), now)).transpose()
     }
 }
