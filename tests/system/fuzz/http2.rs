@@ -1,4 +1,5 @@
 //! The libFuzzer target for the parsers of HTTP/2. It needs neither nightly Rust nor the server.
+//! The variables are those of `target.rs`.
 
 #![no_main]
 
