@@ -1,4 +1,6 @@
-//! Bugs that the tests of the storage engine must find.
+//! Faults of the storage engine.
+
+// Bugs that the tests of the storage engine must find.
 
 /// A bug in the storage engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,4 +85,65 @@ pub enum EngineFault {
     TruncatesTooEarly,
     /// Not a bug: labels of long keys are only four apart, so that small tests have to relabel keys.
     DenseLabels,
+}
+
+/// Faults in the use of compaction work that a background thread has prepared.
+///
+/// A check or a step that is left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CompactionFault {
+    /// Prepared drops are used although their extent has changed.
+    StaleDropAdopted,
+    /// Repacked extents are used although the old ones have changed.
+    StaleRepackAdopted,
+    /// The scan skips an extent that has tombstones.
+    SkipsTombstones,
+    /// The summary of an extent is used for another one with the same key.
+    StaleSummaryUsed,
+}
+
+/// Faults of exclusive writes, which spill to the database instead of going through the log.
+///
+/// A step of an exclusive write that is wrong or left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExclusiveFault {
+    /// An abort does not free the spilled pages.
+    LeaksSpilledPages,
+    /// A replaced page of the last checkpoint is reused before the commit, as if it were spilled.
+    ReusesCheckpointedPages,
+    /// The log keeps the entries from before the write.
+    KeepsEarlierEntries,
+    /// The log keeps the empty entry that stands for the write.
+    KeepsEmptyEntry,
+    /// A transaction becomes exclusive although what it has read has changed.
+    BecomesExclusiveUnchecked,
+    /// Of two writes of a key in sorted files, the older one wins.
+    PrefersOlderFile,
+    /// A deleted range that leaves the buffer keeps the keys of earlier sorted files.
+    KeepsFileKeyInRange,
+}
+
+/// Faults of the engine's shortcuts for writes.
+///
+/// A validation that is left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShortcutFault {
+    /// The index in a page is used without a comparison of keys.
+    TrustsIndex,
+    /// A leaf is changed although a view uses the header that this overwrites.
+    OverwritesUsedHeader,
+    /// A leaf is patched or extended although a running checkpoint contains it.
+    ChangesDuringCheckpoint,
+    /// A reader uses a patch that is newer than its view.
+    IgnoresPatchEpoch,
+    /// Readers can reach a patch before it is written.
+    LinksUnwrittenPatch,
+    /// The descent is skipped although the leaf was replaced by a copy.
+    UsesRetiredLeaf,
+    /// The descent is skipped although a swap has replaced the leaf.
+    UsesSwappedLeaf,
+    /// A key is appended to the last leaf although it belongs to a later one.
+    IgnoresSeparator,
+    /// A patch is linked without release ordering, which is a data race. Only `tests/races` finds it.
+    LinksWithoutRelease,
 }

@@ -4,69 +4,32 @@
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
 //! A test of whole processes names its fault in `GRAVEN_TEST_FAULT`, which plants it in every thread.
 //!
-//! Each subject has a file, and each enum in it is a set of faults. Export a new set here, and list it in `registry.rs`.
+//! Each layer has a file, and each enum in it is a set of faults. Export a new set here, and list it in `registry.rs`.
 
-mod activity;
-mod admission;
-mod apply;
-mod audit;
-mod backup;
-mod batch;
-mod cancellation;
-mod commit;
-mod compaction;
-mod driver;
 mod engine;
-mod erasure;
-mod exclusive;
-mod failover;
-mod freeze;
 mod historical;
-mod loops;
-mod operator;
-mod probe;
+mod library;
+mod operations;
+mod raft;
 mod registry;
-mod replay;
-mod replica;
-mod sharing;
-mod shortcut;
-mod takeover;
-mod transaction;
+mod server;
 mod wal;
-mod watch;
 mod witness;
 
-pub use activity::ActivityFault;
-pub use admission::AdmissionFault;
-pub use apply::ApplyFault;
-pub use audit::AuditFault;
-pub use backup::BackupFault;
-pub use batch::BatchFault;
-pub use cancellation::CancellationFault;
-pub use commit::CommitFault;
-pub use compaction::CompactionFault;
-pub use driver::DriverFault;
-pub use engine::EngineFault;
-pub use erasure::ErasureFault;
-pub use exclusive::ExclusiveFault;
-pub use failover::FailoverFault;
-pub use freeze::FreezeFault;
+pub use engine::{CompactionFault, EngineFault, ExclusiveFault, ShortcutFault};
 pub use historical::{MUTANTS, Mutant};
-pub use loops::LoopFault;
-pub use operator::OperatorFault;
-pub use probe::ProbeFault;
+pub use library::{CommitFault, SharingFault, TransactionFault};
+pub use operations::{BackupFault, FreezeFault, OperatorFault};
+pub use raft::{DriverFault, FailoverFault};
 pub use registry::Fault;
 #[cfg(feature = "planting")]
 pub use registry::{plant_fault, planted_fault};
-pub use replay::ReplayFault;
-pub use replica::ReplicaFault;
-pub use sharing::SharingFault;
-pub use shortcut::ShortcutFault;
-pub use takeover::TakeoverFault;
-pub use transaction::TransactionFault;
-pub use wal::WalFault;
-pub use watch::WatchFault;
-pub use witness::WitnessFault;
+pub use server::{
+    ActivityFault, AdmissionFault, ApplyFault, AuditFault, BatchFault, CancellationFault, LoopFault,
+    WatchFault,
+};
+pub use wal::{ErasureFault, ReplayFault, WalFault};
+pub use witness::{ProbeFault, ReplicaFault, TakeoverFault, WitnessFault};
 
 pub use crate::fault;
 

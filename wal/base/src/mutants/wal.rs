@@ -1,4 +1,6 @@
-//! Bugs that the tests of the write-ahead log must find.
+//! Faults of the write-ahead log, its replay and its erasure.
+
+// Bugs that the tests of the write-ahead log must find.
 
 /// A bug in the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,4 +43,40 @@ pub enum WalFault {
     ContinuesTornSegment,
     /// Retires segments when a frame from before their release becomes durable.
     ReleasesWithEarlierFrame,
+}
+
+/// Bugs that the tests of the log replay must find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplayFault {
+    /// Skips every seventh entry.
+    SkipsEntry,
+    /// Applies the entry after the commit index.
+    AppliesPastCommit,
+    /// Keeps uncommitted entries that a later append has replaced.
+    KeepsTruncatedEntries,
+    /// Continues although the log and the state have different terms at the applied index.
+    IgnoresTermMismatch,
+    /// Skips a membership change instead of leaving it to the driver.
+    SkipsConfChange,
+    /// Publishes no view until the end.
+    NeverPublishes,
+    /// Continues although memory is full.
+    IgnoresFullMemory,
+}
+
+/// Faults of the erasure by a requested defragmentation.
+///
+/// A part of the erasure that is left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErasureFault {
+    /// Only sparse extents are repacked.
+    KeepsDroppedRecords,
+    /// The dictionaries are not replaced.
+    KeepsDictionaries,
+    /// The unused parts of live pages are not cleared.
+    KeepsUnusedBytes,
+    /// The separators that came from deleted keys are not replaced.
+    KeepsSeparators,
+    /// The free pages are not overwritten.
+    KeepsFreePages,
 }

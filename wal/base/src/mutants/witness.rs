@@ -1,4 +1,4 @@
-//! Faults in the rules of the witness.
+//! Faults of witnesses and replicas, and of a member's takeover when its peers are lost.
 
 /// Each breaks the rule that it is named after; see `replication/src/witness.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,4 +69,59 @@ pub enum WitnessFault {
     ReturnBeforeStop,
     /// A follower is ready although the witness refuses it.
     ReadyAfterReturn,
+}
+
+/// Faults that lose no write, but keep a member with a witness from taking over.
+///
+/// With each, the status promises a failover that does not happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TakeoverFault {
+    /// A candidate starts its next election although its write to the witness is pending.
+    CandidateDoesNotWait,
+    /// A leader that cannot record its peer's return stays in the term in which it was alone.
+    NoNewTerm,
+    /// The members do not check that the store accepts writes.
+    NoWriteCheck,
+}
+
+/// Faults in the probes of peers, which `server/src/run/force_check/tests.rs` must find.
+///
+/// With each, a member can be forced beside a peer that runs, or its operator is told something false about a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeFault {
+    /// Only the first of a peer's URLs is asked.
+    AsksFirstUrlOnly,
+    /// A response with an HTTP error counts as silence.
+    TakesHttpErrorForSilence,
+    /// A name that does not resolve counts as silence.
+    TakesUnresolvedForSilence,
+    /// Another member's facts count as those of the peer.
+    IgnoresMemberId,
+    /// The leader of another learner does not prevent forcing.
+    IgnoresLeaderOfLearner,
+    /// The operator's word that a peer is lost counts although the peer responds.
+    AssumesRunningPeerLost,
+}
+
+/// Faults of replicas, which `replicas.rs` and `kills.rs` in `server/src/simulation/tests` must find.
+///
+/// Each breaks a rule of `server/src/member/cluster/replica.rs` or `replication/src/known_commit.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaFault {
+    /// A replica rejects the calls that other learners reject.
+    RejectsClients,
+    /// A learner never forgets its leader.
+    KeepsSilentLeader,
+    /// A restarted replica serves nothing until it has a leader.
+    WaitsForLeader,
+    /// A replica calls its data current whenever it has a leader.
+    TrustsHeartbeats,
+    /// A learner's quota raises NOSPACE.
+    RaisesNoSpace,
+    /// The voters compare their hashes with those of learners.
+    ComparesLearners,
+    /// A killed member, of any role, knows only the commit index that its log has.
+    ForgetsCommit,
+    /// A learner publishes entries before it has written them.
+    ShowsUnwritten,
 }

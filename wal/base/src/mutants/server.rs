@@ -1,0 +1,126 @@
+//! Faults of the server's handling of requests.
+
+/// Faults of admission, which `server/src/simulation/tests/admission.rs` must find.
+///
+/// Each lets a member serve a call that its leader rejects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdmissionFault {
+    /// A stream is opened in every state.
+    StreamsIgnoreState,
+    /// A call of the JSON gateway is served in every state.
+    GatewayIgnoresState,
+    /// A call of the console is served in every state.
+    ConsoleIgnoresState,
+    /// A plain HTTP request is served in every state.
+    PagesIgnoreState,
+    /// A member applies a change of permissions before its commit index is durable.
+    ForgetsPermissions,
+    /// The voters of a cluster without learners do not wait for that commit index.
+    VoterForgetsPermissions,
+    /// The revocation of a role's permission does not wait for it.
+    ForgetsRevocation,
+}
+
+/// Faults of waking an idle member.
+///
+/// A wake-up that is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ActivityFault {
+    /// The first activity after an idle period does not notify the tasks.
+    SkipsNotification,
+}
+
+/// Faults of simple writes, and of the work that follows the apply stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyFault {
+    /// The compare of a simple write reads the published view, without the earlier writes of its batch.
+    ComparesPublishedView,
+    /// A simple write does not check that its lease exists.
+    SkipsLeaseCheck,
+    /// Responses are sent before the events of their batch.
+    RespondsBeforeEvents,
+}
+
+/// Faults of the audit log, which the cluster trial `audit` must find.
+///
+/// Each makes the audit log lack a call without saying so, or reveal a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditFault {
+    /// A gap counts only the lines of the last failed write.
+    ForgetsEarlierDrops,
+    /// A renamed file keeps getting the lines.
+    KeepsRenamedFile,
+    /// The line of a transaction has no revision.
+    OmitsRevisionOfTxn,
+    /// The line of a login has the password.
+    LogsPassword,
+}
+
+#[cfg(feature = "planting")]
+impl AuditFault {
+    pub(crate) fn named(name: &str) -> Option<AuditFault> {
+        use AuditFault::*;
+        let all = [ForgetsEarlierDrops, KeepsRenamedFile, OmitsRevisionOfTxn, LogsPassword];
+        all.into_iter().find(|fault| name == format!("AuditFault::{fault:?}"))
+    }
+}
+
+/// Faults of an event loop's batches.
+///
+/// A mistake with the linearizable reads of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchFault {
+    /// The end of a batch requests no read index, so its reads wait forever.
+    LeavesReadsWaiting,
+    /// The reads of a batch run at its end, without a read index.
+    SkipsReadIndex,
+}
+
+/// Faults in the cancellation of calls.
+///
+/// A mistake that lets the write of a canceled call be applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CancellationFault {
+    /// A canceled call continues on its event loop after work on another thread.
+    ResumesCall,
+    /// The task of a canceled call goes on.
+    KeepsTask,
+    /// A canceled write goes on waiting for room.
+    KeepsWaitingWrite,
+    /// A canceled write stays in raft's queue.
+    KeepsQueuedProposal,
+    /// The cancellation reaches raft's queue before the batch that has the write.
+    PrecedesBatch,
+    /// A lock or election call ends without canceling its current step.
+    KeepsStep,
+}
+
+/// Faults between the event loops.
+///
+/// A mistake in how loops wake each other, or in the move of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoopFault {
+    /// A loop that is already running is expected to wake further ones.
+    ReliesOnRunningLoop,
+    /// A connection's new loop is recorded after the connection was sent, when it may have moved again.
+    RecordsMoveLate,
+}
+
+/// Faults of the routing of watch events.
+///
+/// A mistake between the apply stage and the event loops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchFault {
+    /// A loop advances to the routed revision although a batch still waits in its queue.
+    IgnoresQueuedBatch,
+    /// A loop that waits for a revision is not woken by a batch that it does not get.
+    LeavesLoopWaiting,
+    /// A loop leaves the filter with the first of its watchers that share a bucket.
+    ClearsSharedBucket,
+    /// A stream moves without the events that are still posted to its old loop.
+    MoveLeavesPosts,
+    /// A stream that moves gets an event from both loops.
+    MoveDoublesEvents,
+    /// A stream that moves takes over a revision of its new loop that is not routed yet.
+    MoveSkipsAhead,
+}
