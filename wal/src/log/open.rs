@@ -17,7 +17,7 @@ use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Failure, Maintainer, Preallocated, SegmentAllocator, Worker as _};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::recovered::Recovered;
-use crate::recovery::next_file::NextFile;
+use crate::recovery::headers::NextFile;
 use crate::recovery::scan::Scanned;
 use crate::recovery::streaming::RecoveredBatch;
 use crate::recovery::{RecoveredState, SegmentInfo};

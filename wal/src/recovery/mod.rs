@@ -1,8 +1,7 @@
 #![doc = include_str!("README.md")]
 
 mod ending;
-mod headers;
-pub(crate) mod next_file;
+pub(crate) mod headers;
 mod read_ahead;
 pub(crate) mod reading;
 mod replay;
@@ -13,20 +12,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
+pub(crate) use headers::Headers;
+use headers::NextFile;
+use read_ahead::ReadAhead;
+use replay::Replay;
+pub(crate) use replay::{Keep, SegmentInfo};
+use scan::{Scanned, Successor};
+use streaming::BatchConsumer;
+
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::recovered::TornTail;
 use crate::segment::header::SegmentHeader;
 use crate::terms::Terms;
-
-pub(crate) use headers::Headers;
-use next_file::NextFile;
-use read_ahead::ReadAhead;
-use replay::Replay;
-pub(crate) use replay::{Keep, SegmentInfo};
-use scan::{Scanned, Successor};
-use streaming::BatchConsumer;
 
 /// Reads a directory, and never writes. With `Access::Write` it syncs the newest segment before reading it.
 pub(crate) struct Recovery<'a> {

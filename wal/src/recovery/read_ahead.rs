@@ -9,8 +9,7 @@ use std::thread::Scope;
 use base::threads;
 use base::threads::Kind;
 
-use super::headers::Headers;
-use super::next_file::NextFile;
+use super::headers::{Headers, NextFile};
 use super::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES};
 use super::scan::{Frame, Scanned, Successor};
 use super::streaming::{BatchEmitter, BatchGroup, ChainedBatch, RecoveredBatch};
