@@ -17,7 +17,7 @@
 //! | what an entry contains | `entry.rs`, `membership.rs`, `format_v1.rs` |
 //! | what a state must implement | `state_machine.rs` |
 //! | opening the log, and why a crash during a start is harmless | `startup/mod.rs` |
-//! | creating the log | `startup/bootstrap.rs`, `startup/metadata.rs` |
+//! | creating the log | `startup/bootstrap.rs` |
 //! | replay | `startup/replay.rs`, `startup/long_log.rs` |
 //! | whether a log and a state belong together | `consistency.rs` |
 //! | facts that the next start must know | `markers.rs` |
@@ -42,18 +42,15 @@ pub use entry::{Entry, EntryKind, HardState, Position};
 pub use error::Error;
 pub use markers::MarkerFile;
 pub use membership::{Membership, MembershipChange, MembershipKind};
+pub use startup::bootstrap::{decode_identity, encode_identity};
 pub use startup::logged_changes::LoggedChange;
-pub use startup::metadata::{decode_identity, encode_identity};
-pub use startup::sole_member::SoleLog;
-pub use startup::sole_member::apply_followed;
+pub use startup::sole_member::{SoleLog, apply_followed};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
-    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
-    Snapshot, Snapshots, SpaceEffect,
+    Apply, ConcurrentWork, Detached, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintain, Maintenance,
+    Prepared, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
 };
-pub use state_machine::{ConcurrentWork, MIN_EARLY_APPLY_BYTES, Prepared};
 pub use status::{Lag, PeerProgress, Status};
-
 // For the driver of `graven-replication`.
 pub use {
     entry::{ENTRY_OVERHEAD, from_wal, hard_state_to_wal, to_wal},
@@ -64,6 +61,5 @@ pub use {
     startup::replay::{PREFETCH_ENTRIES, prefetch},
     status::{Cells, StageTime, set_flag, set_number},
 };
-
 // For its tests, which compare these with raft.
 pub use {membership::after_change, startup::bootstrap::bootstrap_entries, startup::replay::Replay};

@@ -15,7 +15,6 @@
 pub(crate) mod bootstrap;
 pub(crate) mod logged_changes;
 mod long_log;
-pub(crate) mod metadata;
 mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;
@@ -24,7 +23,7 @@ use std::sync::Arc;
 
 use base::mutants::fault;
 
-use self::metadata::{decode_identity, encode_identity};
+use self::bootstrap::{decode_identity, encode_identity};
 use self::replay::Replay;
 use crate::config::{Bootstrap, Config, Identity};
 use crate::consistency::LogRange;
