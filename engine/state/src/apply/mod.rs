@@ -7,7 +7,7 @@
 //! |---|---|
 //! | the caller, which only the member whose client waits has | whether a response is built |
 //! | `--max-learners` | only etcd's entries, and only the first time (`cluster/learner_limits.rs`) |
-//! | `--election-timeout` | when a lease expires; the stored TTL only of etcd's entries (`lease/grant.rs`) |
+//! | `--election-timeout` | when a lease expires; the stored TTL only of etcd's entries (`lease/mod.rs`) |
 //! | `--auth-token`, and whether the member has had a leader | tokens, which are not stored |
 //! | the leadership | lease expiry and response headers |
 //! | the clock, the quota, the releases of etcd members | metrics, logs and later proposals |

@@ -3,7 +3,6 @@
 //! Only the primary lessor, on the leader, tracks expiry. A new leader gives every lease the remaining TTL of its
 //! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
 
-mod expired;
 mod library;
 
 use std::collections::BTreeSet;
@@ -13,12 +12,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
-use expired::Expired;
 pub use library::ExactCheckpoint;
+use library::Expired;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
+use super::exact::CheckpointSchedule;
 use super::map::LeaseMap;
-use super::schedule::CheckpointSchedule;
 
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);

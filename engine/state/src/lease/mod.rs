@@ -6,7 +6,7 @@
 //!
 //! A crash or a change of leader loses the deadlines. The next leader starts each lease again with its full TTL, or
 //! with the remaining TTL of its last lease checkpoint (`checkpoint.rs`). So a lease may live longer than its TTL, but
-//! the loss never shortens it. The library also stores exact deadlines (`exact.rs`), on a schedule (`schedule.rs`).
+//! the loss never shortens it. The library also stores exact deadlines on a schedule (`exact.rs`).
 //!
 //! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
 //! `member/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
@@ -16,24 +16,17 @@ mod checkpoint;
 mod deadlines;
 mod exact;
 mod expired_list;
-mod grant;
-mod key_lease;
 mod lessor;
 mod map;
 mod pacer;
-mod schedule;
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
-pub use deadlines::ExactCheckpoint;
-pub use deadlines::Renewal;
-pub use exact::CLOCK_KEY;
-pub use exact::{ClockReading, ExactDeadline, ExactTimes};
+pub use deadlines::{ExactCheckpoint, Renewal};
+pub use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
 pub use expired_list::ExpiredList;
-pub use grant::{Grant, min_ttl_seconds};
-pub use key_lease::provisional_lease;
-pub use key_lease::{KEY_LEASE_IDS, provisional_ttl};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
 
@@ -43,4 +36,49 @@ pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 pub fn seconds_rounded_up(duration: Duration) -> i64 {
     let whole_seconds = duration.as_secs().cast_signed();
     if duration.subsec_nanos() > 0 { whole_seconds + 1 } else { whole_seconds }
+}
+
+/// A `LeaseGrantRequest` in the log.
+///
+/// etcd proposes the client's TTL, and each member raises it to its own minimum during apply. Graven raises it before
+/// it proposes, so that the stored TTL does not depend on the settings of the member that applies or replays the entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Grant {
+    /// The requested TTL in seconds.
+    pub ttl: i64,
+    /// The lease's id.
+    pub id: i64,
+    /// The proposer has raised the TTL. etcd ignores this field.
+    pub is_final: bool,
+}
+
+api::message!(Grant { 1 => ttl: int64, 2 => id: int64, 20001 => is_final: bool });
+
+/// One and a half election timeouts, rounded up, as in etcd.
+pub fn min_ttl_seconds(election_timeout: Duration) -> i64 {
+    seconds_rounded_up(election_timeout + election_timeout / 2)
+}
+
+// The ids of *key leases*. The library grants one for each put with a TTL, and it ends when it has no key.
+//
+// Until such a put is committed, it has a *provisional* id that holds only its TTL. So batches, transactions and
+// loaders keep it like any put with a lease. `member/commit/key_leases.rs` replaces that id, so it is never stored.
+
+/// The prefix shows, also after the next opening, that a lease was granted for one key. It is "tt" in ASCII.
+pub const KEY_LEASE_IDS: RangeInclusive<i64> = 0x7474_0000_0000_0000..=0x7474_ffff_ffff_ffff;
+
+/// The provisional id of the TTL 0. Its encoding is as long as that of a key lease's id.
+const FIRST_PROVISIONAL_ID: i64 = 0x7475_746c_0000_0000;
+
+/// The id with which a put asks for a key lease. The TTL must be from 0 to [`MAX_TTL_SECONDS`].
+pub fn provisional_lease(ttl_seconds: i64) -> i64 {
+    assert!((0..=MAX_TTL_SECONDS).contains(&ttl_seconds), "the caller has checked the TTL");
+    FIRST_PROVISIONAL_ID + ttl_seconds
+}
+
+/// The TTL in seconds, if the id is provisional.
+#[inline]
+pub fn provisional_ttl(id: i64) -> Option<i64> {
+    let is_provisional = (FIRST_PROVISIONAL_ID..=FIRST_PROVISIONAL_ID + MAX_TTL_SECONDS).contains(&id);
+    is_provisional.then(|| id - FIRST_PROVISIONAL_ID)
 }

@@ -14,15 +14,9 @@
 //! also derives ids and encodes members as JSON, because a restore creates a new cluster from them.
 
 mod auth;
-mod compacted;
-mod deadlines;
-mod error;
-mod identity;
 mod leases;
-mod member;
 mod membership;
 mod meta;
-mod name_key;
 mod new_directory;
 mod new_member;
 mod restore;
@@ -31,23 +25,22 @@ mod save;
 mod secrets;
 mod sole_member;
 mod stored;
-mod stream;
 
-pub use error::Error;
-pub use identity::{cluster_id, member_id};
+use std::fmt;
+
+pub use auth::name_key;
 pub use leases::LeaseTimes;
-pub use member::{decode_member, encode_member};
-pub use membership::Membership;
+pub use membership::{Membership, cluster_id, decode_member, encode_member, member_id};
 pub use meta::SnapshotMeta;
-pub use name_key::name_key;
 pub use new_member::{InitialLog, NewMember};
-pub use restore::{Compacted, compact, restore};
+pub use restore::{Compacted, compact, restore, restore_stream};
 pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
 pub use save::SnapshotWriter;
 pub use secrets::is_secret_record;
 pub use sole_member::restore_sole_member;
 pub use stored::restore_stored;
-pub use stream::restore_stream;
+
+use crate::bolt;
 
 /// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
@@ -57,3 +50,71 @@ pub const CONF_STATE_KEY: &[u8] = b"confState";
 
 /// The key of the downgrade status, as JSON, in the same bucket.
 pub const DOWNGRADE_KEY: &[u8] = b"downgrade";
+
+/// Errors of saving and restoring.
+///
+/// A snapshot can't be saved or restored.
+#[derive(Debug)]
+pub enum Error {
+    /// The store failed.
+    Store(engine::Error),
+    /// The snapshot file can't be read or written.
+    File(bolt::Error),
+    /// A write to the sink or the spool file failed.
+    Write(std::io::Error),
+    /// Creating the new member's log failed.
+    Log(entries::Error),
+    /// The target directory or revision is unusable.
+    Target(String),
+    /// A valid bbolt file, but not an etcd snapshot.
+    Foreign(String),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store(error) => fmt::Display::fmt(error, f),
+            Self::File(error) => fmt::Display::fmt(error, f),
+            Self::Write(error) => fmt::Display::fmt(error, f),
+            Self::Log(error) => fmt::Display::fmt(error, f),
+            Self::Target(reason) => write!(f, "{reason}"),
+            Self::Foreign(reason) => write!(f, "not a snapshot of etcd's: {reason}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Store(error) => error.source(),
+            Self::File(error) => error.source(),
+            Self::Write(error) => error.source(),
+            Self::Log(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<engine::Error> for Error {
+    fn from(error: engine::Error) -> Error {
+        Error::Store(error)
+    }
+}
+
+impl From<bolt::Error> for Error {
+    fn from(error: bolt::Error) -> Error {
+        Error::File(error)
+    }
+}
+
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Error {
+        Error::Write(error)
+    }
+}
+
+impl From<entries::Error> for Error {
+    fn from(error: entries::Error) -> Error {
+        Error::Log(error)
+    }
+}

@@ -1,13 +1,18 @@
 //! Restores a store from a snapshot file.
 
+use std::fs::File;
+use std::io;
+use std::io::{BufWriter, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+
 use api::etcdserverpb::AlarmMember;
 use api::{authpb, leasepb};
 use engine::{EtcdRecord, Revision, Store, SystemBucket};
 use prost::Message as _;
 
-use crate::bolt::{Entry, Reader, Source};
+use crate::bolt::{BucketStream, Entry, Reader, Source};
 use crate::snapshot::restore_writer::{RestoreWriter, checkpoint_if_needed};
-use crate::snapshot::{Error, name_key};
+use crate::snapshot::{Error, Membership, name_key};
 
 /// The newest minor version of etcd whose storage is supported.
 const MAX_MINOR_VERSION: u64 = 7;
@@ -206,4 +211,48 @@ pub(crate) fn is_lease(id: &[u8], lease: &[u8]) -> bool {
 pub(crate) fn invalid_record(bucket: &str, key: &[u8]) -> Error {
     let shown = key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
     Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
+}
+
+const WRITE_BYTES: usize = 1 << 20;
+
+/// Like [`restore()`], for a member of the snapshot's cluster.
+///
+/// A bbolt file's pages can be in any order, so the stream is first written to `spool`. If the sender provides
+/// [`SnapshotWriter::history_bytes`](crate::snapshot::SnapshotWriter::history_bytes), that range goes directly into the store.
+/// Otherwise `history` is empty.
+pub fn restore_stream(
+    mut stream: impl Read,
+    history: Range<u64>,
+    mut spool: File,
+    store: &mut Store,
+) -> Result<Membership, Error> {
+    if history.is_empty() {
+        append(stream, &spool)?;
+        let file = Reader::open(spool)?;
+        restore(&file, store, Compacted::AsSaved)?;
+        return Membership::read(&file);
+    }
+
+    // The spool gets the pages before and after the history, at their offsets, and a hole in between.
+    append(stream.by_ref().take(history.start), &spool)?;
+    let bucket_stream = BucketStream::new(&mut stream, history.clone())?;
+    let streamed = restore_history(store, |each| bucket_stream.records(each))?;
+    spool.seek(SeekFrom::Start(history.end))?;
+    append(stream, &spool)?;
+
+    // Only the root bucket, at the end of the file, confirms that the streamed pages were the history.
+    let file = Reader::open(spool)?;
+    let has_streamed_history = file.bucket(b"key")?.is_some_and(|bucket| streamed.is(&bucket));
+    if !has_streamed_history {
+        return Err(Error::Foreign(format!("its history is not at bytes {history:?}")));
+    }
+    let compact_revision = check_meta(&file)?;
+    restore_rest(&file, store, compact_revision, Compacted::AsSaved)?;
+    Membership::read(&file)
+}
+
+fn append(mut stream: impl Read, spool: &File) -> io::Result<()> {
+    let mut writer = BufWriter::with_capacity(WRITE_BYTES, spool);
+    io::copy(&mut stream, &mut writer)?;
+    writer.flush()
 }

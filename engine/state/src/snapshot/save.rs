@@ -5,15 +5,13 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use api::authpb;
-use engine::{Applied, Revision, Steps, SystemBucket, View};
+use engine::{Applied, Contents, EtcdRecord, Revision, Steps, SystemBucket, View};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::bolt;
 use crate::bolt::{Layout, Sizes, Writer};
-use crate::snapshot::compacted::{Obsolete, is_obsolete};
-use crate::snapshot::deadlines::deadlines_key;
-use crate::snapshot::leases::{LeaseTimes, renewed};
+use crate::snapshot::leases::{LeaseTimes, deadlines_key, renewed};
 use crate::snapshot::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
 pub(crate) const HISTORY: &str = "key";
@@ -27,7 +25,7 @@ pub struct SnapshotWriter {
     history: Range<u64>,
     pub(crate) meta: SnapshotMeta,
     pub(crate) obsolete: Obsolete,
-    /// See `deadlines.rs`.
+    /// See `leases.rs`.
     deadlines: Vec<Vec<u8>>,
 }
 
@@ -302,4 +300,43 @@ fn emit_deadlines(records: &[Vec<u8>], applied: Applied, pass: &mut impl Pass) -
         pass.record(&deadlines_key(applied, number), record)?;
     }
     Ok(())
+}
+
+// Finds the records that a compaction has made obsolete, and has not yet dropped.
+
+/// The field `key` of `mvccpb.KeyValue`.
+const KEY_FIELD: u32 = 1;
+
+/// What a snapshot does with the obsolete records of a compaction that is still running.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obsolete {
+    /// It has them, as etcd's snapshot does. A restore then finishes the compaction.
+    Saved,
+    /// It is as if the compaction had finished.
+    Omitted,
+}
+
+/// Whether the view's compaction will drop this record. It keeps each key's newest record at or below its revision,
+/// unless that is an older tombstone.
+fn is_obsolete(view: &View, record: &EtcdRecord<'_>) -> Result<bool, engine::Error> {
+    let compact_revision = view.compact_revision();
+    if view.is_compacted() || record.revision.main > compact_revision {
+        return Ok(false);
+    }
+    if record.tombstone && record.revision.main < compact_revision {
+        return Ok(true);
+    }
+    // The record of a bumped revision has no key, and is always kept.
+    let Some((KEY_FIELD, _, Some(key))) = api::fields(record.stored).next() else { return Ok(false) };
+
+    // A wrong answer would lose a key, so it is confirmed by a read that verifies every page.
+    Ok(is_replaced(view.contents(), key, record)? && is_replaced(view.contents().verifying(), key, record)?)
+}
+
+/// Whether the key has changed between this record and the compact revision.
+fn is_replaced(contents: Contents<'_>, key: &[u8], record: &EtcdRecord<'_>) -> Result<bool, engine::Error> {
+    match contents.get(key, contents.compact_revision())? {
+        Some(item) => Ok(Revision::new(item.head.modified, item.head.sub) != record.revision),
+        None => Ok(!record.tombstone),
+    }
 }

@@ -10,7 +10,7 @@ use entries::{Identity, InitialMember};
 use sha2::{Digest as _, Sha256};
 
 use crate::bolt;
-use crate::snapshot::deadlines::saved_deadlines;
+use crate::snapshot::leases::saved_deadlines;
 use crate::snapshot::{
     Compacted, Error, InitialLog, NewMember, cluster_id, encode_member, member_id, restore,
 };
