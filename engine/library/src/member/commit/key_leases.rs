@@ -1,4 +1,4 @@
-//! Grants a key lease for each put with a TTL, and ends it when it has no key. `lease/key_lease.rs` has their ids.
+//! Grants a key lease for each put with a TTL, and ends it when it has no key. `lease/mod.rs` has their ids.
 //!
 //! | the put's route | its lease |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Stores the deadlines of leases and the readings of their clock, so that the next opening continues from them.
 //!
-//! A lease gets its exact deadline when its checkpoint is due (`lease/schedule.rs`), or when the member closes. A crash
+//! A lease gets its exact deadline when its checkpoint is due (`lease/exact.rs`), or when the member closes. A crash
 //! before that gives it its full TTL again. A key lease gets it with its grant instead. So does every lease, and
 //! again with each renewal, if leases age while the member is closed, or if other processes read it.
 
