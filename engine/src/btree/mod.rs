@@ -20,12 +20,9 @@ mod tail;
 mod tests;
 mod tree;
 mod verified;
-mod view_expiry;
 mod walk;
 mod working_state;
 mod write;
-
-use crate::limits::USER_META_BYTES;
 
 pub(crate) use cache::read_ahead::DefragmentReadAhead;
 pub use cache::read_mode::NotCached;
@@ -49,15 +46,16 @@ pub(crate) use search::cached_positions::{CachedPositions, MissingLeaves};
 pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
-pub(crate) use search::prefetch_leaves::PREFETCHED_LEAVES;
-pub(crate) use search::read::{BucketView, Floor, ReadTxn};
+pub(crate) use search::read::{BucketView, Floor, PREFETCHED_LEAVES, ReadTxn};
 pub(crate) use search::run_table::ValidRuns;
 pub(crate) use space::defragment::Defragment;
 pub(crate) use space::disk_state::DiskState;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;
-pub use view_expiry::{ExpiryCause, ViewPriority};
+pub use working_state::{ExpiryCause, ViewPriority};
+
+use crate::limits::USER_META_BYTES;
 
 /// Opaque bytes of the tree's user, which become durable together with the data.
 pub(crate) type UserMeta = [u8; USER_META_BYTES];

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::deferred_changes::ChangeSummary;
 use super::layout::record::NewRecord;
-use super::{Change, ChangeKind, DeferredChanges, Observer, Reader, Store, StoreEvent};
+use super::{Applied, Change, ChangeKind, DeferredChanges, Reader, Store, SystemBucket, View};
 
 /// The list for the next batch gets the capacity that the last batch needed, up to this many changes.
 const MAX_PREALLOCATED_CHANGES: usize = 1024;
@@ -139,3 +139,25 @@ impl Store {
         Some(DeferredChanges::new(self.publisher.reader().view(), summaries))
     }
 }
+
+// Notifications of all changes to a store, sufficient to keep a copy up to date.
+
+/// One notification for an [`Observer`].
+#[derive(Clone, Copy)]
+pub enum StoreEvent<'a> {
+    /// The state that the following events apply to. Sent first, and whenever another store is installed.
+    State(&'a View),
+    /// The following events are the effect of this log entry.
+    Entry(Applied),
+    /// A key was put or deleted.
+    Change(&'a Change),
+    /// A key of a system bucket was set to a value, or removed.
+    System(SystemBucket, &'a [u8], Option<&'a [u8]>),
+    /// History was compacted at this revision.
+    Compaction(i64),
+    /// The entries so far are complete, durable and published.
+    BatchEnd,
+}
+
+/// Called on the writer's thread. It must not block.
+pub type Observer = Box<dyn FnMut(StoreEvent<'_>) + Send + Sync>;

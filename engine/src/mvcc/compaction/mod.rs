@@ -25,22 +25,23 @@ mod prepared;
 pub(super) mod read_ahead;
 pub(super) mod repack;
 mod revision_list;
-mod sparse_extents;
 mod summaries;
-mod tombstones;
 
 use std::fmt;
+use std::ops::Range;
 
 use base::mutants::fault;
 
 use self::old_records::OldRecords;
-use self::tombstones::Tombstones;
 use super::{Revision, Store, StoreEvent};
+use crate::btree::PREFETCHED_LEAVES;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::Record;
+use crate::mvcc::read::contents::decode_head;
+use crate::schema;
 
 /// Why a compaction is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -352,4 +353,49 @@ impl Store {
 
 fn previous_of(record: &Record<'_>) -> Result<Option<Revision>, Error> {
     record.previous().transpose().map_err(|_| malformed_record(record.revision))
+}
+
+/// Removing the heads of the tombstones that a scan drops.
+///
+/// Obsolete tombstones with their keys in the bucket `keys`, whose heads may be obsolete too.
+#[derive(Default)]
+struct Tombstones {
+    /// Each has the place of its key in `keys`.
+    list: Vec<(Revision, Range<usize>)>,
+    keys: Vec<u8>,
+}
+
+impl Tombstones {
+    fn push(&mut self, revision: Revision, tree_key: &[u8]) {
+        let start = self.keys.len();
+        self.keys.extend_from_slice(tree_key);
+        self.list.push((revision, start..self.keys.len()));
+    }
+
+    fn by_key(&self) -> (Vec<&[u8]>, Vec<Revision>) {
+        let with_keys = self.list.iter().map(|(revision, place)| (&self.keys[place.clone()], *revision));
+        let mut sorted: Vec<_> = with_keys.collect();
+        sorted.sort_unstable();
+        sorted.into_iter().unzip()
+    }
+}
+
+impl Store {
+    /// Removes the heads in the order of their keys, so that neighbors share one change of their leaf.
+    fn remove_heads(&mut self, tombstones: &Tombstones) -> Result<(), Error> {
+        let (keys, revisions) = tombstones.by_key();
+        let mut next = 0;
+        while next < keys.len() {
+            self.tree.bucket(schema::KEYS).prefetch_leaves(keys[next..].iter().copied())?;
+            for _ in 0..PREFETCHED_LEAVES {
+                let keys = &keys[next..];
+                let revisions = &revisions[next..];
+                // The head of a key that was put again points to a later record, and stays.
+                next += self.tree.delete_dead_in_leaf(schema::KEYS, keys, |position, head| {
+                    Ok(decode_head(keys[position], head)?.revision() == revisions[position])
+                })?;
+            }
+        }
+        Ok(())
+    }
 }

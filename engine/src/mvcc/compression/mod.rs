@@ -17,7 +17,6 @@
 //! position of the jobs is in the same checkpoint, so a restart resumes there.
 
 mod dictionaries;
-mod dictionary_cache;
 mod encoder;
 mod job;
 mod progress;
@@ -33,8 +32,7 @@ mod value;
 use std::sync::Arc;
 
 use base::mutants::fault;
-pub(crate) use dictionaries::{Usage, check_entry};
-pub(crate) use dictionary_cache::LastDictionary;
+pub(crate) use dictionaries::{LastDictionary, Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use progress::Progress;
 pub(crate) use retained::Retained;

@@ -8,7 +8,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bytes::BytesMut;
 
-use super::dictionary_cache::DictionaryRuns;
+use super::dictionaries::DictionaryRuns;
 use crate::error::Error;
 use crate::mmap::{LINE_BYTES, prefetch_line};
 use crate::mvcc::Revision;

@@ -18,7 +18,7 @@ use std::cell::RefCell;
 use bytes::BufMut;
 use zstd_safe::{CCtx, DCtx};
 
-use super::dictionary_cache::LastDictionary;
+use super::dictionaries::LastDictionary;
 use super::encoder::Encoder;
 use super::sequences;
 use crate::error::Error;

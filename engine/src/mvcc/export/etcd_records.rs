@@ -2,11 +2,12 @@
 
 use base::mutants::fault;
 
+use super::Steps;
 use super::copied_records::CopiedRecords;
-use super::steps::Steps;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{inconsistent, malformed_record};
 use crate::mvcc::layout::record::{KeyValue, Record, key_of};
+use crate::mvcc::read::contents::Contents;
 use crate::mvcc::write::existing;
 use crate::mvcc::{Head, Revision, Store, SystemBucket, View, Write};
 
@@ -24,7 +25,7 @@ pub struct EtcdRecord<'v> {
 /// Verified copies of all records of a view, ascending. They are correct however long the caller takes between two.
 pub struct ExportedRecords<'v> {
     records: CopiedRecords<'v>,
-    /// The bump record's revision until it is returned; see `bump.rs`.
+    /// The bump record's revision until it is returned; see [`Store::bump_revision`].
     bump: Option<Revision>,
     /// The current record of `records` is not returned yet, because the bump record came before it.
     is_pending: bool,
@@ -109,7 +110,6 @@ impl Store {
             return Err(inconsistent(format_args!("{revision:?} follows revision {}", self.revision())));
         }
         if stored.is_empty() && !tombstone {
-            // See `bump.rs`.
             return self.bump_revision(revision.main);
         }
 
@@ -154,5 +154,30 @@ impl Write<'_> {
             self.detach(key, &prev)?;
         }
         self.write_change(key, &descent, &stored, Head::of_tombstone(revision), None)
+    }
+}
+
+// The empty record that a restore with `--bump-revision` leaves in etcd's history.
+//
+// No request returns this record, but etcd treats it as a live key. So it is part of every hash and snapshot until the
+// next such restore. Graven stores only its revision. The history is always compacted at least up to it.
+
+const KEY: &[u8] = b"bump";
+
+impl Store {
+    /// Raises the revision like a restore with `--bump-revision`. The caller must compact at `revision`.
+    pub fn bump_revision(&mut self, revision: i64) -> Result<(), Error> {
+        self.raise_revision(revision);
+        self.system_put(SystemBucket::Meta, KEY, &revision.to_be_bytes())
+    }
+}
+
+impl Contents<'_> {
+    /// The revision of the empty record of the last [`Store::bump_revision`].
+    pub(in crate::mvcc) fn bump(&self) -> Result<Option<Revision>, Error> {
+        let Some(stored) = self.system_get(SystemBucket::Meta, KEY)? else { return Ok(None) };
+        let main =
+            stored.try_into().map_err(|_| inconsistent(format_args!("the bumped revision is malformed")))?;
+        Ok(Some(Revision::new(i64::from_be_bytes(main), 0)))
     }
 }

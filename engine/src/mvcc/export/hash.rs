@@ -12,7 +12,6 @@
 //!
 //! Members compare their hashes, so a hash covers only verified copies of the records.
 
-use super::crc32c;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::record::Record;
@@ -43,7 +42,7 @@ pub struct HashWalk {
     compact: i64,
     /// Whether etcd's set of kept revisions has any, which decides how the records up to `compact` are hashed.
     any_kept: bool,
-    /// The bump record's revision until it is hashed; see `bump.rs`.
+    /// The bump record's revision until it is hashed; see `etcd_records.rs`.
     bump: Option<Revision>,
     hash: u32,
     /// The revision at which the next slice starts.
@@ -69,7 +68,7 @@ impl HashWalk {
     }
 
     fn append(&mut self, bytes: &[u8]) {
-        self.hash = crc32c::append(self.hash, bytes);
+        self.hash = crc_append(self.hash, bytes);
         self.bytes += bytes.len() as u64;
     }
 
@@ -88,7 +87,7 @@ impl HashWalk {
 
     fn result(&self) -> HashKv {
         let hash = match self.changes {
-            Some(changes) => crc32c::combine(self.hash, changes.hash, changes.bytes),
+            Some(changes) => crc_combine(self.hash, changes.hash, changes.bytes),
             None => self.hash,
         };
         HashKv { hash, revision: self.revision, compact_revision: self.compact }
@@ -163,7 +162,7 @@ impl Contents<'_> {
     fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {
         let compact = self.compact_revision();
         let next = Revision::new(0, 0);
-        let hash = crc32c::append(0, b"key");
+        let hash = crc_append(0, b"key");
         let bump = self.bump()?;
         let any_kept = any_kept || bump.is_some();
         Ok(HashWalk {
@@ -256,10 +255,10 @@ impl Contents<'_> {
     pub fn hash_all(&self) -> Result<u32, Error> {
         let mut hash = self.hash_kv(0)?.hash;
         for bucket in SystemBucket::ALL {
-            hash = crc32c::append(hash, bucket.bucket().name().as_bytes());
+            hash = crc_append(hash, bucket.bucket().name().as_bytes());
             self.system_entries::<Error>(bucket, |key, value| {
-                hash = crc32c::append(hash, key);
-                hash = crc32c::append(hash, value);
+                hash = crc_append(hash, key);
+                hash = crc_append(hash, value);
                 Ok(())
             })?;
         }
@@ -305,4 +304,72 @@ impl Contents<'_> {
 fn push_key(input: &mut Vec<u8>, revision: Revision, is_tombstone: bool) {
     let (key, length) = revision.to_etcd_key(is_tombstone);
     input.extend_from_slice(&key[..length]);
+}
+
+// CRC-32C, for etcd's hashes. Checksums of stored data do not use it.
+//
+// The feature `crc32c` computes it with the CPU's instructions. A program that computes no hashes, such as one that only
+// embeds the library, turns the feature off and gets the same values from a table, several times slower.
+
+/// Castagnoli's polynomial, with its bits reversed.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
+/// Extends the CRC of earlier bytes, which is 0 for none.
+fn crc_append(crc: u32, bytes: &[u8]) -> u32 {
+    #[cfg(feature = "crc32c")]
+    return crc32c::crc32c_append(crc, bytes);
+    #[cfg(not(feature = "crc32c"))]
+    return append_by_table(crc, bytes);
+}
+
+/// The CRC of two concatenated byte strings, from their CRCs and the length of the second.
+fn crc_combine(first: u32, second: u32, second_bytes: u64) -> u32 {
+    // Each byte multiplies the first CRC by x^8. The highest bit stands for x^0.
+    let mut shifted = first;
+    let mut power = 1 << (31 - 8);
+    for bit in 0..u64::BITS {
+        if (second_bytes >> bit) & 1 == 1 {
+            shifted = multiply(shifted, power);
+        }
+        power = multiply(power, power);
+    }
+    shifted ^ second
+}
+
+/// The product of two polynomials, modulo [`POLYNOMIAL`].
+fn multiply(left: u32, mut right: u32) -> u32 {
+    let mut product = 0;
+    for bit in (0..u32::BITS).rev() {
+        product ^= ((left >> bit) & 1) * right;
+        right = (right >> 1) ^ ((right & 1) * POLYNOMIAL);
+    }
+    product
+}
+
+#[cfg(any(test, not(feature = "crc32c")))]
+fn append_by_table(crc: u32, bytes: &[u8]) -> u32 {
+    static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
+        std::array::from_fn(|byte| (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL)))
+    });
+    let table = &*TABLE;
+    !bytes.iter().fold(!crc, |crc, byte| (crc >> 8) ^ table[usize::from(crc as u8 ^ byte)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_gives_the_values_of_the_crate() {
+        let bytes: Vec<u8> = (0..4096_u32).map(|n| (n.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
+        for split in [0, 1, 7, 1000, bytes.len()] {
+            let (start, rest) = bytes.split_at(split);
+            assert_eq!(append_by_table(append_by_table(0, start), rest), crc32c::crc32c(&bytes));
+            assert_eq!(
+                crc_combine(crc_append(0, start), crc_append(0, rest), rest.len() as u64),
+                crc_append(0, &bytes)
+            );
+        }
+        assert_eq!(crc_append(0, b"123456789"), 0xe306_9283);
+    }
 }

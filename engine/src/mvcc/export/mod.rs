@@ -1,9 +1,63 @@
 //! The whole history as a stream: for snapshots, backups and hashes, and back into a store.
 
-pub(super) mod bump;
 pub(super) mod copied_records;
-pub(super) mod crc32c;
 pub(super) mod etcd_records;
 pub(super) mod hash;
-pub(super) mod steps;
 pub(super) mod stored_form;
+
+/// A step ends once it has exported this much.
+const STEP_BYTES: usize = 128 << 10;
+
+/// Divides a long export into steps, between which it needs no thread.
+///
+/// Such an export is a future that waits for nothing: each poll runs one step. So a caller whose output is full stops
+/// polling, and continues later on any thread.
+///
+/// Counts the bytes of the current step.
+#[derive(Debug, Default)]
+pub struct Steps {
+    bytes: usize,
+}
+
+impl Steps {
+    /// Counts `bytes`. Awaiting the result ends the step, if it is full.
+    #[inline]
+    pub fn add(&mut self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
+        self.bytes += bytes;
+        let is_due = self.bytes >= STEP_BYTES;
+        if is_due {
+            self.bytes = 0;
+        }
+        Pause { is_due }
+    }
+
+    /// Runs all steps of an export on this thread.
+    pub fn run_all<T>(export: impl Future<Output = T>) -> T {
+        let mut export = pin!(export);
+        loop {
+            if let Poll::Ready(result) = export.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                return result;
+            }
+        }
+    }
+}
+
+struct Pause {
+    is_due: bool,
+}
+
+impl Future for Pause {
+    type Output = ();
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if !std::mem::take(&mut self.is_due) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};

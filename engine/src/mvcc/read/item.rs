@@ -1,4 +1,6 @@
-//! A key that a read has found, whose record is read on demand.
+//! Keys that a read has found, borrowed from a view: with their values, or with a record that is read on demand.
+
+use std::iter::FusedIterator;
 
 use super::contents::Contents;
 use super::key_state::Stored;
@@ -6,7 +8,7 @@ use crate::error::Error;
 use crate::mvcc::compression::LastDictionary;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::record::Event;
-use crate::mvcc::{Head, KeyValueRef, StoredRecord};
+use crate::mvcc::{Head, Range, StoredRecord};
 
 /// A key at a revision. The key is borrowed from the caller or the iterator, and the record from the view.
 #[derive(Clone, Copy)]
@@ -130,6 +132,48 @@ impl<'k, 'v> Item<'k, 'v> {
         }
     }
 }
+
+/// A key and its value at a revision. Both live as long as the view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyValueRef<'v> {
+    /// The key.
+    pub key: &'v [u8],
+    /// The value.
+    pub value: &'v [u8],
+    /// The key's revisions, version and lease.
+    pub head: Head,
+}
+
+/// An iterator over the keys and values of a [`Range`]. It ends after an error.
+pub struct KeyValues<'v> {
+    range: Range<'v>,
+    is_finished: bool,
+}
+
+impl<'v> Range<'v> {
+    /// The remaining keys with their values, as a standard iterator.
+    #[inline]
+    pub fn key_values(self) -> KeyValues<'v> {
+        KeyValues { range: self, is_finished: false }
+    }
+}
+
+impl<'v> Iterator for KeyValues<'v> {
+    type Item = Result<KeyValueRef<'v>, Error>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.is_finished {
+            return None;
+        }
+        let next = self.range.next_key_value();
+        self.is_finished = !matches!(next, Ok(Some(_)));
+        next.transpose()
+    }
+}
+
+impl FusedIterator for KeyValues<'_> {}
 
 #[cfg(test)]
 mod tests {

@@ -3,9 +3,8 @@
 use std::ops::RangeInclusive;
 
 use super::contents::{Contents, decode_head};
-use super::item::Item;
+use super::item::{Item, KeyValueRef};
 use super::key_state::{FromHead, KeyState};
-use super::key_values::KeyValueRef;
 use super::prefetch::{DISTANCE, Prefetch, Reading, WantedRevisions};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::btree::RunRef;
-use crate::mvcc::compression::dictionary_cache::CACHED_DICTIONARIES;
+use crate::mvcc::compression::dictionaries::CACHED_DICTIONARIES;
 use crate::{Contents, count_pages};
 
 /// A key with a compressed value, which `fill_cache` does not read.

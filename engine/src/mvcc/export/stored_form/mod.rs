@@ -19,7 +19,7 @@ use std::ops::Range;
 
 pub use import::{ImportError, StoredImport};
 
-use super::steps::Steps;
+use super::Steps;
 use crate::btree::{CopyingCursor, Weight};
 use crate::error::Error;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, USER_META_BYTES};
