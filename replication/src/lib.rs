@@ -28,7 +28,7 @@
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
 //! | two members and a witness | `witness.rs`, `node/witness.rs` |
-//! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/reads.rs` |
+//! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/job.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
 //! | an idle member | `raft_core/idle.rs` |

@@ -16,8 +16,7 @@ use std::{mem, thread};
 use base::mutants::fault;
 use entries::{Error, RejectReason, ReplicatedState, Status};
 
-use super::cpu_time::Sample;
-use super::jobs::{Jobs, NextApply};
+use super::jobs::{Jobs, NextApply, Sample};
 use super::workers::LogWorkers;
 use crate::due::Due;
 use crate::policy::WritePolicy;

@@ -8,7 +8,7 @@ use entries::{Limits, PeerProgress};
 use self::retransmission::LargeProbe;
 use super::raft_rs::{Progress, ProgressState, SnapshotStatus};
 use super::{MAX_INFLIGHT_MESSAGES, Node};
-use crate::node::outbox::MAX_MESSAGE_BYTES;
+use crate::node::outbound::MAX_MESSAGE_BYTES;
 use crate::transport::SnapshotDelivery;
 use crate::witness::is_witness;
 

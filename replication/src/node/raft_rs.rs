@@ -14,7 +14,7 @@ use raft::{CAMPAIGN_ELECTION, RawNode, ReadOnlyOption};
 pub(super) use raft::{Error as RaftError, ProgressState, Ready, SnapshotStatus, StateRole};
 
 use super::log::{EntryTotals, MemoryLog};
-use super::outbox::MAX_MESSAGE_BYTES;
+use super::outbound::MAX_MESSAGE_BYTES;
 use super::ready::hard_state;
 use super::{MAX_INFLIGHT_MESSAGES, NodeConfig, logger};
 use crate::membership::from_conf_state;
@@ -55,7 +55,7 @@ impl Raft {
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
             skip_bcast_commit: false,
-            // See `outbox.rs`.
+            // See `outbound.rs`.
             batch_append: false,
             // Raft does not see the entries; see `append.rs`.
             max_uncommitted_size: raft::NO_LIMIT,

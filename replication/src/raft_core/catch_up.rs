@@ -9,8 +9,7 @@ use entries::{Config, Error, ReplicatedState};
 use super::RaftCore;
 use crate::node::Node;
 use crate::storage::Storage;
-use crate::storage::job::LogWrite;
-use crate::storage::reads::{LogRead, ReadResult, Readers};
+use crate::storage::job::{LogRead, LogWrite, ReadResult, Readers};
 use crate::transport::DiskCatchUp;
 
 pub(super) struct CatchUp {

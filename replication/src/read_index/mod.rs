@@ -1,7 +1,7 @@
 //! Linearizable reads by the ReadIndex protocol (Raft thesis, section 6.4).
 //!
 //! 1. A caller checks the `gate`. The leader of a single-member cluster may read at once; any other read is queued.
-//! 2. The driver keeps queued reads in `pending`. It starts one request for all of them when `pacing` allows that.
+//! 2. The driver keeps queued reads in `pending`. It starts one request for all of them when their pacing allows that.
 //! 3. The node's `tracker` runs the request. A leader confirms its leadership with one round of heartbeats and returns its
 //!    commit index. A follower sends `MsgReadIndex` to the leader, which does the same for it. Among three voters, that
 //!    follower and the leader are a quorum already, so the leader responds at once. `Node::confirms_leadership` in
@@ -10,7 +10,6 @@
 //! 4. The reads complete once that index is applied and published here.
 
 pub(crate) mod gate;
-mod pacing;
 pub(crate) mod pending;
 pub(crate) mod tracker;
 

@@ -1,16 +1,22 @@
 //! Turns a replayed log into the initial state of the node. `graven-entries` opens, creates and replays the log.
 
-mod force_new_cluster;
 #[cfg(test)]
 mod tests;
 
-use entries::{Config, Error, LogContents, MarkerFile, Markers, Membership, ReplicatedState};
+use std::collections::BTreeSet;
 
-use self::force_new_cluster::{UNUSED_WITNESS, remove_other_members};
+use base::mutants::fault;
+use bytes::Bytes;
+use entries::{
+    Config, Entry, EntryKind, Error, HardState, LogContents, MarkerFile, Markers, Membership,
+    MembershipChange, MembershipKind, ReplicatedState, decode_change_in,
+};
+
 use crate::known_commit::KnownCommit;
 use crate::node::InitialState;
 use crate::node::ready::Persist;
 use crate::storage::Storage;
+use crate::witness::{FORCED_REMOVAL, is_witness, witness_id};
 
 /// Splits the log into the node's initial state, the storage, the markers and the record of the commit index.
 pub(crate) fn restore<S: ReplicatedState>(
@@ -43,4 +49,140 @@ pub(crate) fn restore<S: ReplicatedState>(
         markers.clear(|marker| marker == MarkerFile::Recovering)?;
     }
     Ok((restored, storage, markers, known_commit))
+}
+
+#[cfg(test)]
+mod force_new_cluster_tests {
+
+    use super::*;
+
+    #[test]
+    fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
+        let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
+        let mut log = InitialState { membership, ..InitialState::default() };
+        for unused_witness in [Some(UNUSED_WITNESS), None] {
+            remove_other_members(1, &Bytes::new(), unused_witness, &mut log).unwrap();
+        }
+        let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
+        assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);
+    }
+
+    #[test]
+    fn keeps_the_entries_after_its_own_uncommitted_removal() {
+        let removal = |member_id| {
+            MembershipChange { id: 0, kind: MembershipKind::Remove, member_id, context: Bytes::new() }
+                .encode()
+        };
+        let entry = |index, term, kind, data| Entry { index, term, kind, data };
+        let put = |index, term| entry(index, term, EntryKind::Proposal, Bytes::from("put"));
+        let mut log = InitialState {
+            entries: vec![put(1, 2), entry(2, 2, EntryKind::Membership, removal(1)), put(3, 2)],
+            hard_state: HardState { term: 2, vote: 0, commit: 1 },
+            membership: Membership { voters: vec![1, 2], learners: Vec::new() },
+            ..InitialState::default()
+        };
+        let written = remove_other_members(1, &Bytes::new(), None, &mut log).unwrap().unwrap();
+        let empty = entry(2, 3, EntryKind::Proposal, Bytes::new());
+        assert_eq!(
+            log.entries,
+            [put(1, 2), empty, put(3, 3), entry(4, 3, EntryKind::Membership, removal(2))]
+        );
+        assert_eq!((&written.entries[..], log.hard_state.commit), (&log.entries[1..], 4));
+    }
+}
+
+// `--force-new-cluster`: turns a member whose peers are permanently lost into a single-member cluster.
+//
+// etcd drops the entries after the stored commit index. Graven writes the commit index lazily, so those entries may
+// have been acknowledged, and it keeps them. If they contain this member's own removal, an empty entry takes its
+// place, and the entries after it are written again in the new term. That takes one write, because it truncates
+// what may be their only copy.
+
+/// The numbers of witnesses begin at 1.
+const UNUSED_WITNESS: u64 = witness_id(0);
+
+/// Appends committed changes that make `id` the only member. Returns what to persist, or `None` if it already is.
+/// Without a witness, `unused_witness` gets the [`FORCED_REMOVAL`].
+fn remove_other_members(
+    id: u64,
+    promotion: &Bytes,
+    unused_witness: Option<u64>,
+    log: &mut InitialState,
+) -> Result<Option<Persist>, Error> {
+    let PossibleMembers { mut others, own_removals } = find_possible_members(id, log)?;
+    fault!(Mutant::ForcedKeepsLearners, others.retain(|id| !log.membership.learners.contains(id)));
+    if others.is_empty() {
+        return Ok(None);
+    }
+    if !others.iter().copied().any(is_witness) {
+        others.extend(unused_witness);
+    }
+
+    // The entries from this member's first removal on are written again, with its removals made empty.
+    let kept = own_removals.first().copied().unwrap_or(log.entries.len());
+    let first = log.before.index + kept as u64 + 1;
+    let term = log.hard_state.term + 1;
+    let mut entries = Vec::new();
+    let mut append =
+        |kind, data| entries.push(Entry { index: first + entries.len() as u64, term, kind, data });
+    for (offset, entry) in log.entries.iter().enumerate().skip(kept) {
+        if own_removals.contains(&offset) {
+            append(EntryKind::Proposal, Bytes::new());
+        } else {
+            append(entry.kind, entry.data.clone());
+        }
+    }
+
+    // A learner is promoted first, because a change that leaves no voter has no effect.
+    let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context }.encode();
+    if !log.membership.voters.contains(&id) {
+        append(EntryKind::Membership, change(MembershipKind::AddVoter, id, promotion.clone()));
+    }
+    for other in others {
+        let context = if is_witness(other) { Bytes::from_static(FORCED_REMOVAL) } else { Bytes::new() };
+        append(EntryKind::Membership, change(MembershipKind::Remove, other, context));
+    }
+
+    log.entries.truncate(kept);
+    log.entries.extend_from_slice(&entries);
+    log.hard_state = HardState { term, vote: id, commit: first + entries.len() as u64 - 1 };
+    Ok(Some(Persist { entries, hard_state: Some(log.hard_state), can_wait: false }))
+}
+
+struct PossibleMembers {
+    others: BTreeSet<u64>,
+    /// The offsets in the log of this member's uncommitted removals.
+    own_removals: Vec<usize>,
+}
+
+/// The state machine may reject any unapplied change, so every member that could be present counts. Fails unless `id` is
+/// one of them.
+fn find_possible_members(id: u64, log: &InitialState) -> Result<PossibleMembers, Error> {
+    let mut others = BTreeSet::from_iter(log.membership.members());
+    let mut is_member = others.contains(&id);
+    let mut own_removals = Vec::new();
+    for (offset, entry) in log.entries.iter().enumerate() {
+        if entry.index <= log.applied.index {
+            continue;
+        }
+        let Some(change) = decode_change_in(entry)? else { continue };
+        if change.member_id == id && change.kind == MembershipKind::Remove {
+            if entry.index <= log.hard_state.commit {
+                return Err(Error::NotMember { member: id });
+            }
+            own_removals.push(offset);
+            continue;
+        }
+        is_member |= change.member_id == id;
+        others.insert(change.member_id);
+        // An earlier start has forced this member. A second removal would raise the revision again.
+        if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
+            others.remove(&change.member_id);
+        }
+    }
+    if !is_member {
+        return Err(Error::NotMember { member: id });
+    }
+    others.remove(&id);
+    Ok(PossibleMembers { others, own_removals })
 }

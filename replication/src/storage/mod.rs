@@ -11,7 +11,6 @@
 pub(crate) mod batches;
 mod erasure;
 pub(crate) mod job;
-pub(crate) mod reads;
 pub(crate) mod space;
 #[cfg(test)]
 mod tests;

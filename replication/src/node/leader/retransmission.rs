@@ -11,7 +11,7 @@
 //! | a full window | it is acknowledged | it is rejected, and raft begins to probe |
 
 use super::Node;
-use crate::node::outbox::MAX_MESSAGE_BYTES;
+use crate::node::outbound::MAX_MESSAGE_BYTES;
 use crate::node::raft_rs::{Progress, ProgressState, RaftError, RaftMessage};
 use crate::transport::{Message, MessageKind};
 
