@@ -2,8 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::kubernetes::budget::Budget;
-use crate::kubernetes::error::DecodeError;
+use crate::kubernetes::object::{Budget, DecodeError};
 
 /// The tag "self-described CBOR".
 pub(crate) const PREFIX: &[u8] = b"\xd9\xd9\xf7";

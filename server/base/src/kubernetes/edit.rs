@@ -1,10 +1,11 @@
-//! Changes a field of a stored value. Protobuf keeps all its other bytes. CBOR becomes JSON, which the API server reads
-//! too. The result is `None` for ciphertext, and for anything but an object.
+//! Reads or changes a single field of a stored value. Protobuf keeps all its other bytes. CBOR becomes JSON, which the
+//! API server reads too. The result is `None` for ciphertext, and for anything but an object.
 
 use serde_json::Value;
 
+use crate::kubernetes::cbor;
 use crate::kubernetes::object::{PROTOBUF_PREFIX, decode};
-use crate::kubernetes::wire::{Raw, next_field};
+use crate::kubernetes::protobuf::{Raw, next_field};
 
 /// The fields `raw` of the envelope, `metadata` and `status` of an object, and `ownerReferences`.
 const RAW: u64 = 2;
@@ -87,4 +88,26 @@ fn split(mut message: &[u8], field: u64) -> Option<[Vec<u8>; 3]> {
         let part = usize::from(number >= field) + usize::from(number > field);
         parts[part].extend(&start[..start.len() - message.len()]);
     }
+}
+
+/// The fields `raw` of the envelope, `metadata` of an object, and `deletionTimestamp`.
+const PATH: [u64; 3] = [2, 1, 9];
+const FIELD: &str = "deletionTimestamp";
+
+/// Recognizes an object that is being deleted, without the cost of decoding all others.
+///
+/// The encoded `metadata.deletionTimestamp` of a stored value. `None` also for ciphertext, and for anything but an object.
+pub fn deletion_timestamp(value: &[u8]) -> Option<Vec<u8>> {
+    if let Some(envelope) = value.strip_prefix(b"k8s\0") {
+        let time = PATH.into_iter().try_fold(Raw::Bytes(envelope), |raw, field| raw.field(field).ok()?)?;
+        return time.bytes().ok().map(Vec::from);
+    }
+    let has_field = match value.starts_with(cbor::PREFIX) {
+        true => value.windows(FIELD.len()).any(|window| window == FIELD.as_bytes()),
+        false => str::from_utf8(value).ok()?.contains(FIELD),
+    };
+    if !has_field {
+        return None;
+    }
+    decode(value).ok()?.tree()["metadata"][FIELD].as_str().map(Vec::from)
 }

@@ -10,8 +10,6 @@
 //!
 //! Transactions can nest thousands of levels deep, so none of the three steps is recursive.
 
-mod builder;
-mod number;
 mod pieces;
 #[cfg(test)]
 mod random_tests;

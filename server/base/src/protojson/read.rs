@@ -4,9 +4,8 @@ use api::schema::{Enum, Field, Kind, Message};
 use base64::Engine;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use crate::protojson::builder::MessageBuilder;
-use crate::protojson::number::integer;
 use crate::protojson::tokens::{JsonError, Token, TokenKind, Tokens};
 
 /// Encodes a JSON value as the message `of`. `Values` has already checked its syntax. The error is for the client.
@@ -222,6 +221,145 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     engine.decode(text).ok()
 }
 
+/// Builds a protobuf message from fields that arrive in order.
+///
+/// A length precedes its contents but is known only after them. So the lengths are recorded and inserted in one pass at
+/// the end; moving the contents each time would cost time proportional to the nesting depth.
+#[derive(Default)]
+pub(crate) struct MessageBuilder {
+    /// Everything but the lengths of nested messages.
+    out: Vec<u8>,
+    /// (offset in `out`, length) for each nested message, in order of offset.
+    lengths: Vec<(usize, usize)>,
+    /// For each open message: its index in `lengths`, and the bytes of the length prefixes inside it.
+    open: Vec<(usize, usize)>,
+}
+
+impl MessageBuilder {
+    /// A number, boolean or enum.
+    pub(crate) fn varint(&mut self, field: u32, value: u64) {
+        encode_key(field, WireType::Varint, &mut self.out);
+        encode_varint(value, &mut self.out);
+    }
+
+    pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
+        encode_key(field, WireType::LengthDelimited, &mut self.out);
+        encode_varint(value.len() as u64, &mut self.out);
+        self.out.extend_from_slice(value);
+    }
+
+    /// Starts a nested message, which lasts until `close`.
+    pub(crate) fn open(&mut self, field: u32) {
+        encode_key(field, WireType::LengthDelimited, &mut self.out);
+        self.open.push((self.lengths.len(), 0));
+        self.lengths.push((self.out.len(), 0));
+    }
+
+    /// Ends the innermost open message.
+    pub(crate) fn close(&mut self) {
+        let (number, within) = self.open.pop().expect("each end has a beginning");
+        let (started, length) = &mut self.lengths[number];
+        *length = self.out.len() - *started + within;
+        let own = encoded_len_varint(*length as u64);
+        if let Some((_, outer)) = self.open.last_mut() {
+            *outer += within + own;
+        }
+    }
+
+    pub(crate) fn finish(self) -> Vec<u8> {
+        debug_assert!(self.open.is_empty());
+        if self.lengths.is_empty() {
+            return self.out;
+        }
+        let mut whole = Vec::with_capacity(self.out.len() + 5 * self.lengths.len());
+        let mut done = 0;
+        for (position, length) in self.lengths {
+            whole.extend_from_slice(&self.out[done..position]);
+            encode_varint(length as u64, &mut whole);
+            done = position;
+        }
+        whole.extend_from_slice(&self.out[done..]);
+        whole
+    }
+}
+
+/// Parses integers as protojson does: `100`, `1e2` and `100.0` are equal.
+///
+/// Parses the integer at the start of `text`. Trailing bytes are ignored, unless they could be part of a number.
+fn integer(text: &[u8]) -> Option<i128> {
+    let (negative, rest) = match text {
+        [b'-', rest @ ..] => (true, rest),
+        _ => (false, text),
+    };
+    let (whole, rest) = match rest {
+        // No leading zeros.
+        [b'0', rest @ ..] => (&[][..], rest),
+        _ => digits(rest).filter(|(whole, _)| !whole.is_empty())?,
+    };
+    let (fraction, rest) = match rest {
+        [b'.', more @ ..] if more.first().is_some_and(u8::is_ascii_digit) => digits(more)?,
+        _ => (&[][..], rest),
+    };
+    let (exponent, rest) = match rest {
+        [b'e' | b'E', sign @ (b'+' | b'-'), more @ ..] => {
+            let (count, rest) = digits(more).filter(|_| !more.is_empty())?;
+            (if *sign == b'-' { -small(count)? } else { small(count)? }, rest)
+        }
+        [b'e' | b'E', more @ ..] if !more.is_empty() => {
+            let (count, rest) = digits(more)?;
+            (small(count)?, rest)
+        }
+        _ => (0, rest),
+    };
+    if rest.first().is_some_and(|byte| byte.is_ascii_alphanumeric() || b"-+._".contains(byte)) {
+        return None;
+    }
+    let value = shifted(whole, trimmed(fraction), exponent)?;
+    Some(if negative { -value } else { value })
+}
+
+fn digits(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    Some(text.split_at(count))
+}
+
+fn small(digits: &[u8]) -> Option<i64> {
+    if digits.is_empty() {
+        return Some(0);
+    }
+    std::str::from_utf8(digits).ok()?.parse::<i32>().ok().map(i64::from)
+}
+
+fn trimmed(fraction: &[u8]) -> &[u8] {
+    let zeros = fraction.iter().rev().take_while(|digit| **digit == b'0').count();
+    &fraction[..fraction.len() - zeros]
+}
+
+/// Shifts the decimal point by `exponent`; `None` if a fraction remains.
+fn shifted(whole: &[u8], fraction: &[u8], exponent: i64) -> Option<i128> {
+    /// The digits of the largest 64-bit number.
+    const MAX_DIGITS: i64 = 20;
+    if whole.is_empty() && fraction.is_empty() {
+        return Some(0);
+    }
+    if exponent < 0 {
+        let left = usize::try_from(whole.len() as i64 + exponent).ok().filter(|left| *left > 0)?;
+        let cut = &whole[left..];
+        let is_whole = fraction.is_empty() && cut.iter().all(|digit| *digit == b'0');
+        return if is_whole { value(&whole[..left], &[]) } else { None };
+    }
+    let zeros = exponent - fraction.len() as i64;
+    if zeros < 0 || whole.len() as i64 + exponent > MAX_DIGITS {
+        return None;
+    }
+    value(whole, fraction)?.checked_mul(10_i128.checked_pow(u32::try_from(zeros).ok()?)?)
+}
+
+fn value(whole: &[u8], fraction: &[u8]) -> Option<i128> {
+    let mut digits = whole.iter().chain(fraction);
+    digits.try_fold(0_i128, |sum, digit| sum.checked_mul(10)?.checked_add(i128::from(digit - b'0')))
+}
+
 #[cfg(test)]
 mod tests {
     use api::etcdserverpb::{
@@ -341,5 +479,63 @@ mod tests {
     #[test]
     fn no_request_has_more_than_64_fields() {
         assert!(CALLS.iter().all(|call| call.request.fields.len() <= 64));
+    }
+
+    #[test]
+    fn nested_messages_as_prost_writes_them() {
+        let mut expected = TxnRequest::default();
+        for _ in 0..40 {
+            let op = RequestOp { request: Some(request_op::Request::RequestTxn(expected)) };
+            expected = TxnRequest { success: vec![op.clone(), op], ..TxnRequest::default() };
+            if expected.encoded_len() > 100_000 {
+                break;
+            }
+        }
+        fn append(out: &mut MessageBuilder, txn: &TxnRequest) {
+            for op in &txn.success {
+                let Some(request_op::Request::RequestTxn(nested)) = &op.request else { unreachable!() };
+                out.open(2);
+                out.open(4);
+                append(out, nested);
+                out.close();
+                out.close();
+            }
+        }
+        let mut out = MessageBuilder::default();
+        append(&mut out, &expected);
+        assert_eq!(out.finish(), expected.encode_to_vec());
+    }
+
+    #[test]
+    fn whole_numbers_in_every_spelling() {
+        let cases: [(&str, Option<i128>); 24] = [
+            ("0", Some(0)),
+            ("-0", Some(0)),
+            ("12", Some(12)),
+            ("-9223372036854775808", Some(-9_223_372_036_854_775_808)),
+            ("1e2", Some(100)),
+            ("1.5E+1", Some(15)),
+            ("100.0", Some(100)),
+            ("1200e-2", Some(12)),
+            ("0.5e1", Some(5)),
+            ("0e-7", Some(0)),
+            ("12 34", Some(12)),
+            ("12,", Some(12)),
+            ("1.5", None),
+            ("1e-1", None),
+            ("1e21", None),
+            ("1e99999999999", None),
+            ("012", None),
+            ("1_000", None),
+            ("1e", None),
+            ("1e+", None),
+            ("", None),
+            ("-", None),
+            ("+1", None),
+            ("x", None),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(integer(text.as_bytes()), expected, "{text}");
+        }
     }
 }

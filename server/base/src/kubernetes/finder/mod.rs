@@ -24,7 +24,7 @@ use deleted::{DEFINITIONS, Deleted, NAMESPACES};
 pub use list::{DeletedKey, Deletion, DeletionId};
 pub use removals::{Found, Removal};
 
-use crate::kubernetes::deletion::deletion_timestamp;
+use crate::kubernetes::edit::deletion_timestamp;
 use crate::kubernetes::keys::ObjectKey;
 
 /// The assumed time between two revisions, where the times are unknown.
