@@ -1,12 +1,11 @@
-//! The error texts of Go's `crypto/tls` and `crypto/x509`, which etcd's users search for.
+//! Why a certificate or a chain is not accepted, in the texts of Go's `crypto/tls` and `crypto/x509`.
 
+use std::fmt;
 use std::sync::Arc;
 
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, OtherError};
 use time::OffsetDateTime;
-
-use crate::tls::rejection::Rejection;
 
 /// Formats an error of a TLS connection as Go does.
 pub fn io_error_text(error: &std::io::Error) -> String {
@@ -122,4 +121,42 @@ fn alert_text(alert: AlertDescription) -> String {
         other => return format!("alert({})", u8::from(other)),
     };
     known.to_owned()
+}
+
+/// A rejected certificate. The text is Go's where Go has one, and names the certificate at fault.
+#[derive(Clone, thiserror::Error)]
+#[error("{text}")]
+pub struct Rejection {
+    /// The closest error of rustls, if there is one.
+    pub(crate) cause: Option<CertificateError>,
+    pub(crate) text: String,
+}
+
+impl Rejection {
+    pub(crate) fn new(text: impl Into<String>) -> Rejection {
+        Rejection { cause: None, text: text.into() }
+    }
+
+    pub(crate) fn with_context(self, context: impl fmt::Display) -> Rejection {
+        Rejection { text: format!("{} ({context})", self.text), ..self }
+    }
+
+    /// An error that makes rustls send the alert that a Go server sends for this rejection.
+    pub fn alert(&self) -> Error {
+        Error::InvalidCertificate(match &self.cause {
+            Some(CertificateError::UnknownIssuer) => CertificateError::UnknownIssuer,
+            Some(CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. }) => {
+                CertificateError::Expired
+            }
+            // The alert is `bad_certificate`.
+            _ => CertificateError::BadEncoding,
+        })
+    }
+}
+
+/// rustls displays errors of other crates with `Debug`.
+impl fmt::Debug for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
 }

@@ -1,12 +1,14 @@
-//! Loads the certificate, key and CA files of a client.
+//! Loads the files of TLS: certificates, keys, trusted CAs and revocation lists.
 
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use crate::tls::bundle::Bundle;
+use crate::tls::der::{Der, Element};
 use crate::tls::key_pair::{KeyPairError, parse_key_pair};
+use crate::tls::pem::Pem;
+use crate::tls::x509::{Certificate, revoked_serials};
 use crate::tls::{Settings, pem, system_roots};
 
 /// A certificate, key or CA file that cannot be used.
@@ -77,11 +79,94 @@ impl Settings {
     }
 }
 
+/// The certificates of a PEM file. As in etcd, the label of a block does not matter if it contains a certificate.
+#[derive(Clone, Debug, Default)]
+pub struct Bundle {
+    /// The certificates, in the order of the file.
+    pub certificates: Vec<CertificateDer<'static>>,
+    /// For each malformed PEM block, which is skipped as in Go, its line and the reason.
+    pub skipped: Vec<String>,
+    /// The first block that has the label of a certificate but other contents.
+    invalid: Option<String>,
+    /// Why there is no certificate.
+    absence: String,
+}
+
+impl Bundle {
+    /// Parses PEM text, and skips blocks of other kinds.
+    pub fn parse(text: &[u8]) -> Bundle {
+        let pem = Pem::parse(text);
+        let absence = pem.explain("it contains no certificate in PEM form");
+        let mut bundle = Bundle { absence, skipped: pem.malformed, ..Bundle::default() };
+        for block in pem.blocks {
+            let is_certificate = Certificate::parse(&block.der).is_some();
+            let is_whole = Element::whole(&block.der).is_some();
+            if is_certificate && is_whole {
+                bundle.certificates.push(block.der.into());
+            } else if is_certificate && block.label == "TRUSTED CERTIFICATE" {
+                // The settings may forbid uses of the certificate, so they cannot be ignored.
+                bundle.invalid.get_or_insert(format!(
+                    "x509: trailing data: the certificate at line {} has OpenSSL's trust settings; remove them with \
+                     `openssl x509 -in FILE`",
+                    block.line
+                ));
+            } else if is_certificate || block.label.ends_with("CERTIFICATE") {
+                bundle.invalid.get_or_insert(format!("x509: malformed certificate at line {}", block.line));
+            }
+        }
+        bundle
+    }
+
+    /// If there is no certificate, a message with the likely cause.
+    pub fn why_empty(&self) -> Option<&str> {
+        self.certificates.is_empty().then_some(&self.absence)
+    }
+
+    pub(crate) fn into_certificates(self) -> Result<Vec<CertificateDer<'static>>, String> {
+        self.invalid.map_or(Ok(self.certificates), Err)
+    }
+}
+
+/// Returns the certificates in a PEM text, and skips other blocks.
+///
+/// # Errors
+/// If a block has the label of a certificate but other contents.
+pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    Bundle::parse(text).into_certificates()
+}
+
+/// Files of certificate revocation lists. A chain with several CAs has one list for each, often in one file.
+///
+/// The serial numbers of all lists in a PEM or DER file, without leading zeros.
+///
+/// # Errors
+/// If there is no list, or a part is malformed: skipping it could admit a revoked certificate.
+pub fn parse_crl_file(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let pem = Pem::parse(bytes);
+    if let Some(reason) = pem.malformed.first() {
+        return Err(format!("x509: malformed crl: {reason}"));
+    }
+    let blocks = pem.blocks.iter().filter(|block| block.label == "X509 CRL");
+    let mut parts: Vec<&[u8]> = blocks.map(|block| &block.der[..]).collect();
+    if parts.is_empty() {
+        parts.push(bytes);
+    }
+    let mut serials = Vec::new();
+    for part in parts {
+        let lists = Der(part).list(|rest| revoked_serials(rest.any()?.encoding));
+        let lists = lists.filter(|lists| !lists.is_empty()).ok_or("x509: malformed crl")?;
+        serials.extend(lists.into_iter().flatten().map(<[u8]>::to_vec));
+    }
+    Ok(serials)
+}
+
 #[cfg(test)]
 mod tests {
+    use base64::prelude::*;
     use rcgen::{KeyPair, PKCS_ED25519};
 
     use super::*;
+    use crate::tls::testing::TestCa;
 
     #[test]
     fn rejects_invalid_files_with_go_error_texts() {
@@ -131,5 +216,23 @@ mod tests {
         }
         let no_cas = Settings { cacert: empty, trusts_nobody: true, ..Settings::default() };
         assert!(no_cas.config().is_ok());
+    }
+
+    #[test]
+    fn every_list_in_a_file_counts() {
+        let lists = [TestCa::new().crl(&[1]), TestCa::new().crl(&[2, 3])];
+        let pem = |der: &Vec<u8>| {
+            format!(
+                "-----BEGIN X509 CRL-----\r\n{}\r\n-----END X509 CRL-----\r\n",
+                BASE64_STANDARD.encode(der)
+            )
+        };
+        let text: String = lists.iter().map(pem).collect();
+        for file in [lists.concat(), text.into_bytes()] {
+            assert_eq!(parse_crl_file(&file).unwrap(), [[1], [2], [3]]);
+            for cut in [0, file.len() - 40] {
+                assert!(parse_crl_file(&file[..cut]).unwrap_err().starts_with("x509: malformed crl"));
+            }
+        }
     }
 }

@@ -7,12 +7,9 @@
 //! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly.
 //! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
 
-mod bundle;
 mod certificate;
 mod chain;
-mod crl;
 mod der;
-mod distinguished_name;
 mod error_text;
 mod files;
 mod general_name;
@@ -20,8 +17,6 @@ mod key_pair;
 mod keys;
 mod p521;
 mod pem;
-mod rejection;
-mod server_name;
 mod signature;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -32,21 +27,18 @@ mod x509;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use bundle::{Bundle, certificates};
 pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
-pub use crl::parse_crl_file;
-pub use error_text::{error_text, io_error_text};
-pub use files::FileError;
+pub use error_text::{Rejection, error_text, io_error_text};
+pub use files::{Bundle, FileError, certificates, parse_crl_file};
 pub use key_pair::{KeyPairError, parse_key_pair};
 pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
 pub use pem::read;
-pub use rejection::Rejection;
 use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
-pub use server_name::server_name;
+pub use trust::server_name;
 pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
 

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, ProtocolVersion, SignatureScheme};
 
 use crate::tls::certificate::ParsedCertificate;
-use crate::tls::rejection::Rejection;
+use crate::tls::error_text::Rejection;
 use crate::tls::signature::{Algorithm, Curve, Digest, PublicKey};
 
 /// Verifies a handshake signature over `message`. `offered` has the signature schemes that this side has advertised.

@@ -4,7 +4,7 @@
 //! that connection into a slot, in a form that any thread can take. It then holds nothing that the loop needs.
 //!
 //! - Normally the thread takes the connection back. That costs no system call and wakes no thread.
-//! - A standby thread (`loops/standby.rs`) checks the slot a few times a second. If a write takes long, the standby
+//! - A standby thread (`loops/running.rs`) checks the slot a few times a second. If a write takes long, the standby
 //!   starts a new thread for the loop and moves the connection there.
 //! - The old thread finishes the write, and its response goes through the inbox, as from any other thread. It then finds
 //!   the slot empty, and ends without running the loop's tasks again.

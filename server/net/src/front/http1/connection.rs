@@ -10,10 +10,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
-use super::body::Body;
 use super::gateway::Http1Gateway;
-use super::websocket;
 use super::websocket::WebSocketGateway;
+use super::{Body, websocket};
 use crate::front::call::{
     ConnectionGuard, EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, Move,
     RequestBytes, UnsentBytes, Wait, http_date,

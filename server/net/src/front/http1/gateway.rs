@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
-use super::body::Body;
+use super::Body;
 use super::connection::{BodyFraming, Rejection, append_head};
 use crate::front::call::{GatewayCall, RequestBytes, ResponsePart};
 use crate::front::net::NetStream;

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use super::deframe::Deframer;
 use super::heads::{Head, Request};
-use super::pieces::PiecesCall;
 use super::plain_http::PlainCall;
 use super::streaming::StreamCall;
+use super::unary::PiecesCall;
 use crate::front::call::{ActiveCall, CallId, Expiry};
 use crate::http2::server::StreamKey;
 

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 
-use super::exchange::Exchange;
+use super::plain_http::Exchange;
 use super::response::plain_head;
 use crate::front::call::{GatewayCall, ResponsePart};
 

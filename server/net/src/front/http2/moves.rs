@@ -5,11 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::call_table::{CallEntry, CallTable, Pending, Reading, State};
-use super::connection::Connection;
+use super::connection::{Connection, TimeSlice};
 use super::heads::{Heads, Request};
 use super::socket::Socket;
 use super::timeouts::Timeouts;
-use super::turn::TimeSlice;
 use crate::front::call::{
     ActiveCall, CallId, ConnectionGuard, EventLoop, LoopId, Mailbox, Move, RequestBytes, UnsentBytes,
 };

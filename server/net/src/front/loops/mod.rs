@@ -4,7 +4,7 @@
 //! other loops (`running.rs`). Where loops follow the load, `scaling.rs` decides how many run, `balancer.rs` applies
 //! that, and connections move (`call/moves.rs`). Other threads reach a loop only with results of pending calls
 //! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::front::grpc::StreamWaker`]).
-//! A thread that is blocked in an inline write is replaced (`standby.rs`).
+//! A thread that is blocked in an inline write is replaced (`running.rs`).
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,6 @@ mod post;
 mod running;
 mod scaling;
 mod sniff;
-mod standby;
 mod worker;
 
 pub use measure::MachineMeter;

@@ -1,10 +1,11 @@
 //! Starts, replaces and ends the loops' threads, and chooses the loop for a new connection.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
+use std::time::Duration;
+use std::{io, thread};
 
 use base::mutants::fault;
 use base::text::LogRateLimiter;
@@ -14,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::balancer::Command;
-use super::{Policy, standby, worker};
+use super::{Policy, worker};
 use crate::front::call::{
     Counters, EventLoop, InboxItem, Inboxes, LoopId, Options, Services, Standby, WriteSlot, until_replaced,
 };
@@ -113,7 +114,7 @@ impl LoopThreads {
             return false;
         }
         let shared = self.clone();
-        let started = threads::spawn(threads::Kind::Watchdog, move || standby::run(&shared, index, &slot));
+        let started = threads::spawn(threads::Kind::Watchdog, move || run_standby(&shared, index, &slot));
         started.map(|thread| state.add_other_thread(thread)).is_ok()
     }
 
@@ -238,5 +239,37 @@ impl LoopThreads {
         // A standby then notices the stop at once.
         other.thread().unpark();
         Some(other)
+    }
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// A check replaces a thread whose write has taken this long.
+const MAX_WRITE_TIME: Duration = Duration::from_millis(100);
+
+/// The thread that replaces a loop's thread if an inline write takes long. See `call/standby.rs`.
+///
+/// It starts with an inline write, and ends a few seconds after the last one. So an idle member has none.
+fn run_standby(shared: &Arc<LoopThreads>, index: usize, slot: &Mutex<WriteSlot>) {
+    loop {
+        thread::park_timeout(CHECK_INTERVAL);
+        // While this is held, a write that ends cannot take its connection back.
+        let mut slot = lock(slot);
+        let elapsed = slot.started_at.map_or(Duration::ZERO, |at| at.elapsed());
+        let is_writing = slot.connection.is_some();
+        if shared.is_stopping() || !is_writing && elapsed >= base::threads::IDLE_TIMEOUT {
+            slot.started_at = None;
+            return;
+        }
+        if is_writing && elapsed >= MAX_WRITE_TIME && shared.replace_thread(index) {
+            let connection = slot.connection.take().expect("the write has not ended");
+            // A completion that arrives earlier is forwarded to the same inbox, and so follows the connection.
+            shared.inboxes[index].send(InboxItem::Moved(Box::new(connection.into_moved())));
+            drop(slot);
+            return tracing::debug!(
+                index,
+                ?elapsed,
+                "replaced an event loop's thread, which waits for a write"
+            );
+        }
     }
 }

@@ -10,20 +10,16 @@
 //! ```
 //!
 //! A handshake (`handshake.rs`) holds only its socket, so a failure affects only that connection. Failures are logged
-//! with etcd's messages, under a rate limit (`rejections.rs`).
+//! with etcd's messages, under a rate limit (`handshake.rs`).
 //!
 //! Sessions are resumed only without client certificates, so that a revocation takes effect on the next connection. A
 //! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
 
-mod address;
 mod certificate_file;
-mod client_hello;
 mod connector;
-mod crl;
 mod handshake;
 mod invalid_server_name;
 mod key_pair;
-mod rejections;
 mod reload;
 mod suites;
 mod verifier;
@@ -31,15 +27,13 @@ mod verifier;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub use address::ReverseLookup;
 pub use certificate_file::CertificateExpiry;
 use certificate_file::Purpose;
 pub use connector::Connector;
-use crl::RevocationList;
 pub(crate) use handshake::Established;
+pub use handshake::FailedHandshakes;
+use handshake::Rejections;
 pub use key_pair::{ClientCertificateMonitor, check_key_pair};
-pub use rejections::FailedHandshakes;
-use rejections::Rejections;
 use reload::Reloadable;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
@@ -47,8 +41,8 @@ use rustls::crypto::ring::Ticketer;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 pub use suites::{Suite, SuiteError, Version};
-pub use verifier::PeerCertificate;
-use verifier::{TrustedCas, Verifier};
+pub use verifier::{PeerCertificate, ReverseLookup};
+use verifier::{RevocationList, TrustedCas, Verifier};
 
 use crate::front::net::Protocols;
 

@@ -3,15 +3,12 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::config::Config;
 use super::encoder::Encoder;
-use super::event::{ConnectionError, Event};
-use super::floods::FloodLimits;
-use super::keepalive::PingPolicy;
+use super::floods::{FloodLimits, PingPolicy};
 use super::output::Output;
 use super::repeated::RepeatedBlocks;
-use super::streams::{Response, StreamKey, Streams};
-use super::window::ReceiveWindow;
+use super::streams::{ReceiveWindow, Response, StreamKey, Streams};
+use super::{Config, ConnectionError, Event};
 use crate::http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, MAX_WINDOW, code, kind, setting};
 use crate::http2::hpack::Decoder;
 
@@ -50,7 +47,7 @@ pub struct Connection {
     /// The indices of streams that have queued bytes and stream window, in the order of their turns.
     pub(super) scheduled: VecDeque<u32>,
     pub(super) queued_bytes: usize,
-    /// The part of `queued_bytes` that delays no other stream. See `blocked.rs`.
+    /// The part of `queued_bytes` that delays no other stream. See `send.rs`.
     pub(super) blocked_bytes: usize,
     pub(super) drained: VecDeque<StreamKey>,
 

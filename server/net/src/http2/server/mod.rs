@@ -15,28 +15,126 @@
 //!
 //! As in grpc-go, `:authority` may have any value, and frames on a stream that was never opened are ignored.
 
-mod blocked;
-mod config;
 mod connection;
 mod encoder;
-mod event;
 mod fields;
 mod floods;
-mod keepalive;
 mod output;
-mod queue;
 mod receive;
 mod repeated;
 mod requests;
 mod send;
 mod streams;
-mod window;
 
-pub use config::Config;
+use std::time::Duration;
+
 pub use connection::Connection;
 pub use encoder::Headers;
-pub use event::{ConnectionError, Event};
 pub use fields::Fields;
 pub use output::Output;
 pub use repeated::REMEMBERED_HEADS;
 pub use streams::StreamKey;
+
+use crate::http2::frame::code;
+
+/// The settings of a connection.
+///
+/// Limits and timeouts of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    /// Further streams are reset with REFUSED_STREAM.
+    pub max_concurrent_streams: u32,
+    /// The receive window of a stream. Counts as at least 65,535, which a client may send before it has the settings.
+    pub stream_window: u32,
+    /// The receive window of the connection. Counts as at least 65,535.
+    pub connection_window: u32,
+    /// Requests with more decoded header bytes get the status 431.
+    pub max_header_bytes: u32,
+    /// The idle time after which the client is pinged.
+    pub keepalive_interval: Duration,
+    /// The connection fails if nothing arrives for this long after that ping.
+    pub keepalive_timeout: Duration,
+    /// A client that pings more often is disconnected.
+    pub keepalive_min_time: Duration,
+}
+
+impl Default for Config {
+    fn default() -> Config {
+        Config {
+            max_concurrent_streams: 1 << 17,
+            stream_window: 4 << 20,
+            connection_window: 16 << 20,
+            max_header_bytes: 64 << 10,
+            keepalive_interval: Duration::from_secs(2 * 3600),
+            keepalive_timeout: Duration::from_secs(20),
+            keepalive_min_time: Duration::from_secs(5),
+        }
+    }
+}
+
+// The results of receiving a frame.
+
+/// What a frame means for the caller. A stream has no more events after the caller has finished or reset it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event<'i> {
+    /// A new stream. Its headers are valid and in the caller's [`Fields`](super::Fields).
+    Request {
+        /// The new stream.
+        stream: StreamKey,
+        /// The request has no body.
+        end_stream: bool,
+    },
+    /// A new stream with the same headers as an earlier one. They were not decoded again.
+    RepeatedRequest {
+        /// The new stream.
+        stream: StreamKey,
+        /// The number that [`remember_head`](super::Connection::remember_head) returned for these headers.
+        head: usize,
+        /// The request has no body.
+        end_stream: bool,
+    },
+    /// A part of the request body. Trailers arrive as an empty last part.
+    Data {
+        /// The stream of the request.
+        stream: StreamKey,
+        /// Occupies the receive windows until it is released or the stream is finished.
+        data: &'i [u8],
+        /// This is the last part.
+        end_stream: bool,
+    },
+    /// The client has reset the stream, or caused a stream error.
+    Reset {
+        /// The stream, which is closed now.
+        stream: StreamKey,
+    },
+    /// The frame needs nothing from the caller.
+    Handled,
+}
+
+/// The connection has failed. A GOAWAY frame is in the output: the caller should write it and close the socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason} (HTTP/2 error code {code})")]
+pub struct ConnectionError {
+    /// The error code of the GOAWAY frame.
+    pub code: u32,
+    /// Its debug data.
+    pub reason: &'static str,
+}
+
+impl ConnectionError {
+    const fn protocol(reason: &'static str) -> ConnectionError {
+        ConnectionError { code: code::PROTOCOL_ERROR, reason }
+    }
+
+    const fn frame_size(reason: &'static str) -> ConnectionError {
+        ConnectionError { code: code::FRAME_SIZE_ERROR, reason }
+    }
+
+    const fn flow_control(reason: &'static str) -> ConnectionError {
+        ConnectionError { code: code::FLOW_CONTROL_ERROR, reason }
+    }
+
+    const fn flood(reason: &'static str) -> ConnectionError {
+        ConnectionError { code: code::ENHANCE_YOUR_CALM, reason }
+    }
+}

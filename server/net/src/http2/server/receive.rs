@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use super::connection::{Connection, Phase, SHUTDOWN_PING, Shutdown};
-use super::event::{ConnectionError, Event};
 use super::fields::Fields;
 use super::requests::dependency;
+use super::{ConnectionError, Event};
 use crate::http2::frame::{
     self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, MAX_WINDOW, PREFACE, code, flag, kind, setting,
 };

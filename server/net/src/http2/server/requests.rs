@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use super::connection::{BlockStart, Connection, Shutdown};
 use super::encoder::Headers;
-use super::event::{ConnectionError, Event};
 use super::fields::Fields;
-use super::streams::{Response, StreamKey};
-use super::window::ReceiveWindow;
+use super::streams::{ReceiveWindow, Response, StreamKey};
+use super::{ConnectionError, Event};
 use crate::http2::frame::{self, Frame, code, flag, kind};
 use crate::http2::hpack::Decoded;
 

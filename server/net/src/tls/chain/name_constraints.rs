@@ -6,8 +6,8 @@ use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::tls::certificate::{AlternativeNames, IpRange, NameConstraints, ParsedCertificate, Subtrees};
+use crate::tls::error_text::Rejection;
 use crate::tls::general_name::{Mailbox, is_domain};
-use crate::tls::rejection::Rejection;
 
 /// `path` starts with the leaf and ends with the anchor.
 pub(super) fn check(path: &[&ParsedCertificate<'_>]) -> Result<(), Rejection> {

@@ -10,7 +10,7 @@ use rustls::pki_types::UnixTime;
 
 use crate::tls::certificate::ParsedCertificate;
 use crate::tls::der::oid_text;
-use crate::tls::rejection::Rejection;
+use crate::tls::error_text::Rejection;
 
 /// Bounds the signatures that are verified for one chain, the depth of the search and the number of complete paths.
 const MAX_CANDIDATES: usize = 100;

@@ -4,7 +4,6 @@
 //! The types of the `pkcs8` and `sec1` crates reject some of them, so this module extracts the numbers with `der`.
 //! `ring` and the RustCrypto crates validate the numbers and compute all signatures.
 
-mod algorithm;
 mod private;
 mod public;
 mod rsa;

@@ -8,8 +8,7 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 
-use super::algorithm::{Algorithm, Curve};
-use super::public::PublicKey;
+use super::public::{Algorithm, Curve, PublicKey};
 use super::rsa::RsaPrivateKey;
 use crate::tls::der::{
     Der, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, constructed, without_leading_zeros,
