@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!                    stream_writer/     the response to the peer's GET /raft/stream/..  ->
-//!   Peers        ->  tasks/pipeline.rs  POST /raft, while the peer has no stream open   ->
+//!   Peers        ->  tasks/mod.rs  POST /raft, while the peer has no stream open   ->
 //!                    snapshot/          POST /raft/snapshot                             ->  peer
 //!   Raft         <-  tasks/reader.rs    the response to our GET /raft/stream/..         <-
 //!   Raft, HttpHandler <- server/        the peer's requests                             <-
@@ -13,7 +13,7 @@
 //!
 //! - Cluster, versions and sender are checked before a body is read, and lengths before memory is allocated (`codec/`).
 //! - Every queue is bounded. Excess messages are dropped, counted, and reported to raft, which retries.
-//! - Only one process at a time may send messages with a member's ID (`duplicate.rs`).
+//! - Only one process at a time may send messages with a member's ID (`transport.rs`).
 //! - No message is sent twice, because a forwarded proposal would be applied twice.
 //! - Bad input costs a peer at most its connection (`rejection.rs`). The only exception is a "removed member" response
 //!   from the same cluster.
@@ -29,7 +29,6 @@ mod body;
 mod client;
 mod codec;
 mod dial;
-mod duplicate;
 mod error;
 mod handlers;
 mod headers;
@@ -46,13 +45,10 @@ mod stream_writer;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod timeouts;
 mod transport;
-mod url;
 
 use base::threads::lock;
-pub use client::contact::Contact;
-pub use client::{Client, Request, Response};
+pub use client::{Client, Contact, Request, Response};
 pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
 pub use dial::DialOptions;
 pub use error::Error;

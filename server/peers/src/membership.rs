@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::dial::Url;
 use crate::peer::{Peer, log};
-use crate::url::Url;
 
 /// The oldest is evicted.
 const MAX_UNKNOWN_PEERS: usize = 8;

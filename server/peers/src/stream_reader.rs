@@ -18,8 +18,8 @@ use tokio::time::{self, Instant, Sleep};
 
 use crate::client::Request;
 use crate::codec::{BodyDecoder, check_size};
+use crate::dial::Url;
 use crate::error::Error;
-use crate::url::Url;
 
 /// Limits the bytes per read, a response's headers, and the body of an error response.
 const BUFFER_BYTES: usize = 256 << 10;

@@ -1,8 +1,9 @@
 //! The transport's public handle.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, io, mem};
 
 use base::threads::CoreCount;
@@ -14,6 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::client::{Client, Request, Response};
 use crate::codec::SnapshotHeader;
+use crate::dial::Url;
 use crate::error::Error;
 use crate::handlers::{HttpHandler, Raft};
 use crate::headers::hex;
@@ -24,7 +26,8 @@ use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::TransportState;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamCompression};
-use crate::{duplicate, lock, snapshot, tasks};
+use crate::tasks::probe;
+use crate::{headers, lock, snapshot, tasks};
 
 /// Encoding and writing this much takes about as long as waking a thread.
 const MAX_INLINE_BYTES: usize = 32 << 10;
@@ -47,7 +50,7 @@ impl Peers {
             max_inline_bytes: if offloads { MAX_INLINE_BYTES } else { usize::MAX },
             client,
             label: hex(options.member_id),
-            process: duplicate::new_process_id(options.member_id),
+            process: new_process_id(options.member_id),
             options,
             max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
@@ -129,7 +132,7 @@ impl Peers {
 
     /// Calls `then` with a peer URL of this member, once another process with its ID is found there. It must not block.
     pub fn on_duplicate(&self, then: impl FnOnce(String) + Send + 'static) {
-        let found = duplicate::find(Arc::clone(&self.0));
+        let found = find_duplicate(Arc::clone(&self.0));
         self.0.spawn(async move { then(found.await.to_string()) });
     }
 
@@ -140,7 +143,7 @@ impl Peers {
 
     /// Whether another process with this member's ID has sent `response`. `None` if it lacks the header, like etcd's.
     pub fn is_from_duplicate(&self, response: &Response) -> Option<bool> {
-        duplicate::is_from_duplicate(&self.0, response)
+        is_from_duplicate(&self.0, response)
     }
 
     /// Since when the stream from this peer has been open.
@@ -272,5 +275,44 @@ impl Flush for Peers {
 impl fmt::Debug for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Peers").field("member_id", &self.0.label).finish_non_exhaustive()
+    }
+}
+
+// Two processes with one member ID, such as a member and a copy of its data directory.
+//
+// The member is the process that listens at the peer URLs in the membership. Its peers read its streams from there,
+// and so learn its `headers::PROCESS`. While such a stream is open, they reject the requests of any other process
+// with that ID.
+//
+// A rejection alone does not stop a process: after a crash of its machine, its predecessor's stream may seem open
+// until the read timeout. It stops once it has found the other process at its own URL.
+
+/// The minimum time between two searches for the other process.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+fn new_process_id(member_id: u64) -> String {
+    format!("{member_id:x}-{:016x}", RandomState::new().hash_one(SystemTime::now()))
+}
+
+/// Whether another process with this member's ID has sent `response`. `None` if it lacks the header.
+fn is_from_duplicate(shared: &TransportState, response: &Response) -> Option<bool> {
+    let process = response.header(headers::PROCESS)?;
+    let has_same_id = process.split_once('-').is_some_and(|(member, _)| member == shared.label);
+    Some(has_same_id && process != shared.process && response.cluster_id() == Some(shared.options.cluster_id))
+}
+
+/// Returns the URL of this member at which another process has its ID. Searches after each rejection by a peer.
+async fn find_duplicate(shared: Arc<TransportState>) -> Url {
+    loop {
+        shared.rejected_as_duplicate.notified().await;
+        let urls = lock(&shared.membership).local_urls();
+        for url in urls {
+            let request = Request::get(probe::PATH).with_process(&shared.process);
+            let response = shared.client.send_unlimited(&url, request, shared.options.read_timeout).await;
+            if response.is_ok_and(|response| is_from_duplicate(&shared, &response) == Some(true)) {
+                return url;
+            }
+        }
+        tokio::time::sleep(SEARCH_INTERVAL).await;
     }
 }

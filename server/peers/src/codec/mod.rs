@@ -5,7 +5,6 @@
 
 mod blocks;
 mod body;
-mod fields;
 pub(crate) mod message;
 mod snapshot_header;
 mod stream;

@@ -19,13 +19,13 @@ use self::log::StreamEnd;
 use self::pipeline_queue::PipelineQueue;
 pub(crate) use self::pipeline_queue::Post;
 use crate::codec::StreamKind;
+use crate::dial::Url;
 use crate::error::Error;
 use crate::headers::hex;
 use crate::lock;
 use crate::metrics::Metrics;
+use crate::options::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, Transfer};
 use crate::stream_writer::StreamWriter;
-use crate::timeouts::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, Transfer};
-use crate::url::Url;
 
 /// The metric label for non-members. IDs invented by callers must not create series.
 pub(crate) const UNKNOWN_LABEL: &str = "0";

@@ -14,12 +14,12 @@ use super::{HEADER_TIMEOUT, Server};
 use crate::admission::check_message;
 use crate::codec::{StreamKind, check_size, message};
 use crate::error::Error;
+use crate::options::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS};
 use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::stream_writer::Compression;
 use crate::tasks::probe;
-use crate::timeouts::{self, AdaptiveTimeout, MAX_SILENT_TIMEOUTS};
-use crate::{body, headers, snapshot};
+use crate::{body, headers, options, snapshot};
 
 const STREAMS: &str = "/raft/stream/";
 
@@ -134,7 +134,7 @@ impl Server {
         let _reservation = self.message_budget.try_acquire_many(kibibytes).map_err(|_| Rejection::Busy)?;
         let read = body::read_to_end(body, max_bytes, timeout.saturating_mul(MAX_SILENT_TIMEOUTS));
         // No sender waits longer.
-        let limit = timeouts::for_bytes(AdaptiveTimeout::max(timeout), declared);
+        let limit = options::timeout_for_bytes(AdaptiveTimeout::max(timeout), declared);
         let bytes = tokio::time::timeout(limit, read).await.map_err(Error::from)??;
         peer.received_bytes.inc_by(bytes.len() as u64);
         peer.set_accepts_stored_form(self.shared.is_own_stored_form(&head.headers));

@@ -1,8 +1,8 @@
 //! `POST /raft/snapshot`: a length (`u64`, big-endian), `MsgSnap`, and the database up to the end of the body.
 //!
 //! Other threads produce and store the database, with a few chunks buffered between them and the connection. No shared
-//! thread waits for the link: the sender writes in steps (`produce.rs`), and the receiver has a thread of its own, or
-//! else a file (`spool.rs`). An interrupted body is never terminated normally, because nothing else shows the receiver
+//! thread waits for the link: the sender writes in steps (`send.rs`), and the receiver has a thread of its own, or
+//! else a file (`receive.rs`). An interrupted body is never terminated normally, because nothing else shows the receiver
 //! that it is incomplete.
 //!
 //! If the peer accepts compression, the body is a series of zstd frames with checksums: one for each chunk, and more
@@ -11,16 +11,11 @@
 //! A transfer has no time limit and no minimum rate. The receiver gives up after a long silence, and the sender as
 //! `watchdog.rs` describes.
 
-mod compress;
-mod produce;
 mod receive;
-mod reception;
 mod send;
-mod spool;
 mod watchdog;
 
-pub(crate) use receive::receive;
-pub(crate) use reception::CurrentReception;
+pub(crate) use receive::{CurrentReception, receive};
 pub use send::SnapshotSink;
 pub(crate) use send::{send_blocking, send_in_steps};
 

@@ -2,28 +2,30 @@
 
 use std::io::{self, Write};
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
 
+use base::threads;
 use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
+use zstd::bulk::Compressor;
 
-use super::compress::{CHUNK_BYTES, ChunkCompressor};
-use super::produce::{CHANNEL_CHUNKS, produce};
 use super::watchdog::{Sent, watch};
 use super::{MAX_BUFFERED_CHUNKS, PATH, SnapshotForm};
 use crate::body::{Chunk, ChunkStream};
 use crate::client::{Request, Response};
 use crate::codec::SnapshotHeader;
+use crate::dial::Url;
 use crate::error::Error;
 use crate::metrics::CountedTransfer;
 use crate::peer::Peer;
 use crate::shared::TransportState;
 use crate::stream_writer::Compression;
-use crate::url::Url;
 use crate::{headers, lock};
 
-/// Holds no thread while it waits for the peer. Each poll of the future of `database` runs one step (`produce.rs`).
+/// Holds no thread while it waits for the peer. Each poll of the future of `database` runs one step.
 pub(crate) async fn send_in_steps<F, E>(
     shared: &Arc<TransportState>,
     head: &SnapshotHeader,
@@ -229,4 +231,130 @@ async fn feed_body(
     produced.close();
     sent.is_complete.store(true, Ordering::Relaxed);
     std::future::pending().await
+}
+
+// Compresses a snapshot chunk by chunk, spending little time on incompressible data such as encrypted values.
+
+const CHUNK_BYTES: usize = 128 << 10;
+
+/// No entropy coding or thorough match search, which would make one core slower than the network.
+const LEVEL: i32 = -7;
+
+/// Chunks left uncompressed after one that kept more than two thirds of its size.
+const SKIPPED_CHUNKS: u32 = 15;
+
+pub(super) struct ChunkCompressor {
+    compressor: Compressor<'static>,
+    chunks_to_skip: u32,
+}
+
+impl ChunkCompressor {
+    pub(super) fn new() -> io::Result<ChunkCompressor> {
+        let mut compressor = Compressor::new(LEVEL)?;
+        compressor.include_checksum(true)?;
+        Ok(ChunkCompressor { compressor, chunks_to_skip: 0 })
+    }
+
+    /// Compresses the next chunk. Each of the `secrets`, which ascend, is a frame of its own and stays as it is. So is
+    /// each part between them, which is compressed. A chunk without secrets is one frame.
+    pub(super) fn compress(&mut self, chunk: &[u8], secrets: &[Range<usize>]) -> io::Result<Vec<u8>> {
+        assert!(chunk.len() <= CHUNK_BYTES, "the lowest level would compress a longer chunk");
+        if self.chunks_to_skip > 0 {
+            self.chunks_to_skip -= 1;
+            return self.frame(chunk, zstd::zstd_safe::min_c_level());
+        }
+        let (mut frames, mut at, mut secret_bytes) = (Vec::new(), 0, 0);
+        for secret in secrets {
+            frames.extend(self.frame(&chunk[at..secret.start], LEVEL)?);
+            frames.extend(self.frame(&chunk[secret.clone()], zstd::zstd_safe::min_c_level())?);
+            (at, secret_bytes) = (secret.end, secret_bytes + secret.len());
+        }
+        frames.extend(self.frame(&chunk[at..], LEVEL)?);
+        let (before, after) = (chunk.len() - secret_bytes, frames.len().saturating_sub(secret_bytes));
+        // The few bytes beside many secrets say nothing about the next chunks.
+        if before > secret_bytes && after * 3 > before * 2 {
+            self.chunks_to_skip = SKIPPED_CHUNKS;
+        }
+        Ok(frames)
+    }
+
+    /// At the lowest level, zstd's first step is as long as a chunk. It finds no match, and writes a raw block.
+    fn frame(&mut self, bytes: &[u8], level: i32) -> io::Result<Vec<u8>> {
+        if bytes.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.compressor.set_compression_level(level)?;
+        self.compressor.compress(bytes)
+    }
+}
+
+// Writes a snapshot on the shared threads for long jobs, and holds none of them while the connection is full.
+
+/// The capacity of the channel to the connection. A step cannot pause, so it must find room for the largest value. No
+/// step starts while [`MAX_BUFFERED_CHUNKS`] wait.
+const CHANNEL_CHUNKS: usize = 1 << 16;
+
+/// Steps start again when only this many chunks wait, so that each job runs several of them.
+const RESUME_CHUNKS: usize = MAX_BUFFERED_CHUNKS * 3 / 4;
+
+/// Runs `steps` to its end. Each poll of it must run one step, which writes to `chunks` and waits for nothing.
+async fn produce<T: Send + 'static>(
+    steps: impl Future<Output = T> + Send + 'static,
+    chunks: &mpsc::Sender<Chunk>,
+) -> Result<T, Error> {
+    let mut steps = Box::pin(steps);
+    loop {
+        let output = chunks.clone();
+        let job = move || (run_steps(steps.as_mut(), &output), steps);
+        match threads::jobs().call(job).await.ok_or(Error::Stopped)? {
+            (Poll::Ready(result), _) => return Ok(result),
+            (Poll::Pending, rest) => steps = rest,
+        }
+        // This only waits for room. It fails when the transfer has ended.
+        if chunks.reserve_many(CHANNEL_CHUNKS - RESUME_CHUNKS).await.is_err() {
+            // The steps may have the last view of a replaced database, and freeing that takes long.
+            threads::jobs().call(move || drop(steps)).await;
+            return Err(Error::Stopped);
+        }
+    }
+}
+
+/// Returns when enough chunks wait, or another job needs the thread.
+fn run_steps<F: Future>(mut steps: Pin<&mut F>, chunks: &mpsc::Sender<Chunk>) -> Poll<F::Output> {
+    loop {
+        let result = steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let is_full = CHANNEL_CHUNKS - chunks.capacity() >= MAX_BUFFERED_CHUNKS;
+        if result.is_ready() || is_full || threads::jobs().has_waiting_jobs() {
+            return result;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skips_compression_after_an_incompressible_chunk() {
+        let (noise, text): (Vec<u8>, _) = ((0..=255).collect(), b"a page ".repeat(10_000));
+        let mut compressor = ChunkCompressor::new().unwrap();
+        let mut body = compressor.compress(&noise, &[]).unwrap();
+        let chunks = SKIPPED_CHUNKS + 3;
+        for chunk in 0..chunks {
+            let frame = compressor.compress(&text, &[]).unwrap();
+            assert_eq!(frame.len() < text.len(), chunk >= SKIPPED_CHUNKS, "chunk {chunk}");
+            body.extend(frame);
+        }
+        assert!(zstd::decode_all(&body[..]).unwrap() == [noise, text.repeat(chunks as usize)].concat());
+    }
+
+    #[test]
+    fn a_secret_of_any_length_stays_as_it_is() {
+        for length in [1, 100, 4096, CHUNK_BYTES - 1, CHUNK_BYTES] {
+            let secret = vec![7; length];
+            let frame =
+                ChunkCompressor::new().unwrap().compress(&secret, &[0..length, length..length]).unwrap();
+            assert!(frame[..frame.len() - 4].ends_with(&secret), "{length}");
+        }
+    }
 }

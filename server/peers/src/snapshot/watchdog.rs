@@ -10,11 +10,11 @@ use tokio::time::sleep;
 
 use super::PROGRESS_PATH;
 use crate::client::Request;
+use crate::dial::Url;
 use crate::error::Error;
+use crate::options::MAX_SILENT_TIMEOUTS;
 use crate::peer::Peer;
 use crate::shared::TransportState;
-use crate::timeouts::MAX_SILENT_TIMEOUTS;
-use crate::url::Url;
 
 /// How long a living receiver may make no progress, in timeouts, while the sender holds a view.
 const MAX_STALLED_TIMEOUTS: u32 = 60;

@@ -1,7 +1,7 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
 //! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`),
-//! which is compressed unless no core is free and the link is faster (`link_speed.rs`). If nothing is unsent, the
+//! which is compressed unless no core is free and the link is faster (`chunks.rs`). If nothing is unsent, the
 //! flushing thread writes that with one non-blocking system call, without waking another thread. The connection's task
 //! writes the rest (`socket.rs`).
 //!
@@ -11,10 +11,8 @@
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
 mod chunks;
-mod link_speed;
 mod queue;
 mod socket;
-mod unsent;
 
 use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
@@ -26,12 +24,10 @@ use prometheus::IntCounter;
 use replication::Message;
 use tokio::time;
 
-use self::chunks::ChunkEncoder;
 pub(crate) use self::chunks::StreamCompression;
-use self::link_speed::{LinkSpeed, SentChunk};
+use self::chunks::{ChunkEncoder, LinkSpeed, SentChunk};
 use self::queue::SendQueue;
-use self::socket::Socket;
-use self::unsent::Unsent;
+use self::socket::{Socket, Unsent};
 use crate::codec::{Output, StreamKind};
 use crate::error::Error;
 use crate::headers::{

@@ -8,11 +8,11 @@ use net::front::http::HttpResponse;
 use tracing::warn;
 
 use crate::client::{self, Request};
+use crate::dial::Url;
 use crate::error::Error;
 use crate::peer::Peer;
 use crate::rejection::Topic;
 use crate::shared::TransportState;
-use crate::url::Url;
 
 pub(crate) const PATH: &str = "/raft/probing";
 

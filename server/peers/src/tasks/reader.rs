@@ -13,15 +13,15 @@ use tokio::time::timeout;
 
 use crate::client::{Request, Response};
 use crate::codec::{BlockDecoder, DecodeError, Decoder, StreamKind};
+use crate::dial::Url;
 use crate::error::Error;
 use crate::handlers::Raft;
+use crate::options::{AdaptiveTimeout, Transfer};
 use crate::peer::Peer;
 use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
 use crate::shared::{self, TransportState};
 use crate::stream_reader::StreamReader;
-use crate::timeouts::{AdaptiveTimeout, Transfer};
-use crate::url::Url;
 use crate::{admission, headers, lock};
 
 /// As in etcd.
@@ -56,7 +56,7 @@ pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>, kind: Stre
             }
             Err(error) => {
                 reader.report_if_gone(&error);
-                shared::log::unreachable(&shared, &peer, &error);
+                shared::log_unreachable(&shared, &peer, &error);
             }
         }
         // Always back off a little, or two members whose streams keep failing would wake each other in a tight loop.
@@ -112,7 +112,7 @@ impl Reader<'_> {
         if stream.status != 200 {
             let body = stream.read_to_end().await?;
             let response = Response { status: stream.status, body, headers: stream.headers };
-            shared::log::stream_rejected(shared, peer, &response);
+            shared::stream_rejected(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
         let admitted = admission::check_cluster(&stream.headers, options)
