@@ -2,7 +2,7 @@
 //!
 //! | | into a new directory, as a cluster of one | in place, as the same member of its cluster |
 //! |---|---|---|
-//! | from etcd | [`import`] | [`Takeover`] |
+//! | from etcd | [`import()`] | [`Takeover`] |
 //! | to etcd | [`Export::create_directory`] | [`Export::in_place`] |
 //!
 //! Both programs store a database at some applied index, and a log that continues it. The entries have the same format
@@ -13,7 +13,6 @@
 
 mod error;
 mod export;
-mod import;
 mod members;
 mod release;
 mod source;
@@ -23,8 +22,7 @@ mod takeover;
 
 pub use error::Error;
 pub use export::{Export, Exported, record_quota};
-pub use import::import;
 pub use release::Release;
-pub use source::CountedFile;
+pub use source::{CountedFile, import};
 pub use swap::{Directories, Swap};
 pub use takeover::{Takeover, reported_version_file};

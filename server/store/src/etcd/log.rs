@@ -10,13 +10,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use crate::etcd::Error;
 use crate::etcd::members::Change;
-use crate::etcd::raft_state::{HardState, LogEntry};
 use crate::etcd::record::{self, Location, Next, Records};
 use crate::etcd::request::{Effect, MEMBERSHIP, effect_of, is_v2, version_set_by};
 use crate::etcd::snapshot::Position;
 use crate::etcd::wire::{self, Entry, Metadata, SnapshotRecord};
+use crate::etcd::{Error, HardState, LogEntry};
 
 /// The ids in a log's metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use crate::etcd::Error;
 use crate::etcd::log::Identity;
 use crate::etcd::members::Member;
-use crate::etcd::raft_state::{HardState, LogEntry};
 use crate::etcd::record::{self, append};
 use crate::etcd::request::{MEMBERSHIP, NORMAL};
 use crate::etcd::snapshot::{self, Position, conf_state_of};
 use crate::etcd::wire::{self, Entry, Metadata, SnapshotRecord};
+use crate::etcd::{Error, HardState, LogEntry};
 
 const BUFFER_BYTES: usize = 1 << 20;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use base::files::Disk;
 
-use super::journal::{Journal, Root, RootedPath};
+use super::{Journal, Root, RootedPath};
 use crate::convert::Error;
 
 pub(super) const STAGING: &str = "converting";
