@@ -4,19 +4,20 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::threads::lock;
 use futures_util::future::{BoxFuture, Either, select};
-use object_store::client::HttpConnector;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use object_store::{ClientOptions, ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
 
 use crate::backup::backoff::{RetryPolicy, Transient, causes};
 use crate::backup::clock::Clock;
 use crate::backup::location::{Backend, Cloud, Location};
-use crate::backup::pools::Pools;
 use crate::backup::retrying_client::RetryingConnector;
 use crate::backup::settings::{Settings, error_code};
 use crate::backup::transport::Transport;
@@ -265,4 +266,42 @@ fn lacks_bucket(error: &object_store::Error) -> bool {
 fn is_throttled(error: &object_store::Error) -> bool {
     let failure = causes(error).find_map(|cause| cause.downcast_ref::<Transient>());
     failure.is_some_and(|failure| failure.is_throttled)
+}
+
+/// Closes the connections of a store's client without replacing that client, which holds the fetched credentials.
+#[derive(Clone, Debug)]
+pub(crate) struct Pools {
+    pub(crate) transport: Arc<dyn HttpConnector>,
+    /// After this is raised, requests use new connections.
+    pub(crate) generation: Arc<AtomicU64>,
+}
+
+#[derive(Debug)]
+struct Pool {
+    pools: Pools,
+    options: ClientOptions,
+    client: Mutex<(HttpClient, u64)>,
+}
+
+impl HttpConnector for Pools {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = Mutex::new((self.transport.connect(options)?, 0));
+        Ok(HttpClient::new(Pool { pools: self.clone(), options: options.clone(), client }))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Pool {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let generation = self.pools.generation.load(Ordering::Relaxed);
+        let client = {
+            let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+            if current.1 != generation {
+                let new = self.pools.transport.connect(&self.options);
+                *current = (new.map_err(|why| HttpError::new(HttpErrorKind::Connect, why))?, generation);
+            }
+            current.0.clone()
+        };
+        client.execute(request).await
+    }
 }

@@ -13,7 +13,7 @@ use crate::backup::digest::Digest;
 use crate::backup::effects::Entry;
 use crate::backup::error::{Error, Result};
 use crate::backup::head::{Head, if_valid};
-use crate::backup::history_file::Anchor;
+use crate::backup::lineage::Anchor;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 

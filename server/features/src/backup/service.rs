@@ -20,9 +20,9 @@ use crate::backup::history::HistoryRange;
 use crate::backup::key::Key;
 use crate::backup::remote::Remote;
 use crate::backup::risk::Risk;
+use crate::backup::schedule::Uploader;
 use crate::backup::shared::{BackupState, Health, Member, Options, Task};
 use crate::backup::shipper::Shipper;
-use crate::backup::uploader::Uploader;
 
 /// How often the threads check for due work.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

@@ -8,20 +8,19 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use crate::backup::catalog::{histories, new_history};
+use crate::backup::clock;
 use crate::backup::clock::{Clock, micros};
 use crate::backup::descent::{Continuation, fingerprint};
 use crate::backup::digest::Digest;
 use crate::backup::error::Result;
 use crate::backup::head::{Head, Writer};
-use crate::backup::history_file::Anchor;
-use crate::backup::lineage::{Lineage, Lookup, reject_missing_key};
+use crate::backup::lineage::{Anchor, Lineage, Lookup, reject_missing_key};
 use crate::backup::log_writer::LogWriter;
 use crate::backup::object::TARGET_OBJECT_BYTES;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::schedule::{Progress, Schedule};
 use crate::backup::shared::{BackupState, Role, Task, WriterSession};
-use crate::backup::store_clock;
 use crate::backup::timeline::Timeline;
 
 /// Clocks drift, so the writer reads the store's clock again after this time.
@@ -252,7 +251,7 @@ impl Shipper {
         let mut timeline = head.timeline.clone();
         let is_same_boot = timeline.is_of_this_boot(&*self.clock);
         let store =
-            if is_same_boot { None } else { store_clock::measure(&self.remote, history, &*self.clock)? };
+            if is_same_boot { None } else { clock::store_clock_offset(&self.remote, history, &*self.clock)? };
         // A directory has a clock of its own only if it is shared with other machines.
         let has_own_clock = self.remote.location.directory().is_none() || self.lineage.has_seen_peer();
         let is_measured = is_same_boot || has_own_clock && store.is_some() && timeline.knows_store_clock();
@@ -315,7 +314,7 @@ impl Shipper {
     fn observe_clocks(&mut self, session: &mut WriterSession) -> Result<()> {
         self.record_jump(session, session.timeline.now(&*self.clock));
         if self.clock.uptime() >= self.store_clock_due {
-            let store = store_clock::measure(&self.remote, &session.history, &*self.clock)?;
+            let store = clock::store_clock_offset(&self.remote, &session.history, &*self.clock)?;
             // After a jump, it is unknown which wall clock the reading belongs to.
             if let Some(store) = store.filter(|_| !session.timeline.has_jumped(&*self.clock)) {
                 session.timeline.record_store_clock(store);

@@ -1,24 +1,27 @@
-//! The revisions that changed keys below a prefix, newest first.
+//! The history of keys: the revisions that changed keys below a prefix, and the versions of one key.
 
 use bytes::Bytes;
 use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
-use net::front::Pacer;
 use net::front::grpc::Status;
-use server_base::admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
+use net::front::{Pacer, grpc};
+use server_base::admin_api::gravenpb::{
+    ChangesRequest, ChangesResponse, HistoryRequest, HistoryResponse, KeyVersion, RevisionChange,
+};
 
 use crate::console::budget::Budget;
-use crate::console::limits::{self, MAX_CHANGE_PREFIX_BYTES};
-use crate::console::ranges::narrow;
+use crate::console::{
+    MAX_CHANGE_PREFIX_BYTES, check_revision, check_rows, check_time, is_secret, narrow, row_limit, time_limit,
+};
 
 /// The history can only be read forward, so the scan steps back by windows. They double from one revision to this many.
 const MAX_WINDOW_REVISIONS: i64 = 128;
 
 /// Rejects a request that is beyond the limits.
 pub fn check_changes(request: &ChangesRequest) -> Result<(), Status> {
-    limits::check_revision("after_revision", request.after_revision)?;
-    limits::check_revision("before_revision", request.before_revision)?;
-    limits::check_rows(request.limit)?;
-    limits::check_time(request.budget_ms)
+    check_revision("after_revision", request.after_revision)?;
+    check_revision("before_revision", request.before_revision)?;
+    check_rows(request.limit)?;
+    check_time(request.budget_ms)
 }
 
 /// Goes back through the history until the limit or the budget is reached. `readable` has disjoint ranges, in order.
@@ -29,7 +32,7 @@ pub async fn changes(
     request: &ChangesRequest,
     pacer: Pacer,
 ) -> Result<ChangesResponse, Error> {
-    let mut budget = Budget::start(limits::time(request.budget_ms), pacer).await;
+    let mut budget = Budget::start(time_limit(request.budget_ms), pacer).await;
     let ranges = narrow(readable, &request.prefix, &Bytes::new());
     let compact_revision = contents.compact_revision().max(0);
     let first = request.after_revision.max(compact_revision).saturating_add(1);
@@ -37,7 +40,7 @@ pub async fn changes(
         0 => contents.revision() + 1,
         before => before.min(contents.revision() + 1),
     };
-    let limit = limits::rows(request.limit);
+    let limit = row_limit(request.limit);
     let mut changes = Vec::new();
     let (first_end, mut window_revisions) = (end, 1);
     'windows: while end > first && changes.len() < limit && !budget.is_spent() {
@@ -89,6 +92,59 @@ fn add(revisions: &mut Vec<RevisionChange>, change: &ChangeRef<'_>) {
     }
 }
 
+/// Rejects a request that is beyond the limits.
+pub fn check_history(request: &HistoryRequest) -> Result<(), Status> {
+    if request.key.is_empty() {
+        return Err(grpc::EMPTY_KEY);
+    }
+    check_revision("before_revision", request.before_revision)?;
+    check_rows(request.limit)
+}
+
+/// The key's changes, newest first, back to its state at the compact revision. The response has no header.
+pub async fn history(
+    contents: Contents<'_>,
+    request: &HistoryRequest,
+    pacer: Pacer,
+) -> Result<HistoryResponse, Error> {
+    // The limit bounds the time. The budget only adds the pauses.
+    let mut budget = Budget::start(time_limit(0), pacer).await;
+    let compact_revision = contents.compact_revision().max(0);
+    let mut response = HistoryResponse {
+        compact_revision,
+        is_secret: is_secret(&request.key),
+        ..HistoryResponse::default()
+    };
+    let mut at = match request.before_revision {
+        0 => contents.revision(),
+        before => contents.revision().min(before - 1),
+    };
+    while at >= compact_revision.max(1) {
+        let version = match contents.get(&request.key, at)? {
+            Some(item) => KeyVersion {
+                revision: item.head.modified,
+                is_deletion: false,
+                create_revision: item.head.create,
+                version: item.head.version,
+                lease: item.head.lease,
+                value_bytes: item.value_len()? as u64,
+            },
+            None => match contents.deleted_at(&request.key, at)? {
+                Some(revision) => KeyVersion { revision, is_deletion: true, ..KeyVersion::default() },
+                None => break,
+            },
+        };
+        if response.versions.len() == row_limit(request.limit) {
+            response.more = true;
+            break;
+        }
+        at = version.revision - 1;
+        budget.spend(version.value_bytes as usize).await;
+        response.versions.push(version);
+    }
+    Ok(response)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -105,7 +161,7 @@ mod tests {
             let mut found = Vec::new();
             loop {
                 let response = changes(store.contents(), &ranges, &request, pacer()).await.unwrap();
-                assert!(response.changes.len() <= limits::rows(limit));
+                assert!(response.changes.len() <= row_limit(limit));
                 found.extend(response.changes);
                 request.before_revision = response.next;
                 if response.next == 0 {
@@ -158,5 +214,40 @@ mod tests {
             (found.changes[0].prefix.len(), found.changes[0].is_key),
             (MAX_CHANGE_PREFIX_BYTES, false)
         );
+    }
+
+    #[tokio::test]
+    async fn pages_of_history_equal_the_recorded_changes() {
+        let mut store = TestStore::random(2);
+        let middle = store.contents().revision() / 2;
+        for compact in [0, middle] {
+            if compact > 0 {
+                store.compact(compact);
+            }
+            let mut deletions = 0;
+            for key in store.all_keys() {
+                let of_key = store.log.iter().rev().filter(|change| change.key == key);
+                let (newer, older): (Vec<_>, Vec<_>) = of_key.partition(|change| change.revision > compact);
+                let kept = older.into_iter().next().filter(|change| change.value.is_some());
+                let expected = newer.into_iter().chain(kept);
+                let expected =
+                    expected.map(|c| (c.revision, c.value.as_ref().map(|value| value.len() as u64)));
+                let mut request = HistoryRequest { key: key.clone(), before_revision: 0, limit: 4 };
+                let mut found = Vec::new();
+                loop {
+                    let response = history(store.contents(), &request, pacer()).await.unwrap();
+                    assert_eq!(response.compact_revision, compact);
+                    let versions = response.versions.iter();
+                    found.extend(versions.map(|v| (v.revision, (!v.is_deletion).then_some(v.value_bytes))));
+                    if !response.more {
+                        break;
+                    }
+                    request.before_revision = response.versions[3].revision;
+                }
+                assert_eq!(found, expected.collect::<Vec<_>>(), "{key:?}, compacted at {compact}");
+                deletions += found.iter().filter(|(_, value)| value.is_none()).count();
+            }
+            assert!(deletions > 50);
+        }
     }
 }

@@ -5,7 +5,7 @@ use server_base::admin_api::gravenpb::{DecodeRequest, DecodeResponse};
 use server_base::kubernetes::{DecodeError, ManagedFields};
 
 use crate::console::budget::Budget;
-use crate::console::limits;
+use crate::console::{MAX_YAML_BYTES, time_limit};
 
 /// Never fails: the response says why a value is not decoded.
 pub fn decode(request: &DecodeRequest) -> DecodeResponse {
@@ -18,7 +18,7 @@ pub fn decode(request: &DecodeRequest) -> DecodeResponse {
 
 /// For a member. Calls take turns with each other and with searches, so only one decoded tree is in memory.
 pub async fn decode_paced(request: &DecodeRequest, pacer: Pacer) -> DecodeResponse {
-    let mut budget = Budget::start(limits::time(0), pacer).await;
+    let mut budget = Budget::start(time_limit(0), pacer).await;
     let response = decode(request);
     budget.spend(request.value.len()).await;
     response
@@ -26,9 +26,9 @@ pub async fn decode_paced(request: &DecodeRequest, pacer: Pacer) -> DecodeRespon
 
 fn describe(value: &[u8]) -> Result<DecodeResponse, DecodeError> {
     let object = server_base::kubernetes::decode(value)?;
-    let yaml = object.to_bounded_yaml(ManagedFields::Folded, limits::MAX_YAML_BYTES)?;
+    let yaml = object.to_bounded_yaml(ManagedFields::Folded, MAX_YAML_BYTES)?;
     let full_yaml = match object.tree()["metadata"].get("managedFields") {
-        Some(_) => object.to_bounded_yaml(ManagedFields::Shown, limits::MAX_YAML_BYTES)?,
+        Some(_) => object.to_bounded_yaml(ManagedFields::Shown, MAX_YAML_BYTES)?,
         None => String::new(),
     };
     Ok(DecodeResponse {

@@ -9,7 +9,7 @@ use server_base::admin_api::gravenpb::{DeletionSummary, DeletionsRequest, Deleti
 use server_base::kubernetes::{Change, DEFAULT_ROOT, Deletion, Detail, Finder, Previous};
 
 use crate::console::budget::Budget;
-use crate::console::limits::{self, MAX_BUDGET_MS};
+use crate::console::{MAX_BUDGET_MS, check_revision, check_rows, row_limit, time_limit};
 
 /// A finder reads forward, but the newest deletions matter most. So the scan repeats with more revisions each time.
 const FIRST_WINDOW_REVISIONS: i64 = 1024;
@@ -25,8 +25,8 @@ const MAX_TITLE_CHARS: usize = 1024;
 
 /// Rejects a request that is beyond the limits.
 pub fn check_deletions(request: &DeletionsRequest) -> Result<(), Status> {
-    limits::check_revision("revision", request.revision)?;
-    limits::check_rows(request.limit)
+    check_revision("revision", request.revision)?;
+    check_rows(request.limit)
 }
 
 /// `readable` has disjoint ranges, in order. `times` tells when the member applied some revisions. The response has no
@@ -38,7 +38,7 @@ pub async fn deletions(
     times: impl Fn(Vec<i64>) -> Vec<TimeBounds>,
     pacer: Pacer,
 ) -> Result<DeletionsResponse, Error> {
-    find(contents, readable, request, times, Budget::start(limits::time(MAX_BUDGET_MS), pacer).await).await
+    find(contents, readable, request, times, Budget::start(time_limit(MAX_BUDGET_MS), pacer).await).await
 }
 
 async fn find(
@@ -87,7 +87,7 @@ fn summarize(mut found: Vec<Deletion>, request: &DeletionsRequest, whole_from: i
             is_recreated: deletion.is_recreated,
         }
     };
-    let rows = limits::rows(request.limit);
+    let rows = row_limit(request.limit);
     let omitted = found.len().saturating_sub(rows) as u64;
     // An application that deletes single keys must not hide the deletion of a namespace.
     found.sort_by_key(|one| {

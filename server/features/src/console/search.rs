@@ -9,9 +9,10 @@ use server_base::admin_api::gravenpb::search_request::Scope;
 use server_base::admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 
 use crate::console::budget::Budget;
-use crate::console::is_secret;
-use crate::console::limits::{self, MAX_MATCHES_BYTES, MAX_TEXT_BYTES};
-use crate::console::ranges::narrow;
+use crate::console::{
+    MAX_MATCHES_BYTES, MAX_TEXT_BYTES, check_rows, check_time, is_secret, narrow, require, row_limit,
+    time_limit,
+};
 
 /// An excerpt has this much on each side of the match.
 const CONTEXT_BYTES: usize = 48;
@@ -19,10 +20,10 @@ const CONTEXT_BYTES: usize = 48;
 /// Rejects a request that is beyond the limits.
 pub fn check_search(request: &SearchRequest) -> Result<(), Status> {
     let has_text = (1..=MAX_TEXT_BYTES).contains(&request.text.len());
-    limits::require(has_text, format_args!("text must have 1 to {MAX_TEXT_BYTES} bytes"))?;
-    limits::require(Scope::try_from(request.scope).is_ok(), format_args!("scope is unknown"))?;
-    limits::check_rows(request.limit)?;
-    limits::check_time(request.budget_ms)
+    require(has_text, format_args!("text must have 1 to {MAX_TEXT_BYTES} bytes"))?;
+    require(Scope::try_from(request.scope).is_ok(), format_args!("scope is unknown"))?;
+    check_rows(request.limit)?;
+    check_time(request.budget_ms)
 }
 
 /// Searches until the limit or the budget is reached. `readable` has disjoint ranges, in order. The response has no
@@ -33,7 +34,7 @@ pub async fn search(
     request: &SearchRequest,
     pacer: Pacer,
 ) -> Result<SearchResponse, Error> {
-    let mut budget = Budget::start(limits::time(request.budget_ms), pacer).await;
+    let mut budget = Budget::start(time_limit(request.budget_ms), pacer).await;
     let mut text = Text::new(&request.text);
     let mut response = SearchResponse::default();
     let (mut matches_bytes, mut buffer) = (0, Vec::new());
@@ -41,7 +42,7 @@ pub async fn search(
         let keys = contents.range(&range, 0);
         let mut keys = if request.scope() == Scope::Keys { keys.heads_only() } else { keys };
         while let Some(item) = keys.try_next()? {
-            let is_full = response.matches.len() >= limits::rows(request.limit);
+            let is_full = response.matches.len() >= row_limit(request.limit);
             if is_full || matches_bytes >= MAX_MATCHES_BYTES || budget.is_spent() {
                 response.next = Bytes::copy_from_slice(item.key);
                 break 'ranges;
@@ -120,7 +121,7 @@ mod tests {
             let (mut found, mut searched) = (Vec::new(), 0);
             loop {
                 let response = search(store.contents(), &ranges, &request, pacer()).await.unwrap();
-                assert!(response.matches.len() <= limits::rows(limit));
+                assert!(response.matches.len() <= row_limit(limit));
                 found.extend(response.matches.into_iter().map(|found| found.key));
                 searched += response.searched_keys;
                 assert_eq!(searched + response.remaining_keys, readable.len() as u64);

@@ -19,7 +19,6 @@ mod limiter;
 mod lists;
 mod lock;
 mod measure;
-mod prefix_index;
 mod queue;
 mod rate;
 mod read;

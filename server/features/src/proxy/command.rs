@@ -2,14 +2,17 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
 
-use base::text;
+use base::{text, threads};
+use server_base::allocator::Trimmer;
 use server_base::pflag::{FlagError, Flags};
+use tokio::runtime::{Builder, Handle};
 
+use crate::proxy::Error;
 use crate::proxy::config::{DEFINITIONS, Definition, GATEWAY};
 use crate::proxy::gateway::Gateway;
 use crate::proxy::grpc::GrpcProxy;
-use crate::proxy::{Error, io_thread};
 
 /// What a command line asks for.
 #[derive(Debug)]
@@ -77,7 +80,7 @@ impl Command {
     /// Like [`Command::start`]. A gRPC proxy gets this many event loops, instead of one for each core of the machine.
     /// It calls `on_ready` before it opens a port, and so before any probe can pass.
     pub fn start_with(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
-        let runtime = io_thread::start()?;
+        let runtime = start_io_thread()?;
         Ok(Proxy(match self.definition.name {
             GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime, on_ready)?),
             _ => Running::Grpc(GrpcProxy::start(&self.flags, &runtime, loops, on_ready)?),
@@ -92,5 +95,37 @@ impl Proxy {
             Running::Gateway(gateway) => gateway.stop(),
             Running::Grpc(proxy) => proxy.stop(),
         }
+    }
+}
+
+/// The thread that runs a proxy's connections to members, and its periodic work.
+///
+/// Starts the thread, which runs until the process exits. Other threads may use `Handle::block_on`.
+fn start_io_thread() -> Result<Handle, Error> {
+    let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(Error::Thread)?;
+    let handle = runtime.handle().clone();
+    let hold = |pool: &threads::Pool| pool.hold().map_err(Error::Thread);
+    let pools = [hold(threads::io())?, hold(net::dial::lookups())?];
+    let run = move || {
+        let _pools = pools;
+        runtime.block_on(run_periodic_work());
+    };
+    threads::spawn(threads::Kind::Peers, run).map_err(Error::Thread)?;
+    Ok(handle)
+}
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The work that a proxy repeats without a request.
+///
+/// Returns freed memory to the system, and starts the threads that jobs wait for. It never returns.
+async fn run_periodic_work() {
+    let mut trimmer = Trimmer::default();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        base::threads::retry_starts();
+        // An idle proxy has little memory, so its trims are too cheap to need a longer interval.
+        let is_idle = false;
+        trimmer.step(is_idle);
     }
 }

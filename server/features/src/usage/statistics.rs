@@ -3,9 +3,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use bytes::Bytes;
@@ -13,11 +14,11 @@ use engine::Reader;
 use net::front::grpc::CallId;
 use server_base::admin_api::gravenpb as pb;
 
+use crate::usage::Scope;
 use crate::usage::clients::{Clients, ConnectionId, Watchers};
 use crate::usage::limits::{MAX_SLOW_REQUESTS, or_default};
 use crate::usage::request_key::RequestKey;
-use crate::usage::scope::Scope;
-use crate::usage::times::{Mark, RevisionTimes, Sampler, wall_ms};
+use crate::usage::times::{Mark, ReadIndex, RevisionTimes, Sampler, TimesFile, wall_ms};
 use crate::usage::traffic::{Sample, Traffic};
 
 const DEFAULT_SLOW_REQUESTS: usize = 20;
@@ -193,5 +194,66 @@ impl Statistics {
 
     fn age_ms(&self) -> u64 {
         self.created.elapsed().as_millis() as u64
+    }
+}
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Advances the statistics and saves the times of revisions, in steps that the member's thread calls.
+///
+/// Dropping it saves the times.
+pub struct StatisticsUpdater {
+    statistics: Arc<Statistics>,
+    reader: Reader,
+    file: TimesFile,
+    saved_at: Instant,
+}
+
+impl StatisticsUpdater {
+    /// The time between two steps of an active member.
+    pub const TICK: Duration = Duration::from_millis(100);
+
+    /// Loads the times of revisions from `path`, if the member with this cluster id and member id wrote them. A file that
+    /// cannot be read or written costs only a warning and the older times. A time is recorded only after `read_index`
+    /// has confirmed that the store had the cluster's revision.
+    pub fn open(
+        statistics: Arc<Statistics>,
+        reader: Reader,
+        (path, ids): (PathBuf, [u64; 2]),
+        read_index: ReadIndex,
+        last_idle: LastIdle,
+    ) -> StatisticsUpdater {
+        let (file, marks) = TimesFile::open(path, ids);
+        *lock(&statistics.times) = RevisionTimes::new(marks);
+        *lock(&statistics.sampler) = Some((Sampler::new(read_index), last_idle));
+        statistics.tick(&reader);
+        StatisticsUpdater { statistics, reader, file, saved_at: Instant::now() }
+    }
+
+    /// Advances everything that depends on time. It may wait for the disk.
+    pub fn step(&mut self) {
+        self.statistics.tick(&self.reader);
+        if self.saved_at.elapsed() >= SAVE_INTERVAL {
+            self.saved_at = Instant::now();
+            self.file.save(&self.statistics.times);
+        }
+    }
+
+    /// Whether a ReadIndex request is in flight.
+    pub fn is_confirming(&self) -> bool {
+        self.statistics.is_confirming()
+    }
+
+    /// Takes the response to that request. Call it before a long pause: after the next write, it confirms nothing.
+    pub fn take_confirmation(&self) {
+        self.statistics.take_confirmation(&self.reader);
+    }
+}
+
+impl Drop for StatisticsUpdater {
+    fn drop(&mut self) {
+        self.statistics.tick(&self.reader);
+        self.file.save(&self.statistics.times);
+        *lock(&self.statistics.sampler) = None;
     }
 }

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use crate::witness::credentials::Credentials;
 use crate::witness::key_store::KeyStore;
-use crate::witness::object_store::ObjectStore;
 use crate::witness::problem::Problem;
-use crate::witness::store::Store;
+use crate::witness::store::{ObjectStore, Store};
 
 const MAX_URL_BYTES: usize = 1024;
 const FORMS: &str =

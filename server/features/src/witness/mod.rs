@@ -19,7 +19,6 @@ mod document;
 mod key_store;
 mod lifecycle;
 mod location;
-mod object_store;
 mod problem;
 mod store;
 #[cfg(test)]

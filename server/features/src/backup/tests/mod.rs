@@ -36,6 +36,7 @@ use crate::backup::clock::micros;
 use crate::backup::effects::{BUCKETS, Entry, Source};
 use crate::backup::error::Error;
 use crate::backup::head::HeadReader;
+use crate::backup::history::RetainedTimeline;
 use crate::backup::key::Key;
 use crate::backup::location::Location;
 use crate::backup::point::{Point, Target, Time};
@@ -44,7 +45,6 @@ use crate::backup::replay::Restored;
 use crate::backup::service::{CHECKPOINT_RETRY_PERIOD, LOG_RETRY_PERIOD};
 use crate::backup::shared::{BackupState, Member, Options, Role};
 use crate::backup::shipper::{IdleHead, Shipper};
-use crate::backup::time_target::RetainedTimeline;
 
 const SECOND: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(86_400);

@@ -11,17 +11,14 @@
 
 mod cache;
 mod context;
+mod forward;
 mod http;
 mod keep_alive;
 mod members;
-mod metrics;
 mod namespace;
-mod relay;
 mod services;
 mod sessions;
-mod unary;
 mod watch;
-mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,10 +12,10 @@ use net::front::http::{HttpOutcome, HttpRequest};
 use net::front::loops::Completions;
 
 use super::context::{Context, frame};
+use super::forward::Relay;
 use super::members::MemberList;
-use super::relay::Relay;
 use super::sessions::Sessions;
-use super::{http, keep_alive, unary, watch};
+use super::{forward, http, keep_alive, watch};
 use crate::proxy::upstream::{Credentials, Request};
 
 /// For a call without an earlier deadline. Members end most calls much sooner.
@@ -63,7 +63,7 @@ impl Router {
         let deadline = metadata.deadline().map_or(now + limit, |deadline| deadline.min(now + limit));
         let request =
             Request { method, credentials: Credentials::of(metadata)?, deadline: Some(deadline), message };
-        let ticket = match unary::look_up(&self.context, &request, now) {
+        let ticket = match forward::look_up(&self.context, &request, now) {
             Ok(response) => return Ok(frame(response).into()),
             Err(ticket) => ticket,
         };
@@ -76,7 +76,7 @@ impl Router {
         tokio::spawn(async move {
             let response = match member_list {
                 Some(list) => cancellation.run(list.response(&context)).await.ok_or(grpc::CANCELED),
-                None => unary::forward(&context, request, deadline, ticket, &cancellation).await,
+                None => forward::unary(&context, request, deadline, ticket, &cancellation).await,
             };
             completions.complete(id, response.map(frame));
             drop(memory);

@@ -5,20 +5,19 @@
 
 mod call;
 mod connection;
-mod http_get;
-mod retry;
 
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
-pub(crate) use call::Call;
+use bytes::Bytes;
+pub(crate) use call::{Call, Request, is_read, is_unavailable};
 use connection::{Connection, Member, PingBackoff};
 use http::HeaderValue;
 use net::front::grpc::{Code, Metadata, Status};
-pub(crate) use retry::{Request, is_read, is_unavailable};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
@@ -135,5 +134,29 @@ impl Upstream {
         let (_, member, connection) =
             candidates.swap_remove(self.turn.fetch_add(1, Relaxed) % candidates.len());
         Some((member, connection))
+    }
+}
+
+const MAX_PAGE_BYTES: usize = 32 << 20;
+
+/// Fetches a page from a member.
+impl Upstream {
+    /// The body of `path` at the first connected endpoint, so that successive scrapes see the same member.
+    pub(crate) async fn get(self: &Arc<Self>, path: &str) -> Result<Bytes, String> {
+        let member = {
+            let members = base::threads::lock(&self.members);
+            let connected = members.iter().find(|(member, _)| member.connection().is_some());
+            Arc::clone(&connected.ok_or("no endpoint is reachable")?.0)
+        };
+        let stream = member.dial(self, "http/1.1").await?;
+        match net::dial::http_get(stream, member.authority(), path, MAX_PAGE_BYTES).await {
+            Ok(page) if page.status() == 200 => Ok(page.into_body()),
+            Ok(page) => Err(format!("{path} returned HTTP {}", page.status().as_u16())),
+            Err(error) => Err(match error.kind() {
+                ErrorKind::FileTooLarge => format!("{path} is larger than {MAX_PAGE_BYTES} bytes"),
+                ErrorKind::InvalidData => format!("{path} returned no HTTP response"),
+                _ => error.to_string(),
+            }),
+        }
     }
 }

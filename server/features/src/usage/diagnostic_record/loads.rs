@@ -9,7 +9,7 @@ use bytes::Bytes;
 use server_base::admin_api::gravenpb::{self as pb, RecordedLoad};
 
 use super::shortened;
-use crate::usage::prefix::DEFAULT_SEPARATOR;
+use crate::usage::request_key::DEFAULT_SEPARATOR;
 use crate::usage::traffic::Sample;
 
 const MAX_PREFIX_BYTES: usize = 96;

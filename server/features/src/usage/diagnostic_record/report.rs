@@ -13,8 +13,8 @@ use super::block_file::{Entry, THIS_RUN};
 use super::figures::{Figures, summarize_latencies};
 use super::format::{Frame, Header, Kind, Run};
 use super::{CALL, LOG_KINDS, MINUTE_MS, STEP_MS, Time, loads};
+use crate::usage::Scope;
 use crate::usage::limits::or_default;
-use crate::usage::scope::Scope;
 
 const DEFAULT_SECONDS: usize = 300;
 const MAX_STEPS: u64 = 720;

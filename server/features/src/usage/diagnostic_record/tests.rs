@@ -7,8 +7,8 @@ use engine::KeyRange;
 use server_base::admin_api::gravenpb::{ClientName, RecordedSeries};
 
 use super::*;
+use crate::usage::Scope;
 use crate::usage::request_key::RequestKey;
-use crate::usage::scope::Scope;
 use crate::usage::traffic::Sums;
 
 const HOUR_MS: i64 = 60 * MINUTE_MS;

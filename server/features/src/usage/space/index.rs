@@ -10,8 +10,8 @@ use bytes::Bytes;
 use engine::{Error, KeyRange, KeySizes, View};
 
 use super::add;
-use crate::usage::prefix::{DEFAULT_SEPARATOR, Grouping, common_len};
-use crate::usage::scope::{between, earlier, end_of};
+use crate::usage::request_key::{DEFAULT_SEPARATOR, Grouping, common_len};
+use crate::usage::{between, earlier, end_of};
 
 /// A summary covers at least this many keys, and more in a store that would get over `USUAL_SUMMARIES`.
 const MIN_SUMMARY_KEYS: u64 = if cfg!(test) { 4 } else { 256 };

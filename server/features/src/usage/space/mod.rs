@@ -4,8 +4,7 @@
 //! requests add up the summaries that lie within one child, and read keys only where a child ends. Before each request,
 //! and once a second for an hour after it, the summaries are brought up to date from the store's history (`worker.rs`).
 
-mod by_key;
-mod by_size;
+mod children;
 mod index;
 #[cfg(test)]
 mod tests;
@@ -13,14 +12,14 @@ mod worker;
 
 use std::ops::ControlFlow;
 
-pub use by_key::count_children;
+pub use children::count_children;
 use engine::{Error, KeyRange, KeySizes, View};
 use index::{Pause, SpaceIndex, Visitor};
 use server_base::admin_api::gravenpb::space_request::Order;
 use server_base::admin_api::gravenpb::{self as pb};
 pub use worker::SpaceWorker;
 
-use crate::usage::scope::Scope;
+use crate::usage::Scope;
 
 const DEFAULT_CHILDREN: usize = 100;
 
@@ -41,12 +40,12 @@ fn report(
     }
     let response = match request.order() {
         Order::Size => {
-            let mut children = by_size::Largest::new(request);
+            let mut children = children::Largest::new(request);
             walk(index, view, scope.within(range_of(request)), &mut children, pause)?;
             children.into_response()
         }
         Order::Key => {
-            let mut children = by_key::Page::new(request);
+            let mut children = children::Page::new(request);
             walk(index, view, scope.within(range_of(request)), &mut children, pause)?;
             children.into_response()
         }

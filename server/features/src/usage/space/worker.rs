@@ -11,7 +11,7 @@ use net::front::{Counters, Pacer};
 use server_base::admin_api::gravenpb as pb;
 
 use super::index::SpaceIndex;
-use crate::usage::scope::Scope;
+use crate::usage::Scope;
 
 const MAX_QUEUED_REQUESTS: usize = 64;
 /// Between requests the summaries follow the store for at most 1% of the time.

@@ -8,17 +8,23 @@
 //!   revision 9 was applied between 10:04:59.9 and 10:05:00.0, and at 10:02 the revision was exactly 7
 //! ```
 
-mod file;
-mod sampler;
 #[cfg(test)]
 mod tests;
 
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::io::{Read, Write};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::SystemTime;
 
+use base::files;
+use base::threads::lock;
 use engine::Reader;
-pub(crate) use file::TimesFile;
-pub(crate) use sampler::{ReadIndex, Sampler};
 use server_base::admin_api::gravenpb as pb;
+use tracing::warn;
 
 const MAX_MARKS: usize = 16 << 10;
 /// Thinning leaves marks this fraction of their age apart: 7 seconds after an hour, and 3 minutes after a day.
@@ -136,5 +142,194 @@ impl RevisionTimes {
         self.marks.clear();
         self.marks.extend(&kept[kept.len().saturating_sub(MAX_MARKS * 3 / 4)..]);
         self.is_rewritten = true;
+    }
+}
+
+const RECORD_BYTES: usize = 20;
+const MAX_FILE_BYTES: usize = (1 + MAX_MARKS) * RECORD_BYTES;
+const MODE: u32 = 0o600;
+/// After a failed write, this many saves are skipped.
+const SAVES_PER_RETRY: u32 = 30;
+
+/// The file with the marks. Nothing depends on it, so appends are not synced.
+///
+/// It is a sequence of records of 20 bytes: two numbers of 8 bytes and a CRC-32 of them, all little endian. The first
+/// record has the ids of the cluster and the member. Each other one has a revision and a time in milliseconds.
+pub(crate) struct TimesFile {
+    path: PathBuf,
+    ids: [u64; 2],
+    /// The file has exactly the saved marks, so that more can be appended.
+    is_intact: bool,
+    failed_saves: u32,
+}
+
+impl TimesFile {
+    /// Also returns the file's valid marks.
+    pub(crate) fn open(path: PathBuf, ids: [u64; 2]) -> (TimesFile, Vec<Mark>) {
+        let mut bytes = Vec::new();
+        let read =
+            File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
+        if let Some(error) = read.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            warn!(path = %files::shown(&path), %error, "cannot read the times of revisions");
+        }
+        let records: Vec<_> = bytes.chunks_exact(RECORD_BYTES).map(decode).collect();
+        if let Some(corrupt) = records.iter().position(Option::is_none) {
+            let offset = corrupt * RECORD_BYTES;
+            warn!(path = %files::shown(&path), offset, "ignoring times of revisions with a wrong checksum");
+        }
+        let is_own = records.first() == Some(&Some(ids));
+        let mut marks = Vec::<Mark>::new();
+        for [own, time_ms] in records.iter().skip(1).flatten().filter(|_| is_own) {
+            let mark = Mark { revision: own.cast_signed(), time_ms: time_ms.cast_signed() };
+            if marks.last().is_none_or(|last| mark.follows(*last)) {
+                marks.push(mark);
+            }
+        }
+        let is_intact = is_own && bytes.len() == (1 + marks.len()) * RECORD_BYTES;
+        (TimesFile { path, ids, is_intact, failed_saves: 0 }, marks)
+    }
+
+    /// Writes the new marks. It does not hold the lock meanwhile.
+    pub(crate) fn save(&mut self, times: &Mutex<RevisionTimes>) {
+        if !self.failed_saves.is_multiple_of(SAVES_PER_RETRY) {
+            self.failed_saves += 1;
+            return;
+        }
+        let (marks, is_whole) = lock(times).take_unsaved(!self.is_intact);
+        let numbers = marks.iter().map(|mark| [mark.revision, mark.time_ms].map(i64::cast_unsigned));
+        let bytes: Vec<u8> =
+            is_whole.then_some(self.ids).into_iter().chain(numbers).flat_map(encode).collect();
+        let written = match is_whole {
+            true => files::write_atomic(&self.path, MODE, &bytes),
+            false if bytes.is_empty() => Ok(()),
+            false => {
+                OpenOptions::new().append(true).open(&self.path).and_then(|mut file| file.write_all(&bytes))
+            }
+        };
+        self.is_intact = written.is_ok();
+        if let (Err(error), 0) = (&written, self.failed_saves) {
+            warn!(path = %files::shown(&self.path), %error, "cannot save the times of revisions");
+        }
+        self.failed_saves = if self.is_intact { 0 } else { self.failed_saves + 1 };
+    }
+}
+
+fn encode(numbers: [u64; 2]) -> Vec<u8> {
+    let mut record = numbers.map(u64::to_le_bytes).concat();
+    record.extend(crc32fast::hash(&record).to_le_bytes());
+    record
+}
+
+fn decode(record: &[u8]) -> Option<[u64; 2]> {
+    let ([first, second], checksum) = record.as_chunks::<8>() else { return None };
+    let is_valid = *checksum == crc32fast::hash(&record[..16]).to_le_bytes();
+    is_valid.then_some([*first, *second].map(u64::from_le_bytes))
+}
+
+#[cfg(test)]
+mod sampler_tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn records_only_what_a_read_index_request_has_confirmed() {
+        let (started, requests) = channel();
+        let mut sampler = Sampler::new(Box::new(move || {
+            let (confirm, response) = channel();
+            started.send(confirm).unwrap();
+            Some(response)
+        }));
+        let mut sample = |revision, time_ms| {
+            sampler.sample(|| Mark { revision, time_ms }).map(|mark| (mark.revision, mark.time_ms))
+        };
+        let confirm = || requests.try_recv().unwrap().send(()).unwrap();
+        assert_eq!(sample(7, 100), None);
+        confirm();
+        assert_eq!(sample(7, 200), Some((7, 100)));
+        // The member is cut off, and catches up much later.
+        assert_eq!([sample(7, 300), sample(7, 9000)], [None, None]);
+        confirm();
+        assert_eq!(sample(12, 9100), None);
+        // A request fails.
+        drop(requests.try_recv());
+        assert_eq!(sample(12, 9200), None);
+        confirm();
+        assert_eq!(sample(15, 9300), Some((15, 9300)));
+        assert_eq!(sampler.end_of_idle(&(9000..20_000)), None);
+    }
+
+    #[test]
+    fn a_sole_member_extends_its_last_mark_to_the_end_of_an_idle_period() {
+        let mut sampler = Sampler::new(Box::new(|| None));
+        sampler.sample(|| Mark { revision: 7, time_ms: 5000 });
+        assert_eq!(sampler.end_of_idle(&(1000..5900)), Some(Mark { revision: 7, time_ms: 5900 }));
+        // The revision may have changed between the mark and the period.
+        assert_eq!([sampler.end_of_idle(&(5001..5900)), sampler.end_of_idle(&(1000..5000))], [None, None]);
+    }
+}
+
+// Takes marks that hold for the cluster, not only for this member.
+//
+// A member that lags or is cut off keeps its revision while the cluster writes on, and it may not know that yet. Its
+// marks would claim that nothing was written. So a mark counts only after a ReadIndex request has confirmed it.
+
+/// Starts a linearizable read. `None`: read now. Otherwise the channel gets a message once the store has everything that
+/// was committed before the call, or is closed after a failure.
+pub(crate) type ReadIndex = Box<dyn FnMut() -> Option<Receiver<()>> + Send>;
+
+/// After a slower confirmation, the cluster may be far ahead again.
+const MAX_CONFIRMATION_MS: i64 = 500;
+
+pub(crate) struct Sampler {
+    read_index: ReadIndex,
+    /// The request in flight, and the mark from just before it.
+    pending: Option<(Receiver<()>, Mark)>,
+    /// The last mark, if it needed no request.
+    local: Option<Mark>,
+}
+
+impl Sampler {
+    pub(crate) fn new(read_index: ReadIndex) -> Sampler {
+        Sampler { read_index, pending: None, local: None }
+    }
+
+    /// Returns the mark to record, if any, and starts the next request. `read` returns the member's own state.
+    pub(crate) fn sample(&mut self, mut read: impl FnMut() -> Mark) -> Option<Mark> {
+        let (confirmed, now) = self.take_response(&mut read);
+        if self.is_pending() {
+            return None;
+        }
+        self.pending = (self.read_index)().map(|response| (response, now));
+        self.local = self.pending.is_none().then(read);
+        self.local.or(confirmed)
+    }
+
+    /// Returns the mark that the request in flight has confirmed, if any, and the member's own state.
+    pub(crate) fn take_response(&mut self, read: impl FnOnce() -> Mark) -> (Option<Mark>, Mark) {
+        let response = self.pending.as_ref().map(|(response, before)| (response.try_recv(), *before));
+        // After the response, and before the next request.
+        let now = read();
+        let confirmed = match response {
+            Some((Err(TryRecvError::Empty), _)) => return (None, now),
+            // Nothing was missing, so the cluster had exactly this revision then.
+            Some((Ok(()), before)) if before.revision == now.revision => Some(before),
+            // The revision is higher than that of the previous mark, so the time between them has no exact revision.
+            Some((Ok(()), before)) => (now.time_ms - before.time_ms <= MAX_CONFIRMATION_MS).then_some(now),
+            Some((Err(TryRecvError::Disconnected), _)) | None => None,
+        };
+        self.pending = None;
+        (confirmed, now)
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    /// The mark for the end of a period in which nothing was applied. Only a member without peers knows that the cluster
+    /// had its revision until then.
+    pub(crate) fn end_of_idle(&self, idle_ms: &Range<i64>) -> Option<Mark> {
+        let last = self.local.filter(|last| idle_ms.contains(&last.time_ms))?;
+        Some(Mark { time_ms: idle_ms.end, ..last })
     }
 }

@@ -90,7 +90,7 @@ fn a_caller_sees_only_requests_that_lie_within_its_rights() {
     for request in [("/a/1", ""), ("/a/", "/a0"), ("/b/1", ""), ("/", "0"), ("/c", ""), ("/c", "/d")] {
         record(&traffic, request, 1, Sums::of_requests(1, false, 0));
     }
-    let scope = Scope::new(Some(vec![KeyRange::prefix(b"/a/"), crate::usage::scope::only(b"/c")]));
+    let scope = Scope::new(Some(vec![KeyRange::prefix(b"/a/"), crate::usage::only(b"/c")]));
     let request = pb::TrafficRequest { prefix: "/".into(), depth: 1, ..pb::TrafficRequest::default() };
     let response = traffic.report(&request, &scope, 0);
     assert_eq!(response.rows.iter().map(reads).collect::<Vec<_>>(), [("/a/", 2), ("/c", 1)]);

@@ -12,7 +12,7 @@ use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::outbox::Next;
+use super::super::stream::Next;
 use super::*;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
