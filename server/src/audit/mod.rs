@@ -1,32 +1,30 @@
 //! Logs calls: to the audit log, and as `request stats` at the debug level. A call's event loop formats its line at the
 //! first response, or at the end if there is none. Each watcher of a stream has its own line.
 
-mod debug;
 mod destination;
-mod json;
-mod loss;
 mod request;
 mod stream;
 mod writer;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use base::mutants::fault;
 use bytes::Bytes;
 use net::front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
 use net::front::loops::LoopId;
+use state::kv::Txn;
 
-use self::debug::DebugRecord;
 pub(crate) use self::destination::check;
-use self::json::Json;
-use self::request::RequestFields;
+use self::request::{Json, RequestFields};
 use self::writer::Queue;
 pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
 use crate::auth::{Authorizer, Credentials, without_password};
-use crate::kv::request_log::{header_revision, nested, number};
+use crate::kv::request_log::{RequestStats, header_revision, nested, number};
 use crate::logging::timestamp;
 
 /// A rejected request loses larger fields, so that a client without permissions cannot write huge lines.
@@ -259,6 +257,51 @@ impl CallRecord for Record {
 impl Drop for Record {
     fn drop(&mut self) {
         (0..self.state.waiting.len()).for_each(|_| self.write_line(Code::Unavailable, "", b""));
+    }
+}
+
+/// Logs a unary call at the debug level, and passes it on to the audit log.
+struct DebugRecord {
+    audit: Option<Box<dyn CallRecord>>,
+    call: (Method, &'static str, Option<SocketAddr>, Instant),
+    request: Bytes,
+    response: Option<Frame>,
+}
+
+impl DebugRecord {
+    fn around(audit: Option<Box<dyn CallRecord>>, call: &NewCall<'_>) -> Box<dyn CallRecord> {
+        let call = (call.method, call.path, call.address, Instant::now());
+        Box::new(DebugRecord { audit, call, request: Bytes::new(), response: None })
+    }
+}
+
+impl CallRecord for DebugRecord {
+    fn request(&mut self, message: &Bytes) {
+        self.audit.iter_mut().for_each(|audit| audit.request(message));
+        self.request = message.clone();
+    }
+
+    fn response(&mut self, frame: &Frame) {
+        self.audit.iter_mut().for_each(|audit| audit.response(frame));
+        self.response = Some(frame.clone());
+    }
+
+    fn unsent_response(&mut self, frame: &Frame) {
+        self.audit.iter_mut().for_each(|audit| audit.unsent_response(frame));
+    }
+
+    fn end(self: Box<Self>, status: &Status) {
+        let DebugRecord { audit, call: (method, path, client, started), request, response } = *self;
+        audit.into_iter().for_each(|audit| audit.end(status));
+        let response = response.as_ref();
+        let stats = match method {
+            Method::Range => RequestStats::decode::<RangeRequest>(request, response),
+            Method::Put => RequestStats::decode::<PutRequest>(request, response),
+            Method::DeleteRange => RequestStats::decode::<DeleteRangeRequest>(request, response),
+            Method::Txn => Txn::decode_request(request).ok().map(|txn| RequestStats::of(&txn, response)),
+            _ => None,
+        };
+        stats.unwrap_or_else(RequestStats::unknown).debug(path, client, started.elapsed());
     }
 }
 

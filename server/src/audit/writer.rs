@@ -10,9 +10,8 @@ use base::threads;
 use base::threads::lock;
 use prometheus::IntCounter;
 
-use super::destination::{Destination, LineSink};
-use super::json::Json;
-use super::loss::Loss;
+use super::destination::{Destination, LineSink, Loss};
+use super::request::Json;
 use super::stream::WriteError;
 use crate::config::AuditSettings;
 use crate::logging::timestamp;

@@ -6,11 +6,11 @@
 
 use std::path::PathBuf;
 
+use super::auth::{FILE_FLAG, RootPassword, VARIABLE};
 use super::command_line::{FlagError, Flags, Source, checked, env_name, redacted};
 use super::flag_table::{FLAGS, Flag, IGNORED};
 use super::former_flags::FORMER;
 use super::notes::ConfigNote;
-use super::root_password::{FILE_FLAG, RootPassword, VARIABLE};
 
 /// Variables that are not flags.
 const NO_FLAGS: [&str; 3] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY", VARIABLE];

@@ -1,6 +1,7 @@
 //! The flags for logging.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::command_line::Flags;
 use super::{ConfigError, reject};
@@ -240,6 +241,30 @@ fn rotation(names: &[&str], flags: &Flags) -> Result<Rotation, ConfigError> {
         backups: usize::try_from(number("maxbackups")?).unwrap_or(usize::MAX),
         compress: boolean("compress")?,
     })
+}
+
+/// etcd's default, which also applies to a value of 0.
+const REQUEST: Duration = Duration::from_millis(300);
+
+/// The thresholds for slow-request warnings.
+///
+/// Work that takes longer than these is logged as slow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlowThresholds {
+    /// For applying a request.
+    pub apply: Duration,
+    /// For a whole request, from arrival to response.
+    pub request: Duration,
+}
+
+impl SlowThresholds {
+    pub(super) fn from_flags(flags: &Flags) -> SlowThresholds {
+        let request = match flags.duration("warning-unary-request-duration") {
+            Duration::ZERO => REQUEST,
+            limit => limit,
+        };
+        SlowThresholds { apply: flags.duration("warning-apply-duration"), request }
+    }
 }
 
 #[cfg(test)]

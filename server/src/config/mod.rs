@@ -18,49 +18,42 @@ mod cluster;
 mod command_line;
 mod compaction;
 mod cores;
-mod default_dir;
 mod embedded;
 mod environment;
 mod file;
 pub mod flag_table;
 mod former_flags;
 mod gates;
-mod http;
 mod logging;
 mod membership;
 mod notes;
-mod root_password;
-mod slow;
 mod storage;
 mod tls;
 mod traces;
 mod urls;
 mod values;
-mod witness;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub(crate) use auth::RootPassword;
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub(crate) use auto_join::{AutoJoinSettings, FoundingRecordLocation};
 pub use backup::Backup;
 use base::text;
 use base::threads::CoreCount;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
-pub use clients::Clients;
+pub use clients::{AllowList, Clients, HttpOptions};
 pub use cluster::Cluster;
 pub use command_line::{FlagError, Flags, Parsed, SHADOWED, help};
 pub use compaction::AutoCompaction;
 pub(crate) use embedded::EmbeddedFlags;
 pub use gates::FeatureGate;
-pub use http::{AllowList, HttpOptions};
 pub(crate) use logging::AuditSettings;
-pub use logging::{LogFormat, LogOutput, Logging, Rotation};
+pub use logging::{LogFormat, LogOutput, Logging, Rotation, SlowThresholds};
 pub use membership::ClusterOptions;
 pub(crate) use membership::reported_version;
 pub use notes::ConfigNote;
-pub(crate) use root_password::RootPassword;
-pub use slow::SlowThresholds;
 pub use storage::Storage;
 pub use tls::{SelfSigned, Tls};
 pub use urls::{Address, Listener, Security};
@@ -180,7 +173,7 @@ impl Config {
             client_tls,
             peer_tls,
             backup: Backup::from_flags(flags, &storage.data_dir, state::memory::bytes())?,
-            witness: witness::from_flags(flags)?,
+            witness: cluster::witness_credentials(flags)?,
             storage,
             auto_compaction,
             compact_before_quota: flags.bool("auto-compaction-before-quota"),

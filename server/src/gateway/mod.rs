@@ -9,13 +9,16 @@
 //! Unlike etcd's gateway, it makes no gRPC connection to the member. The front end calls the services directly, and
 //! this module only converts the messages.
 
-mod form;
 mod routes;
 
 use std::borrow::Cow;
 
-use net::front::grpc::{Code, Metadata, Method, Status};
-use net::front::http::{GatewayRpc, HttpRequest, HttpResponse};
+use api::schema::{CALLS, Call};
+use bytes::{Bytes, BytesMut};
+use net::front::grpc::{Code, Frame, Kind, Metadata, Method, Status};
+use net::front::http::{GatewayCodec, GatewayRpc, HttpRequest, HttpResponse};
+use server_base::protojson;
+use server_base::protojson::{PieceWriter, Values, append_text, escape_for_html};
 
 /// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";
@@ -42,7 +45,7 @@ pub(crate) fn rpc(head: &HttpRequest) -> Result<GatewayRpc, HttpResponse> {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(head.path.as_str()),
     };
-    let reject = |code, text| Err(form::rejection(&Status::fixed(code, text)));
+    let reject = |code, text| Err(rejection_response(&Status::fixed(code, text)));
     let admin = routes::find_admin(&path);
     let Some(method) = routes::find(&path).or(admin.map(|_| Method::EXTENSION)) else {
         return reject(Code::NotFound, "Not Found");
@@ -52,10 +55,10 @@ pub(crate) fn rpc(head: &HttpRequest) -> Result<GatewayRpc, HttpResponse> {
     if head.method != "POST" {
         return reject(Code::Unimplemented, "Method Not Allowed");
     }
-    let metadata = Metadata::from_http(head).map_err(|status| form::rejection(&status))?;
+    let metadata = Metadata::from_http(head).map_err(|status| rejection_response(&status))?;
     let (metadata, form) = match admin {
-        Some(call) => (metadata.with_extension(call.path), form::Json::new(call, method.kind())),
-        None => (metadata, form::Json::of(method).expect("every path's method has a schema")),
+        Some(call) => (metadata.with_extension(call.path), Json::new(call, method.kind())),
+        None => (metadata, Json::of(method).expect("every path's method has a schema")),
     };
     Ok(GatewayRpc { method, metadata, form: Box::new(form), headers: Vec::new() })
 }
@@ -74,4 +77,127 @@ fn from_websocket_upgrade(head: &HttpRequest) -> HttpRequest {
     let token =
         cookie.or(offered).map(|token| ("authorization".to_owned(), format!("Bearer {token}").into()));
     HttpRequest { method: "POST".into(), headers: token.into_iter().collect(), ..HttpRequest::default() }
+}
+
+// Converts the messages and the final status of an RPC to JSON, by the rules of grpc-gateway.
+
+const UNDECODABLE: Status = Status::fixed(Code::Internal, "etcdserver: an answer that is none");
+
+struct Json {
+    call: &'static Call,
+    kind: Kind,
+    values: Values,
+    /// The request was invalid JSON, and never reached a service.
+    rejected: bool,
+    /// Set while a large response is converted.
+    pieces: Option<PieceWriter>,
+}
+
+impl Json {
+    fn of(method: Method) -> Option<Json> {
+        let call = CALLS.iter().find(|call| call.path == method.path())?;
+        Some(Json::new(call, method.kind()))
+    }
+
+    fn new(call: &'static Call, kind: Kind) -> Json {
+        Json { call, kind, values: Values::default(), rejected: false, pieces: None }
+    }
+
+    fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
+        let is_single_request = self.kind != Kind::BidiStream;
+        if is_single_request && !all {
+            // Input after the first value is ignored, but the body must be complete before the call starts.
+            return Ok(None);
+        }
+        match self.values.next(input, all)? {
+            Some(value) => protojson::read(&value, self.call.request).map(|message| Some(message.into())),
+            None => Ok(is_single_request.then(Bytes::new)),
+        }
+    }
+}
+
+impl GatewayCodec for Json {
+    fn request(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, Status> {
+        self.next(input, all).map_err(|text| {
+            self.rejected = true;
+            Status::new(Code::InvalidArgument, text)
+        })
+    }
+
+    fn response(&mut self, message: &Frame) -> HttpResponse {
+        let mut text = String::new();
+        if self.kind.is_stream() {
+            text.push_str("{\"result\":");
+        }
+        if protojson::write(&message.message(), self.call.response, &mut text).is_none() {
+            return rejection_response(&UNDECODABLE);
+        }
+        if self.kind.is_stream() {
+            text = escape_for_html(text) + "}\n";
+        }
+        success(text)
+    }
+
+    fn response_head(&mut self, length: usize) -> Option<HttpResponse> {
+        let mut text = String::new();
+        self.pieces = Some(PieceWriter::new(self.call.response, length, &mut text));
+        Some(success(text))
+    }
+
+    fn response_piece(&mut self, piece: &[u8]) -> Result<Bytes, Status> {
+        let mut text = String::with_capacity(piece.len() / 2 * 3);
+        self.pieces.as_mut().and_then(|writer| writer.write(piece, &mut text)).ok_or(UNDECODABLE)?;
+        Ok(text.into())
+    }
+
+    fn end(&mut self, status: &Status) -> HttpResponse {
+        if status.code == Code::Ok {
+            return HttpResponse { content_type: "".into(), ..HttpResponse::json("") };
+        }
+        if !self.kind.is_stream() || self.rejected {
+            return rejection_response(status);
+        }
+        let text = format!("{{\"error\":{}}}\n", escape_for_html(status_text(status)));
+        HttpResponse { status: http_status(status.code), ..HttpResponse::json(text) }
+    }
+}
+
+fn success(text: String) -> HttpResponse {
+    let mut response = HttpResponse::json(text);
+    response.headers.push(("Grpc-Metadata-Content-Type", "application/grpc".into()));
+    response
+}
+
+/// The HTTP response for a call that fails without a message.
+fn rejection_response(status: &Status) -> HttpResponse {
+    let mut response =
+        HttpResponse { status: http_status(status.code), ..HttpResponse::json(status_text(status)) };
+    if status.code == Code::Unauthenticated {
+        response.headers.push(("Www-Authenticate", status.message.to_string()));
+    }
+    response
+}
+
+fn status_text(status: &Status) -> String {
+    let mut text = format!("{{\"code\":{},\"message\":", status.code as u8);
+    append_text(&status.message, &mut text);
+    text.push('}');
+    text
+}
+
+fn http_status(code: Code) -> u16 {
+    match code {
+        Code::Ok => 200,
+        Code::Canceled => 499,
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => 400,
+        Code::DeadlineExceeded => 504,
+        Code::NotFound => 404,
+        Code::AlreadyExists | Code::Aborted => 409,
+        Code::PermissionDenied => 403,
+        Code::Unauthenticated => 401,
+        Code::ResourceExhausted => 429,
+        Code::Unimplemented => 501,
+        Code::Unavailable => 503,
+        Code::Unknown | Code::Internal | Code::DataLoss => 500,
+    }
 }

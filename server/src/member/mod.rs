@@ -11,10 +11,9 @@
 //! Each folder has one struct for its state, whose fields are private to it. An operation that needs several parts is a
 //! method of `Member`, in the folder of its subject. The other files say where and when work runs: on an event loop
 //! (`continuation.rs`), as a task (`task_queue.rs`, `idle.rs`), and with which clock and peers (`environment.rs`).
-//! `cancellation.rs` ends the work of a call whose client has left.
+//! `continuation.rs` ends the work of a call whose client has left.
 
 mod assembly;
-mod cancellation;
 mod cluster;
 mod continuation;
 mod environment;

@@ -10,38 +10,31 @@ use net::front::Counters;
 use net::front::loops::LoopId;
 use prometheus::{Encoder, Registry, TextEncoder};
 
-mod backup_series;
 mod definitions;
+mod feature_series;
 mod figures;
 mod initial_series;
 mod latencies;
-mod limit_series;
 mod operations;
 mod overload;
 mod process;
 mod registry;
-mod replica_series;
 mod requests;
 mod stages;
 mod traced;
 mod transfers;
-mod wal_sync;
-mod witness_series;
 
 pub use definitions::Families;
 use definitions::PrivateFamilies;
+pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
 pub(crate) use initial_series::{init_for_member, init_for_peer};
-pub(crate) use limit_series::render_limits;
 pub(crate) use operations::Operations;
 pub(crate) use process::open_and_max_files;
 pub(crate) use registry::gauge_series;
-pub(crate) use replica_series::render_replicas;
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
-pub(crate) use stages::{count_ending_threads, render_stages};
+pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
 pub(crate) use transfers::Transfers;
-pub(crate) use wal_sync::render as render_wal_sync;
-pub(crate) use witness_series::render_witness;
 
 /// Default of `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
@@ -68,7 +61,7 @@ pub struct Metrics {
     overload_logged_at: Mutex<[Option<Instant>; 4]>,
     pub(crate) statistics: Arc<features::usage::Statistics>,
     pub(crate) transfers: Transfers,
-    backup: OnceLock<backup_series::BackupReader>,
+    backup: OnceLock<feature_series::BackupReader>,
     slow_apply: Duration,
     slow_request: Duration,
     refresh: Mutex<Vec<Refresh>>,
@@ -201,8 +194,8 @@ impl Metrics {
             write(&mut text);
         }
         if let Some((health, risk)) = self.backup() {
-            backup_series::render_health(health, &mut text);
-            backup_series::render_risk(risk, &mut text);
+            feature_series::render_health(health, &mut text);
+            feature_series::render_risk(risk, &mut text);
         }
         text
     }

@@ -1,7 +1,7 @@
 //! Makes a learner, or a member with a witness, continue without its peers: `gravenutl force` and `--force-new-cluster`.
 //!
 //! 1. The running member takes the command's request, probes its peers (`force_check/`), and checks that it could start
-//!    again (`force_restart.rs`). It writes a marker ([`base::files::force`]), and re-executes itself.
+//!    again (`force_requests.rs`). It writes a marker ([`base::files::force`]), and re-executes itself.
 //! 2. A start with that marker, or with the flag, asks the peers. Then a learner raises its format, and a member with a
 //!    witness retires the record, so that the peer can no longer serve alone.
 //! 3. One write to the log removes the peers and the witness. Applying it raises the revision and compacts the history.

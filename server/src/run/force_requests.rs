@@ -2,27 +2,28 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use replication::Identity;
 use rustix::io::{FdFlags, fcntl_setfd};
 use state::data_dir::DataDir;
 use tracing::warn;
 
-use super::continuous_backup::BackupLookup;
-use super::diagnostic_record::RecordedRun;
+use super::continuous_backup::{BackupLookup, BackupSetup};
+use super::diagnostic_record::{RecordedRun, is_program};
 use super::force::{ForceFiles, MODE, PEER_TIMEOUT};
 use super::force_check::{ForceOptions, Refusal, decide, describe, find_peers, probe_peers};
 use super::hosting::Hosting;
-use super::{force_restart, repair};
-use crate::Member;
+use super::{next_start, repair, sockets};
 use crate::audit::AuditHandle;
-use crate::config::Config;
+use crate::config::{Config, LogOutput, Logging};
 use crate::logging::error_chain;
+use crate::{Member, logging};
 
 /// Unless the witness has refused its vote, a voter is forced only after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 5;
@@ -198,7 +199,7 @@ impl ForceRequests {
         decide(&peers, &options).map_err(|reason| refuse(reason.into()))?;
         let backup = backup.compare_with(view.revision).map_err(refuse)?;
         let needs_root_password = !member.authorizer().policy().enabled;
-        let restart = force_restart::check(&self.config, needs_root_password);
+        let restart = check_restart(&self.config, needs_root_password);
         restart.context("forcing restarts the member, and that start would fail").map_err(refuse)?;
         let data = features::diagnosis::data_of_member(&view);
         let loss = format!(
@@ -272,4 +273,92 @@ fn is_locked(request: &Path) -> bool {
 
 fn is_learner(member: &Member) -> bool {
     member.members().get().member(member.member_id()).is_some_and(|own| own.is_learner)
+}
+
+/// Checks what the restart of a forced member needs, before anything is changed. It may be the last member, so a start
+/// that fails would end the service.
+///
+/// Reads the settings and the files as the restart will. It changes nothing, and logs nothing.
+fn check_restart(running: &Config, needs_root_password: bool) -> Result<()> {
+    // Any other program takes its settings from elsewhere.
+    let mut config = if is_program() { logging::muted(check_program)? } else { running.clone() };
+    let (storage, before) = (&config.storage, &running.storage);
+    ensure!(
+        storage.data_dir == before.data_dir && storage.wal_dir == before.wal_dir,
+        "its settings name another --data-dir or --wal-dir by now"
+    );
+    check_addresses(&sockets::tcp_addresses(&config), &sockets::tcp_addresses(running))?;
+    logging::muted(|| BackupSetup::prepare(&config))?;
+    // A start does not need the backup's store, which may be at the lost site.
+    config.backup = None;
+    match next_start::check(&config, None, needs_root_password).into_iter().find(|check| check.failed) {
+        Some(check) => bail!("{}", check.error),
+        None => Ok(()),
+    }
+}
+
+/// Checks what `graven` does before it starts its member. Returns the configuration that it would have.
+fn check_program() -> Result<Config> {
+    repair::check_executable()?;
+    let flags = repair::read_flags()?;
+    for output in Logging::from_flags(&flags)?.outputs {
+        if let LogOutput::File(path) = output {
+            check_log_file(&path).with_context(|| format!("cannot write to --log-outputs {path:?}"))?;
+        }
+    }
+    Ok(Config::from_flags(&flags)?)
+}
+
+fn check_log_file(path: &Path) -> Result<()> {
+    ensure!(!path.is_dir(), "it is a directory");
+    // A start would wait for the reader of a pipe.
+    repair::open_pipe(path).context("the pipe cannot be opened, or has no reader")?;
+    Ok(logging::check_writable(path)?)
+}
+
+/// The machine may have lost an address, and the settings may name a new port.
+fn check_addresses(addresses: &[SocketAddr], in_use: &[SocketAddr]) -> Result<()> {
+    for address in addresses {
+        let mut trial = *address;
+        if in_use.iter().any(|own| own.port() == address.port()) {
+            trial.set_port(0);
+        }
+        match TcpListener::bind(trial) {
+            // For an unspecified address, a start uses the other IP version instead.
+            Err(error) if !address.ip().is_unspecified() || error.kind() == io::ErrorKind::AddrInUse => {
+                bail!("cannot listen on {address}: {error}")
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use rustix::fs::{CWD, Mode, mkfifoat};
+
+    use super::*;
+
+    #[test]
+    fn only_the_members_own_ports_may_be_in_use() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = [listener.local_addr().unwrap()];
+        check_addresses(&address, &address).unwrap();
+        assert!(check_addresses(&address, &[]).unwrap_err().to_string().contains("in use"));
+    }
+
+    #[test]
+    fn a_log_file_needs_its_directory_and_a_pipe_needs_its_reader() {
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("pipe");
+        mkfifoat(CWD, pipe.as_path(), Mode::RWXU).unwrap();
+        for (name, is_ok) in [("new", true), ("missing/new", false), (".", false), ("pipe", false)] {
+            assert_eq!(check_log_file(&dir.path().join(name)).is_ok(), is_ok, "{name}");
+        }
+        let _reader = fs::File::options().read(true).write(true).open(&pipe).unwrap();
+        check_log_file(&pipe).unwrap();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "the check creates nothing");
+    }
 }

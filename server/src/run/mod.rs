@@ -11,7 +11,6 @@ mod embedded;
 mod force;
 mod force_check;
 mod force_requests;
-mod force_restart;
 mod hosting;
 mod listener_tls;
 mod memory_limit;

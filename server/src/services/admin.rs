@@ -1,13 +1,17 @@
 //! The validation and the handler of each of Graven's own RPCs. Their messages are in `server/base/proto/`.
 
+use std::sync::Arc;
+
 use features::{console, usage};
-use net::front::grpc::{Outcome, Status};
+use net::front::grpc::{Call, Frame, Outcome, Status};
+use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
 use state::auth::Access;
 
-use super::admission::{Admission, no_validation};
+use super::admission::{Admission, Admitted, no_validation};
 use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
-use super::{about, diagnostic_record, doctor, limit_admin, witness_admin};
+use super::{diagnostic_record, doctor, limit_admin, witness_admin};
+use crate::Member;
 
 /// `path` is one of [`server_base::admin_api::calls`].
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
@@ -40,8 +44,18 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Witness", "Status") => admission.admit_listed(no_validation, witness_admin::status),
         ("Witness", "Failover") => admission.admit_listed(no_validation, witness_admin::failover),
         ("Witness", "Remove") => admission.admit_listed(no_validation, witness_admin::remove),
-        ("Replica", "Status") => admission.admit_listed(no_validation, about::replica),
-        ("About", "Version") => admission.admit_listed(no_validation, about::version),
+        ("Replica", "Status") => admission.admit_listed(no_validation, replica_status),
+        ("About", "Version") => admission.admit_listed(no_validation, about_version),
         (service, method) => Status::unknown_method(service, method).into(),
     }
+}
+
+// The services About and Replica: which program this member runs, and how far it or its learners are behind.
+
+fn replica_status(member: &Arc<Member>, call: Call<'_>, _: Admitted<ReplicaStatusRequest>) -> Outcome {
+    Frame::encode(&member.replica_status(), call.buffer).into()
+}
+
+fn about_version(_: &Arc<Member>, call: Call<'_>, _: Admitted<VersionRequest>) -> Outcome {
+    Frame::encode(&VersionResponse { version: env!("CARGO_PKG_VERSION").to_owned() }, call.buffer).into()
 }

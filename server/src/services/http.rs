@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use features::console::{Site, security_headers};
 use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::Protocols;
+use serde_json::json;
 
 use super::access_table::{Page, Visitors};
-use super::{debug, probes};
-use crate::config::HttpOptions;
+use super::{Router, probes};
+use crate::config::{Clients, HttpOptions};
 use crate::metrics::Metrics;
-use crate::{Member, gateway};
+use crate::{Member, descriptors, gateway};
 
 pub(super) const METRICS_TAG: u16 = 2;
 
@@ -144,7 +146,7 @@ fn serve_endpoint(member: &Arc<Member>, page: Page, request: &HttpRequest) -> Ht
             response.content_type = Metrics::CONTENT_TYPE.into();
             response.into()
         }
-        (Page::DebugVars, "/debug/vars", "GET") => HttpResponse::json(debug::vars(member)).into(),
+        (Page::DebugVars, "/debug/vars", "GET") => HttpResponse::json(debug_vars(member)).into(),
         (Page::Metrics, "/metrics", _) | (Page::DebugVars, "/debug/vars", _) => {
             HttpResponse::method_not_allowed().into()
         }
@@ -153,5 +155,68 @@ fn serve_endpoint(member: &Arc<Member>, page: Page, request: &HttpRequest) -> Ht
             member.metrics().statistics.record_unknown_path(path);
             HttpResponse::not_found().into()
         }
+    }
+}
+
+/// The `/debug/vars` endpoint.
+///
+/// etcd's variables, except Go's memory statistics.
+fn debug_vars(member: &Member) -> String {
+    let status = &member.status;
+    let hex = |id: u64| format!("{id:x}");
+    let (id, commit) = (hex(member.member_id()), status.commit());
+    let state = if status.is_leader() { "StateLeader" } else { "StateFollower" };
+    // Only a leader reports progress. It has voted for itself, and only its own progress is shown, at the commit index.
+    let (vote, progress) = match status.is_leader() {
+        true => (&*id, json!({ &id: { "match": commit, "next": commit + 1, "state": "StateReplicate" } })),
+        false => ("0", json!({})),
+    };
+    let raft = json!({
+        "id": id,
+        "term": status.term(),
+        "vote": vote,
+        "commit": commit,
+        "lead": hex(status.leader()),
+        "raftState": state,
+        "applied": status.applied(),
+        "progress": progress,
+        "leadtransferee": "0",
+    });
+    let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    format!(
+        "{{\n\"cmdline\": {},\n\"file_descriptor_limit\": {},\n\"raft.status\": {raft}\n}}\n",
+        json!(words),
+        descriptors::limit().unwrap_or(u64::MAX)
+    )
+}
+
+/// The console on the client port. Its calls are those of the JSON gateway, so they are admitted like all others.
+impl Router {
+    pub(crate) fn with_console(self, clients: &Clients) -> Router {
+        let advertised = clients.advertise_urls.iter().map(String::as_str);
+        self.with_site(Site::new(advertised.chain(clients.http.hosts.names())))
+    }
+
+    pub(crate) fn with_site(self, site: Site) -> Router {
+        Router { console: Some(Arc::new(site)), ..self }
+    }
+
+    /// The RPC that a call of the console's page maps to, if it is allowed.
+    pub(super) fn console_rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
+        let path = self.console.as_ref()?.gateway_path(head)?;
+        if rejection(&self.http_options, head).is_some() {
+            return None;
+        }
+        let mut rpc = gateway::rpc(&HttpRequest { path: path.to_owned(), ..head.clone() }).ok()?;
+        // `gateway_path` has made sure that no page of another site sent the request.
+        rpc.metadata.trust_certificate();
+        rpc.metadata.from_console = true;
+        Some(GatewayRpc { headers: security_headers(), ..rpc })
+    }
+
+    /// The response to any other request for a path of the console. `--cors` does not apply to it.
+    pub(super) fn console_response(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let site = self.console.as_ref().filter(|site| site.owns(&request.path))?;
+        Some(rejection(&self.http_options, request).unwrap_or_else(|| site.respond(request)))
     }
 }

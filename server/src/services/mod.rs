@@ -1,7 +1,6 @@
 //! The gRPC services and HTTP endpoints. To add an RPC, give it a row in `access_table.rs` and a handler in
 //! `router.rs`. `admission` decodes, validates and authorizes each request before its handler runs.
 
-mod about;
 mod access_table;
 mod admin;
 mod admission;
@@ -9,15 +8,12 @@ mod auth;
 mod auth_retry;
 mod cluster;
 mod concurrency;
-mod console;
 mod conversion_probes;
-mod debug;
 mod diagnostic_record;
 mod doctor;
 mod error_precedence;
 mod health;
 mod http;
-mod keep_alive;
 mod key_queries;
 mod kv;
 mod lease;

@@ -25,7 +25,7 @@ use super::cluster::check_member_add;
 use super::concurrency::{self, Begin, MultiStepCall};
 use super::health::HealthWatch;
 use super::http::{self, METRICS_TAG};
-use super::keep_alive::KeepAlive;
+use super::lease::KeepAlive;
 use super::range_stream::RangeStream;
 use super::snapshot_stream::SnapshotStream;
 use super::while_available::WhileAvailable;

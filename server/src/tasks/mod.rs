@@ -13,15 +13,14 @@
 mod auto_compaction;
 mod compaction_checksums;
 mod corruption_check;
-mod descriptor_usage;
 mod lease_checkpoint;
 mod lease_expiry;
 mod limit_counters;
 mod publish;
 mod versions;
-mod witness_probe;
 mod witness_requests;
 
+use std::fs;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -39,6 +38,7 @@ use lease_expiry::LeaseExpiry;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 pub(crate) use publish::has_clock_of_library;
 use publish::{promote_itself, publish};
+use rustix::process::{Resource, getrlimit};
 use state::lease::Lessor;
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
@@ -47,6 +47,7 @@ use witness_requests::serve_witness;
 
 use crate::Member;
 use crate::config::AutoCompaction;
+use crate::logging::events;
 use crate::member::IDLE_INTERVAL;
 
 /// The running background tasks. Dropping this stops them.
@@ -173,7 +174,7 @@ async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
         maintain_limits(member),
         member.monitor_leader(),
         member.monitor_availability(),
-        descriptor_usage::monitor(),
+        monitor_descriptors(),
     );
 }
 
@@ -225,5 +226,23 @@ async fn next_leader_tick(member: &Member, interval: Duration) {
     member.sleep(interval).await;
     while !member.status.is_leader() {
         member.sleep(interval).await;
+    }
+}
+
+/// As in etcd.
+const INTERVAL: Duration = Duration::from_secs(600);
+
+/// Warns while the process is close to its limit of open files.
+async fn monitor_descriptors() {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        // Listing many descriptors is slow, and this thread also renews leases.
+        base::threads::io().run(|| {
+            if let (Ok(open), Some(limit)) =
+                (fs::read_dir("/proc/self/fd"), getrlimit(Resource::Nofile).current)
+            {
+                events::health::descriptors_counted(open.count() as u64, limit);
+            }
+        });
     }
 }

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
+use features::backup::{Upload, Uploader};
 use net::front::grpc::{self, Code, Status};
 use tokio::time::{sleep, timeout};
 
@@ -103,6 +104,31 @@ impl Member {
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
                 self.health.availability().report_leader_loss();
             }
+        }
+    }
+}
+
+/// Brings the continuous backup up to date when another member may soon lead, so that it continues the same history.
+impl Member {
+    /// A member has at most one backup.
+    pub(crate) fn attach_backup(&self, uploader: Uploader) {
+        self.cluster.uploader.get_or_init(|| uploader);
+    }
+
+    /// `None` if this member writes no backup.
+    pub(super) fn start_backup_upload(&self) -> Option<Upload> {
+        self.cluster.uploader.get().filter(|_| self.status.is_leader()).map(Uploader::request)
+    }
+
+    /// Waits for at most one election timeout, because a change of the leader must work without the backup's store.
+    pub(super) async fn upload_backup(&self) {
+        let Some(upload) = self.start_backup_upload() else { return };
+        let started = self.now();
+        while !upload.has_ended() {
+            if self.elapsed(started) > self.members().options().election {
+                return tracing::warn!("giving up leadership before the backup has the last changes");
+            }
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }

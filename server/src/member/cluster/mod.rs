@@ -4,7 +4,6 @@
 //! These operations are tasks (`task_queue.rs`) that send HTTP requests to peers (`peer_requests.rs`). The membership
 //! itself is not here: it changes only when an entry is applied.
 
-mod backup_uploads;
 mod leadership;
 mod learner_lag;
 mod lease_renewal;

@@ -13,8 +13,7 @@ use net::front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use state::cluster::Membership;
 
-use super::LogDisk;
-use super::start_phase::{AtomicStartPhase, StartPhase};
+use super::{AtomicStartPhase, LogDisk, StartPhase};
 use crate::Member;
 use crate::logging::events;
 

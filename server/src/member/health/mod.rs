@@ -1,28 +1,25 @@
 //! What a member knows about its own health.
 //!
-//! Only `availability.rs` and `start_phase.rs` change what the member serves. The other files observe it: for the
-//! probes (`log_disk.rs`, `write_stalls.rs`), the metrics (`metrics_scrape.rs`), `gravenctl doctor`
+//! Only `availability.rs` and the phase of the start change what the member serves. The other files observe it: for the
+//! probes (`write_stalls.rs`), the metrics (`metrics_scrape.rs`), `gravenctl doctor`
 //! (`health_history.rs`) and the diagnostic record (`recording.rs`).
 
 mod availability;
 mod health_history;
-mod health_settings;
-mod log_disk;
 mod metrics_scrape;
 mod recording;
-mod start_phase;
 mod write_stalls;
 
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use availability::Availability;
 pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 use health_history::{HealthHistory, HealthSettings};
-pub use log_disk::LogDisk;
 pub(crate) use metrics_scrape::advance_counter;
 use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
-pub(crate) use start_phase::StartPhase;
+pub use write_stalls::LogDisk;
 use write_stalls::WriteStalls;
 
 use crate::fetch::CachedRead;
@@ -85,5 +82,39 @@ impl HealthState {
 
     pub(crate) fn set_tls_listeners(&self, listeners: Vec<(Endpoint, Arc<Tls>)>) {
         self.tls_listeners.get_or_init(|| listeners);
+    }
+}
+
+// How far a member's start has come. `services/access_table.rs` says what it serves in each phase.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StartPhase {
+    /// The start is complete.
+    Serving,
+    /// The client port is closed.
+    Starting,
+    /// A learner accepts clients while it receives a snapshot.
+    ReceivesSnapshot,
+    /// A member accepts clients although its witness does not elect it.
+    WaitsForPeer,
+    /// Like `WaitsForPeer`. Authentication is off, and the member will turn it on when it has a leader.
+    WaitsToEnableAuth,
+}
+
+/// The default is [`StartPhase::Serving`], for a member that is assembled without a start.
+#[derive(Default)]
+struct AtomicStartPhase(AtomicU8);
+
+impl AtomicStartPhase {
+    fn set(&self, phase: StartPhase) {
+        self.0.store(phase as u8, Ordering::Release);
+    }
+
+    #[inline]
+    fn get(&self) -> StartPhase {
+        use StartPhase::*;
+        const BY_NUMBER: [StartPhase; 5] =
+            [Serving, Starting, ReceivesSnapshot, WaitsForPeer, WaitsToEnableAuth];
+        BY_NUMBER[usize::from(self.0.load(Ordering::Acquire))]
     }
 }

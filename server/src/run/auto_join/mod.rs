@@ -44,14 +44,19 @@
 
 mod admission;
 mod founding_record;
-mod kubernetes;
 mod local_state;
 mod shrink;
 mod waiting;
 
 use std::sync::{Arc, OnceLock};
 
+pub(super) use admission::Admission;
+#[cfg(test)]
+pub(crate) use admission::AdmissionStep;
 use anyhow::{Context as _, Result};
+use founding_record::{FoundingRecord, Kubernetes};
+pub(crate) use local_state::LocalState;
+pub(super) use local_state::warn_of_data_set_aside;
 use replication::Identity;
 use state::data_dir::DataDir;
 use tracing::{error, warn};
@@ -59,13 +64,6 @@ use tracing::{error, warn};
 use crate::Member;
 use crate::config::{AutoJoinSettings, Config, FoundingRecordLocation, InitialMember};
 use crate::logging::error_chain;
-pub(super) use admission::Admission;
-#[cfg(test)]
-pub(crate) use admission::AdmissionStep;
-use founding_record::FoundingRecord;
-use kubernetes::Kubernetes;
-pub(crate) use local_state::LocalState;
-pub(super) use local_state::warn_of_data_set_aside;
 
 /// The path at which a member takes requests to join.
 const JOIN_PATH: &str = "/members/join";

@@ -9,8 +9,7 @@ use net::front::grpc::{self, Status};
 use replication::Identity;
 use state::data_dir::has_wal;
 
-use super::setup::{PeerPort, Setup};
-use super::{EmbeddedError, EmbeddedServer};
+use super::{EmbeddedError, EmbeddedServer, PeerPort, Setup};
 use crate::Member;
 use crate::run::bootstrap::{InitialPeers, Origin};
 

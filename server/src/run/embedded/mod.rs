@@ -1,8 +1,6 @@
 //! A whole member inside another program. The package `graven` exports it as `Server`.
 
 mod add_member;
-mod error;
-mod setup;
 mod supervisor;
 
 use std::ffi::OsStr;
@@ -11,11 +9,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
+use base::files;
+use base::files::TemporaryDir;
+use supervisor::{Phase, Supervisor};
+
 use super::sockets::Audience;
 use crate::Member;
-pub use error::EmbeddedError;
-use setup::{PeerPort, Setup};
-use supervisor::{Phase, Supervisor};
+use crate::config::{Config, ConfigError, EmbeddedFlags, Flags};
+use crate::run::bootstrap::InitialPeers;
+use crate::run::sockets::Sockets;
 
 /// A member that runs on threads of this process, and serves etcd's API. Dropping it stops it.
 ///
@@ -143,4 +146,116 @@ impl fmt::Debug for EmbeddedServer {
         let mut fields = f.debug_struct("Server");
         fields.field("endpoint", &self.endpoint).field("data_dir", &self.data_dir).finish_non_exhaustive()
     }
+}
+
+/// Why a member inside a program did not start, or has stopped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EmbeddedError {
+    /// A flag is unknown or invalid. Nothing was changed.
+    #[error("invalid flags: {0}")]
+    Flags(String),
+    /// The start failed: an address or the directory is in use, for example, or the data is unusable.
+    #[error("cannot start the member: {0}")]
+    Start(String),
+    /// The member is not ready yet, usually because it has no quorum. Its start continues.
+    #[error("the member is not ready yet")]
+    NotReady,
+    /// A write failed or stored data is corrupt, and the member has stopped. The text names the file and the cause.
+    #[error("storage failed: {0}")]
+    Storage(String),
+    /// Stored data is corrupt, and the member has stopped. Its next start takes the state from its peers.
+    #[error("storage is corrupt, and the next start repairs the member from its peers: {0}")]
+    Repair(String),
+    /// The member was removed from its cluster, and has stopped.
+    #[error("the member has been permanently removed from the cluster")]
+    Removed,
+    /// The cluster rejected a new member, or did not respond in time.
+    #[error("cannot add the member: {0}")]
+    AddMember(String),
+    /// The thread that starts and stops the member has panicked.
+    #[error("the member has panicked")]
+    Panicked,
+    /// This process is the child of a `fork`, and the member runs in its parent.
+    #[error("the member was started before this process was forked; only the parent can control it")]
+    Forked,
+}
+
+impl EmbeddedError {
+    fn flags(error: ConfigError) -> EmbeddedError {
+        EmbeddedError::Flags(error.to_string())
+    }
+
+    fn start(error: impl Into<anyhow::Error>) -> EmbeddedError {
+        EmbeddedError::Start(crate::logging::error_chain(error.into().as_ref()))
+    }
+}
+
+// Turns flags into a configuration with bound sockets and a data directory.
+
+/// A member that has its ports, and has not touched its data yet.
+struct Setup {
+    flags: Flags,
+    config: Config,
+    sockets: Sockets,
+    /// The data directory, unless the flags name one.
+    temporary: Option<TemporaryDir>,
+    /// Set if a member of the same program has added this one to its cluster.
+    admitted: Option<InitialPeers>,
+}
+
+/// The default port for peers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PeerPort {
+    /// That of the last start if the member has peers, and otherwise a free one.
+    AsBefore,
+    Free,
+}
+
+impl Setup {
+    fn new(
+        words: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        default_name: &str,
+        peer_port: PeerPort,
+    ) -> Result<Setup, EmbeddedError> {
+        let words = words.into_iter().map(|word| utf8(word.as_ref()).map(str::to_owned));
+        let mut flags =
+            EmbeddedFlags::parse(words.collect::<Result<_, _>>()?).map_err(EmbeddedError::flags)?;
+        flags.set_default("name", default_name);
+        let temporary =
+            (!flags.has("data-dir")).then(private_dir).transpose().map_err(EmbeddedError::start)?;
+        if let Some(dir) = &temporary {
+            flags.set_default("data-dir", utf8(dir.path().as_os_str())?);
+        }
+        let mut config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
+        if peer_port == PeerPort::AsBefore
+            && let Some(url) = known_peer_url(&config.storage.data_dir)
+        {
+            flags.keep_peer_url(&url);
+            config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
+        }
+        let sockets = Sockets::bind(&config).map_err(EmbeddedError::start)?;
+        flags.set_default("advertise-client-urls", &sockets.urls(Audience::Clients).join(","));
+        flags.set_default("initial-advertise-peer-urls", &sockets.urls(Audience::Peers).join(","));
+        let flags = flags.into_flags();
+        let config = Config::from_flags(&flags).map_err(EmbeddedError::flags)?;
+        Ok(Setup { flags, config, sockets, temporary, admitted: None })
+    }
+}
+
+fn utf8(word: &OsStr) -> Result<&str, EmbeddedError> {
+    word.to_str().ok_or_else(|| EmbeddedError::Flags(format!("{word:?} is not valid UTF-8")))
+}
+
+fn private_dir() -> anyhow::Result<TemporaryDir> {
+    TemporaryDir::new_in(&std::env::temp_dir()).context("cannot create a temporary directory")
+}
+
+/// The URL at which the peers of a restarted member expect it, if it is one that the default could have given.
+fn known_peer_url(data_dir: &Path) -> Option<String> {
+    let files = [files::member(data_dir).join("peers"), files::first_peers(data_dir)];
+    // The start reports or replaces a corrupt file.
+    let known = files.iter().find_map(|file| InitialPeers::read(file).ok()?)?;
+    let own = known.members.into_iter().find(|member| member.id == known.identity.member_id)?;
+    own.peer_urls.into_iter().find(|url| url.starts_with("http://127.0.0.1:"))
 }

@@ -10,8 +10,7 @@ use anyhow::Context as _;
 use base::threads;
 use base::threads::lock;
 
-use super::EmbeddedError;
-use super::setup::Setup;
+use super::{EmbeddedError, Setup};
 use crate::config::Config;
 use crate::logging::error_chain;
 use crate::run::auto_join::AutoJoin;

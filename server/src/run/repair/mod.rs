@@ -6,7 +6,7 @@
 //!   member/two-copies marker: the cluster has a witness, and this member is not alone
 //!   member/repair     marker: a repair has begun, and not all files are moved yet
 //!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
-//!                     deleted if the disk needs their space                          reclaim.rs
+//!                     deleted if the disk needs their space                          quarantine.rs
 //!   member/damaged.N/ the same from before a forced cluster or a new member; never deleted
 //! ```
 //!
@@ -23,7 +23,6 @@ mod corruption;
 mod history;
 mod peers;
 mod quarantine;
-mod reclaim;
 mod reserve;
 mod restart;
 
@@ -37,9 +36,8 @@ use base::files;
 use base::files::{Disk, OsDisk};
 use base::text::since_epoch;
 use history::History;
-use quarantine::Quarantine;
-use reclaim::Reclaimer;
-pub(super) use reclaim::size_of_files;
+pub(super) use quarantine::size_of_files;
+use quarantine::{Quarantine, Reclaimer};
 pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
 use state::data_dir::{DataDir, has_wal};
 use tracing::{error, warn};
