@@ -10,15 +10,14 @@ use bench::measure::{Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::Method;
 
 use super::load::Clock;
-use super::search::{self, MAX_CONFIRMATIONS, MAX_SEARCH_STEPS, RareStalls};
 use super::summary::{Burst, has_credit_ended, summarize};
 use super::turns::{BURST_SLICE, BURST_WRITES, Checkpoint, MIN_NODES, Plan, Run};
-use crate::document::{Measurement, NodeSearch, Program, Search, Step};
+use crate::document::{Capacity, Fitness, Measurement, NodeSearch, Program, Search, Step};
 use crate::phase::Cost;
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::counted;
 use crate::verdict::judge;
-use crate::verdict::rules::STALL_US;
+use crate::verdict::rules::{P99_US, STALL_US, USUAL_ERROR, fitness, wait_p99_us};
 
 const MAX_SEARCHES: usize = 3;
 /// In a shorter search, the smallest cluster makes too few writes for a verdict.
@@ -67,7 +66,7 @@ impl Finder {
     }
 
     pub(super) fn cost(&self) -> Cost {
-        let cost = |units| self.plan(search::ceiling(self.top), units, Method::Auto).cost();
+        let cost = |units| self.plan(highest_count(self.top), units, Method::Auto).cost();
         let written =
             cost(ALL_UNITS / 2).written + cost(0).written * (MAX_SEARCH_STEPS + MAX_CONFIRMATIONS) as u64;
         let written = written * self.searches() as u64;
@@ -103,11 +102,11 @@ impl Finder {
                 if let Some(step) = steps.last_mut() {
                     step.judgment = judge(&last, program);
                 }
-                searches.push(search::conclude(seed, steps, self.top));
+                searches.push(conclude_search(seed, steps, self.top));
                 lasts.push(last);
             }
-            let last = lasts.swap_remove(search::lowest(&searches));
-            (search::capacity(searches), last)
+            let last = lasts.swap_remove(lowest_search(&searches));
+            (capacity_of(searches), last)
         });
         Ok((NodeSearch { graven: graven.0, etcd: etcd.0 }, [graven.1, etcd.1]))
     }
@@ -168,7 +167,7 @@ impl<'a> Session<'a> {
         stalls: &StallMonitor,
         (Search { seed, steps, .. }, last): &mut Outcome,
     ) -> Result<()> {
-        while let Some(next) = search::next(steps, program, self.finder.top) {
+        while let Some(next) = next_step(steps, program, self.finder.top) {
             self.clock.stop.check()?;
             let (nodes, confirms) = if self.is_never_fit(stalls) { (MIN_NODES, true) } else { next };
             if confirms && !may_confirm {
@@ -240,6 +239,113 @@ impl<'a> Session<'a> {
     }
 }
 
+// Chooses the node counts of `--find-nodes`. Uses no clock and no file.
+//
+// Short steps raise the count until the disk is unfit, and then bisect. A longer step confirms a count below that
+// limit, because the p99 of a real member is mostly higher than the predicted one.
+
+const MAX_SEARCH_STEPS: usize = 6;
+const MAX_CONFIRMATIONS: usize = 4;
+/// The result is at most this share of the highest count that was fit.
+const MARGIN: f64 = 0.75;
+/// The p99 of etcd rises earlier before the limit.
+const ETCD_MARGIN: f64 = 0.55;
+/// The share of the nodes that remains after a failed confirmation.
+const BACKOFF: f64 = 0.65;
+const GROWTH: f64 = 5.0;
+/// The bisection ends when the counts differ by this factor.
+const RESOLUTION: f64 = 1.25;
+/// A single stall counts as if a short step were this many times as long. Otherwise chance would direct the search.
+const STALL_STEPS: f64 = 5.0;
+
+/// The stalls of all steps that did not overload the disk. One step is too short to tell how frequent they are.
+#[derive(Default)]
+pub(super) struct RareStalls {
+    periods: Vec<(f64, f64)>,
+    seconds: f64,
+}
+
+impl RareStalls {
+    /// Collects the stalls of `step`. A confirmation is judged by all stalls so far.
+    pub(super) fn apply(&mut self, step: &mut Measurement, program: Program, confirms: bool) {
+        if step.of(program).p99_us <= P99_US {
+            self.periods.extend(step.rare_stalls_us.iter().map(|us| (1.0, *us)));
+            self.seconds += step.seconds;
+        }
+        if confirms {
+            step.add_slowdown(wait_p99_us(&self.periods, self.seconds * 1e6));
+        } else if step.rare_stalls_us.len() == 1 {
+            step.seconds *= STALL_STEPS;
+        }
+    }
+}
+
+/// The highest count that a search up to `top` measures.
+fn highest_count(top: u32) -> u32 {
+    round(f64::from(top) / MARGIN)
+}
+
+/// To two digits, within the range.
+fn round(nodes: f64) -> u32 {
+    let unit = 10_f64.powf(nodes.max(100.0).log10().floor() - 1.0);
+    (((nodes / unit).round() * unit) as u32).max(MIN_NODES)
+}
+
+/// A step without a verdict directs the search by its latencies too.
+fn misses_a_bound(step: &Step) -> bool {
+    fitness(step.judgment.p99_us, step.judgment.longest_us) == Fitness::Unfit
+}
+
+/// The nodes of the next step, and whether it is a confirmation.
+fn next_step(steps: &[Step], program: Program, top: u32) -> Option<(u32, bool)> {
+    let confirmations = steps.iter().filter(|step| step.confirms).count();
+    if let Some(Step { nodes, judgment, .. }) = steps.last().filter(|step| step.confirms) {
+        let share = match judgment.fitness {
+            _ if *nodes == MIN_NODES || confirmations == MAX_CONFIRMATIONS => return None,
+            // "None" must rest on the smallest count.
+            Fitness::Unfit if confirmations + 1 == MAX_CONFIRMATIONS => 0.0,
+            Fitness::Unfit => BACKOFF,
+            Fitness::Fit if confirmations == 1 && judgment.p99_us * USUAL_ERROR > P99_US => MARGIN,
+            _ => return None,
+        };
+        return Some((round(f64::from(*nodes) * share), true));
+    }
+    let counts = |is_unfit: bool| {
+        let chosen = steps.iter().filter(move |step| misses_a_bound(step) == is_unfit);
+        chosen.map(|step| step.nodes)
+    };
+    let passed = counts(false).max();
+    let Some(failed) = counts(true).min().map(f64::from) else {
+        let mut rising =
+            [2, 1, 0].into_iter().map(|power| round(f64::from(highest_count(top)) / GROWTH.powi(power)));
+        return Some(rising.find(|nodes| Some(*nodes) > passed).map_or((top, true), |nodes| (nodes, false)));
+    };
+    let passed = f64::from(passed.unwrap_or(MIN_NODES));
+    Some(if failed > passed * RESOLUTION && steps.len() < MAX_SEARCH_STEPS {
+        (round((passed * failed).sqrt()), false)
+    } else {
+        (round(passed * [MARGIN, ETCD_MARGIN][program as usize]).min(top), true)
+    })
+}
+
+fn conclude_search(seed: u32, steps: Vec<Step>, top: u32) -> Search {
+    let nodes = steps.last().filter(|step| step.judgment.fitness == Fitness::Fit).map(|step| step.nodes);
+    let at_least = nodes == Some(top) && !steps.iter().any(misses_a_bound);
+    Search { seed, nodes, at_least, steps }
+}
+
+/// The index of the search that decides the verdict. "None" is below "unknown", which is below every count.
+fn lowest_search(searches: &[Search]) -> usize {
+    let rank = |search: &Search| (search.nodes, !search.found_none(), search.at_least);
+    (0..searches.len()).min_by_key(|index| rank(&searches[*index])).expect("a run has at least one search")
+}
+
+fn capacity_of(searches: Vec<Search>) -> Capacity {
+    let Search { nodes, at_least, steps, .. } = searches[lowest_search(&searches)].clone();
+    let highest_nodes = searches.iter().filter_map(|search| search.nodes).max();
+    Capacity { nodes, at_least, steps, highest_nodes, searches }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -251,5 +357,86 @@ mod tests {
             .map(|seconds| (finder(seconds).searches(), finder(seconds).unit() as u32));
         assert_eq!(plans, [(1, 1), (1, 7), (2, 4), (3, 8), (3, 40)]);
         assert_eq!(finder(360).cost().written, 3 * finder(120).cost().written);
+    }
+}
+
+#[cfg(test)]
+mod search_tests {
+    use super::*;
+    use crate::verdict::count_text;
+
+    /// `limit` gives the most nodes that are fit in the step with that number.
+    fn search(top: u32, limit: impl Fn(usize) -> u32) -> Search {
+        let mut steps = Vec::new();
+        while let Some((nodes, confirms)) = next_step(&steps, Program::Graven, top) {
+            let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
+            disk.graven.writes = 600;
+            // The second step has no verdict.
+            disk.pauses.share = if steps.len() == 1 && !confirms { 0.9 } else { 0.0 };
+            disk.graven.p99_us = if nodes <= limit(steps.len()) { 5e3 } else { 90e3 };
+            steps.push(Step { nodes, seconds: 1.0, confirms, judgment: judge(&disk, Program::Graven) });
+            assert!(steps.len() <= MAX_SEARCH_STEPS + MAX_CONFIRMATIONS && nodes <= highest_count(top));
+        }
+        conclude_search(0, steps, top)
+    }
+
+    #[test]
+    fn the_result_is_fit_and_twice_as_many_nodes_are_not() {
+        for limit in (50..6_600).step_by(7) {
+            let Search { nodes, at_least, .. } = search(5_000, |_| limit);
+            assert!((limit / 2 + 1..=limit).contains(&nodes.unwrap()) && !at_least, "{nodes:?} of {limit}");
+        }
+    }
+
+    #[test]
+    fn both_ends_of_the_range_are_measured() {
+        for top in [50, 51, 1_234, 100_000] {
+            let [all, none] = [u32::MAX, 49].map(|limit| search(top, |_| limit));
+            assert_eq!((all.nodes, all.at_least), (Some(top), true));
+            assert_eq!((none.nodes, none.steps.last().unwrap().nodes), (None, MIN_NODES));
+        }
+    }
+
+    #[test]
+    fn counts_that_were_fit_only_with_credit_are_not_reported() {
+        for (steps, limit) in [(1, 100), (2, 600), (3, 2_000), (3, 60)] {
+            let found = search(5_000, |step| if step < steps { u32::MAX } else { limit });
+            assert!(found.nodes.unwrap() <= limit && !found.at_least, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn repeats_give_a_range_whose_low_end_decides() {
+        let of = |limits: &[u32]| capacity_of(limits.iter().map(|limit| search(5_000, |_| *limit)).collect());
+        for (limits, nodes, text) in [
+            (&[300, 60, 6_000][..], Some(50), "50 to 4,100 nodes"),
+            (&[60, 60, 60], Some(50), "50 nodes (3 searches agree)"),
+            (&[60], Some(50), "about 50 nodes"),
+            (&[u32::MAX, 60], Some(50), "50 to at least 5,000 nodes"),
+            (&[u32::MAX; 2], Some(5_000), "at least 5,000 nodes"),
+            (&[60, 49], None, "0 to 50 nodes"),
+            (&[49, 49], None, "none"),
+        ] {
+            let found = of(limits);
+            assert_eq!((found.nodes, count_text(&found).as_str()), (nodes, text));
+            assert_eq!(found.steps.last().unwrap().nodes, nodes.unwrap_or(MIN_NODES));
+        }
+        let mut unknown = search(5_000, |_| 49);
+        unknown.steps.last_mut().unwrap().judgment.fitness = Fitness::CouldNotTell;
+        assert_eq!(count_text(&capacity_of(vec![search(5_000, |_| 300), unknown.clone()])), "unknown");
+        assert_eq!(lowest_search(&[unknown, search(5_000, |_| 49)]), 1);
+    }
+
+    #[test]
+    fn a_confirmation_between_two_stalls_still_counts_them() {
+        let mut stalls = RareStalls::default();
+        let verdicts = [false, false, false, true].map(|confirms| {
+            let mut step = Measurement { seconds: 12.0, ..Measurement::default() };
+            step.graven.writes = 600;
+            step.rare_stalls_us.extend((!confirms).then_some(500e3));
+            stalls.apply(&mut step, Program::Graven, confirms);
+            judge(&step, Program::Graven).fitness
+        });
+        assert_eq!(verdicts, [Fitness::Fit, Fitness::Fit, Fitness::Fit, Fitness::Unfit]);
     }
 }

@@ -2,18 +2,14 @@
 //!
 //! The programs take [`turns`]. In each, the load of a control plane goes to [`files`] that are written as that program
 //! writes its own. The times of all writes become a small [`summary`], which [`crate::verdict`] judges.
-//! [`find_nodes`] runs such turns for the node counts that [`search`] chooses.
+//! [`find_nodes`] runs such turns for several node counts.
 
-mod arrivals;
 mod files;
 mod find_nodes;
 mod io_limits;
 mod load;
-mod search;
-mod slowdowns;
 mod summary;
 mod turns;
-mod write_slots;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -151,7 +147,7 @@ fn measure(
     measurement.free_bytes = free_bytes;
     stalls.add_to(&mut measurement);
     let gaps = stalls.gaps(&measurement);
-    slowdowns::add_other_calls(&mut measurement, &gaps);
+    summary::add_other_calls(&mut measurement, &gaps);
     let verdict = verdict::conclude(&measurement, target.program(), document, &Thresholds::default());
     document.check = Some(measurement);
     Ok(verdict)

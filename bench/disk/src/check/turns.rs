@@ -9,15 +9,13 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use bench::measure::disks::DeviceStack;
-use bench::measure::{BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
+use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
-use super::arrivals::requests;
 use super::files::{Files, SEGMENT_BYTES};
 use super::io_limits::IoLimits;
-use super::load::{COMMIT_INTERVAL, Clock, join, lock};
+use super::load::{COMMIT_INTERVAL, Clock, WriteSlots, join, lock};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
-use super::write_slots::WriteSlots;
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
 use crate::honesty::Durability;
@@ -306,5 +304,34 @@ impl Run<'_> {
             self.graven_slots.acquire().finish(put.duration());
         }
         Ok(puts)
+    }
+}
+
+/// The requests of a turn: random arrivals for each kind of write of the control plane.
+///
+/// The due time and the size of each request, in order. `model` has the rate and the size of each kind.
+fn requests(model: &[(f64, usize)], seed: u32, turn: usize, from: f64, seconds: f64) -> Vec<(f64, usize)> {
+    let mut requests = Vec::new();
+    for (kind, &(rate, bytes)) in model.iter().enumerate() {
+        let stream = (u64::from(seed) << 32) + (turn * model.len() + kind) as u64;
+        let times = Arrivals::poisson(rate, stream).map(|at| at.as_secs_f64());
+        requests.extend(times.take_while(|at| *at < seconds).map(|at| (from + at, bytes)));
+    }
+    requests.sort_by(|one, other| one.0.total_cmp(&other.0));
+    requests
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_seed_and_each_turn_has_its_own_arrivals() {
+        let of = |seed, turn| requests(&[(100.0, 1), (100.0, 2)], seed, turn, 0.0, 1.0);
+        assert_eq!(of(7, 0), of(7, 0));
+        let mut times = Vec::from_iter([of(7, 0), of(7, 1), of(8, 0)].concat().iter().map(|(at, _)| *at));
+        times.retain(|at| *at > 0.0);
+        times.sort_by(f64::total_cmp);
+        assert!(times.len() > 400 && times.windows(2).all(|pair| pair[0] < pair[1]));
     }
 }

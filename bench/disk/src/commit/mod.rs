@@ -3,10 +3,9 @@
 //!
 //! In the closed loop, each writer submits its next record as soon as the last is durable. This shows how well group
 //! commit hides a slow sync. In the open loop, records arrive at random times at a fixed rate, and latency counts from
-//! the intended start, which avoids coordinated omission. The rate increases up to the knee (see `knee.rs`).
+//! the intended start, which avoids coordinated omission. The rate increases up to the knee.
 
 mod cpu_wait;
-mod knee;
 mod load;
 mod series;
 mod show;
@@ -16,7 +15,6 @@ use std::time::Duration;
 
 use bench::measure::units::rounded;
 use bench::measure::{Latencies, Progress, Result};
-pub(crate) use knee::MIN_ACHIEVED;
 pub(crate) use load::{Load, LoadResult};
 use serde::{Deserialize, Serialize};
 pub(crate) use series::{Interference, Second, SlowWrite, Span};
@@ -93,14 +91,14 @@ fn point(settings: &Settings) -> Duration {
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
-    let points = WRITERS.len() + knee::MAX_POINTS;
+    let points = WRITERS.len() + MAX_POINTS;
     load_cost(point(settings) * points as u32)
 }
 
 pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     let time = point(&context.settings);
 
-    let mut progress = Progress::new(WRITERS.len() + knee::MAX_POINTS);
+    let mut progress = Progress::new(WRITERS.len() + MAX_POINTS);
 
     log.series.phase("log");
     let mut measure = |load: Load| -> Result<Point> {
@@ -116,14 +114,176 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     }
     let peak = closed.iter().map(|point| point.achieved).fold(1.0, f64::max);
     let mut open: Vec<Point> = Vec::new();
-    let mut search = knee::KneeSearch::new(peak);
+    let mut search = KneeSearch::new(peak);
     while let Some(rate) = search.next() {
         let point = measure(Load::PerSecond(rate))?;
-        search.record(knee::Trial::of(&point, rate));
+        search.record(Trial::of(&point, rate));
         open.push(point);
     }
     open.sort_by(|one, other| one.offered.unwrap_or(0.0).total_cmp(&other.offered.unwrap_or(0.0)));
     let method = log.method();
     let knee = search.knee();
     Ok(Commit { method, record_bytes: RECORD_BYTES, closed, open, knee })
+}
+
+// Finds the knee: the rate above which latency rises sharply.
+//
+// The knee is the highest rate at which 99 % of the offered records are achieved and the p99 is at most four times
+// that at low load. Low load is 5 % of the peak, or less if that rate fails. A p99 of up to 1 ms always passes,
+// because ratios of microseconds do not matter. A record is achieved if it is durable within two sync times after the
+// last arrival; missing that means a growing backlog. The search raises the rate in steps until one fails, then
+// bisects geometrically down to 10 %.
+
+/// The rates to try, as shares of the closed-loop peak.
+const SHARES: [f64; 7] = [0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0];
+/// Tried if even the first rate fails. A device that stalls cannot sustain its peak.
+const LOWER_SHARES: [f64; 2] = [0.01, 0.002];
+/// The allowed p99, as a multiple of the p99 at low load.
+const MAX_P99_RATIO: f64 = 4.0;
+/// A p99 up to this many microseconds always passes.
+const ALLOWED_P99_US: f64 = 1_000.0;
+/// The share of offered records that must be achieved.
+pub(crate) const MIN_ACHIEVED: f64 = 0.99;
+/// The search ends when the ratio of its bounds is this small.
+const RESOLUTION: f64 = 1.1;
+const MAX_BISECTIONS: usize = 4;
+/// The maximum number of rates that a search tries.
+const MAX_POINTS: usize = SHARES.len() + MAX_BISECTIONS;
+const _: () = assert!(1 + LOWER_SHARES.len() + MAX_BISECTIONS <= MAX_POINTS);
+
+/// The result at one rate.
+#[derive(Clone, Copy, Debug)]
+struct Trial {
+    rate: f64,
+    offered: f64,
+    achieved: f64,
+    p99_us: f64,
+}
+
+impl Trial {
+    fn of(point: &Point, rate: f64) -> Trial {
+        let offered = point.offered.unwrap_or(rate);
+        Trial { rate, offered, achieved: point.achieved, p99_us: point.latency.micros(0.99) }
+    }
+}
+
+/// Chooses the next rate to try.
+struct KneeSearch {
+    peak: f64,
+    trials: Vec<Trial>,
+    bisections: usize,
+}
+
+impl KneeSearch {
+    /// `peak` is the highest closed-loop rate in records per second.
+    fn new(peak: f64) -> KneeSearch {
+        KneeSearch { peak: peak.max(1.0), trials: Vec::new(), bisections: 0 }
+    }
+
+    /// Returns `None` when the search is finished.
+    fn next(&mut self) -> Option<f64> {
+        let best = self.best().map(|trial| trial.rate);
+        let worst =
+            self.trials.iter().filter(|trial| !self.passes(trial)).map(|trial| trial.rate).reduce(f64::min);
+        match (best, worst) {
+            (None, Some(_)) => LOWER_SHARES.get(self.trials.len() - 1).map(|share| share * self.peak),
+            (_, None) => SHARES.get(self.trials.len()).map(|share| share * self.peak),
+            (Some(best), Some(worst)) if worst / best > RESOLUTION && self.bisections < MAX_BISECTIONS => {
+                self.bisections += 1;
+                Some((best * worst).sqrt())
+            }
+            _ => None,
+        }
+    }
+
+    fn record(&mut self, trial: Trial) {
+        self.trials.push(trial);
+    }
+
+    /// The highest passing rate below the lowest failing one.
+    fn best(&self) -> Option<&Trial> {
+        let failed = self.trials.iter().filter(|trial| !self.passes(trial)).map(|trial| trial.rate);
+        let failed = failed.fold(f64::INFINITY, f64::min);
+        let passing = self.trials.iter().filter(|trial| trial.rate < failed && self.passes(trial));
+        passing.max_by(|one, other| one.rate.total_cmp(&other.rate))
+    }
+
+    fn passes(&self, trial: &Trial) -> bool {
+        let limit = (self.low_p99_us() * MAX_P99_RATIO).max(ALLOWED_P99_US);
+        trial.achieved >= trial.offered * MIN_ACHIEVED && trial.p99_us <= limit
+    }
+
+    fn low_p99_us(&self) -> f64 {
+        let lowest = self.trials.iter().min_by(|one, other| one.rate.total_cmp(&other.rate));
+        lowest.map_or(0.0, |trial| trial.p99_us)
+    }
+
+    /// `None` if even the lowest rate failed.
+    fn knee(&self) -> Option<Knee> {
+        self.best().map(|trial| Knee {
+            per_second: trial.achieved,
+            p99_us: trial.p99_us,
+            low_p99_us: self.low_p99_us(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Searches against a queueing model that serves `capacity` records per second.
+    fn find_knee(peak: f64, capacity: f64, base_us: f64) -> (Option<Knee>, usize) {
+        let mut search = KneeSearch::new(peak);
+        let mut points = 0;
+        while let Some(rate) = search.next() {
+            let load = rate / capacity;
+            let p99_us = if load < 1.0 { base_us / (1.0 - load) } else { 1e6 };
+            search.record(Trial { rate, offered: rate, achieved: rate.min(capacity), p99_us });
+            points += 1;
+        }
+        (search.knee(), points)
+    }
+
+    #[test]
+    fn finds_the_knee_of_a_queueing_model() {
+        for (peak, capacity, base_us) in [(100_000.0, 100_000.0, 10_000.0), (9_000.0, 7_000.0, 2_000.0)] {
+            let (knee, points) = find_knee(peak, capacity, base_us);
+            let knee = knee.unwrap();
+            // Latency quadruples at 75 % of the capacity, or a little later because low load is not zero load.
+            let share = knee.per_second / capacity;
+            assert!((0.65..0.78).contains(&share), "{knee:?}");
+            assert!(points <= MAX_POINTS, "{points}");
+        }
+    }
+
+    #[test]
+    fn the_knee_is_the_highest_rate_if_all_pass() {
+        let (knee, points) = find_knee(1_000.0, 100_000.0, 100.0);
+        assert_eq!((knee.unwrap().per_second, points), (1_000.0, SHARES.len()));
+    }
+
+    #[test]
+    fn there_is_no_knee_if_all_rates_fail() {
+        let (knee, points) = find_knee(10_000.0, 10.0, 100.0);
+        assert_eq!((knee, points), (None, 1 + LOWER_SHARES.len()));
+    }
+
+    #[test]
+    fn tries_lower_rates_if_the_first_fails() {
+        let (knee, points) = find_knee(10_000.0, 200.0, 10_000.0);
+        assert!((100.0..200.0).contains(&knee.unwrap().per_second), "{knee:?}");
+        assert!(points <= MAX_POINTS, "{points}");
+    }
+
+    #[test]
+    fn bisects_below_the_first_failing_rate() {
+        let mut search = KneeSearch::new(1_000.0);
+        for p99_us in [100.0, 100.0, 50_000.0] {
+            let rate = search.next().unwrap();
+            search.record(Trial { rate, offered: rate, achieved: rate, p99_us });
+        }
+        let next = search.next().unwrap();
+        assert!((100.0..200.0).contains(&next), "{next}");
+    }
 }

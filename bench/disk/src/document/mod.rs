@@ -1,7 +1,6 @@
 //! The JSON report of a run. All tables, HTML pages and comparisons are derived from it.
 
 mod measurement;
-mod node_search;
 mod verdict;
 
 use std::fs;
@@ -12,8 +11,7 @@ use bench::measure::report::Fact;
 use bench::measure::{
     Error, Format, Result, Setup, printable, public_command, public_path, read_text, run_facts,
 };
-pub(crate) use measurement::{Figures, LongestWaits, Measurement};
-pub(crate) use node_search::{Capacity, NodeSearch, Search, Step};
+pub(crate) use measurement::{Capacity, Figures, LongestWaits, Measurement, NodeSearch, Search, Step};
 use serde::{Deserialize, Serialize};
 pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 

@@ -1,17 +1,14 @@
 //! The results of `endure`. Older reports lack the fields that are optional or have a default.
 
-mod iops;
 mod level;
 mod page;
 mod show;
-mod years;
 
 use bench::measure::{Latencies, Summary};
 pub(crate) use level::{Level, MIN_SAMPLE_SHARE, Sample, cache_end, is_at_rate, last, rate};
 pub(crate) use page::sections;
 use serde::{Deserialize, Serialize};
-pub(crate) use show::lines;
-pub(crate) use years::{AMPLIFICATION_NOTE, years_text};
+pub(crate) use show::{AMPLIFICATION_NOTE, lines, years_text};
 
 use crate::phase::Program;
 

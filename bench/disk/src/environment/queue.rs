@@ -1,6 +1,6 @@
-//! Facts about a disk and its request queue, from sysfs.
+//! Facts about a disk, its request queue and the devices above it, from sysfs.
 
-use bench::measure::disks::Disk;
+use bench::measure::disks::{DeviceStack, Disk};
 
 use super::{Fact, Level};
 
@@ -103,4 +103,16 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
 fn chosen(all: &str) -> &str {
     let inside = all.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
     inside.map_or(all, |(chosen, _)| chosen)
+}
+
+/// Describes the block device stack under a file system in one line.
+pub(super) fn device_stack_fact(stack: &DeviceStack) -> Fact {
+    const WHY: &str = "The measurement covers the whole device stack. Each layer adds latency to a sync.";
+    if stack.disks.is_empty() {
+        let value = "no block device (a network, a layer in user space, or memory)";
+        return Fact::new("device", value, Level::Note, WHY);
+    }
+    let is_loop = stack.disks.iter().any(|disk| disk.path.join("loop").exists());
+    let level = if is_loop { Level::Note } else { Level::Fine };
+    Fact::new("device", stack.text.clone(), level, WHY)
 }

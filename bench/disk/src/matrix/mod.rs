@@ -4,7 +4,7 @@
 //!   all cells equally. A visit is a few writes. Its first writes, as many as the queue depth, are affected by the
 //!   previous cell and are not measured.
 //! * *Figures.* Each visit gives one median, and the figure of a cell is the median of those. Its confidence interval
-//!   comes from order statistics (`statistics.rs`), which assume no distribution.
+//!   comes from order statistics (`results.rs`), which assume no distribution.
 //! * *Space.* Unwritten or sparse space can be used only once. Such files are written with a stride of at least one
 //!   file system block, and reset outside the measurement (`files.rs`).
 //! * *Unsupported cells* record why the kernel or the file system rejected them.
@@ -14,8 +14,6 @@ mod methods;
 mod results;
 mod rounds;
 mod show;
-mod statistics;
-mod tokio_writer;
 
 use std::time::{Duration, Instant};
 

@@ -12,8 +12,7 @@ use rustix::io::Errno;
 use super::SIZES;
 use super::files::{TestFile, pattern};
 use super::methods::{Bounds, Visit, WriteMethod, Writer};
-use super::results::{Cell, Extents, Measured, Outcome};
-use super::statistics::estimate;
+use super::results::{Cell, Extents, Measured, Outcome, estimate};
 
 /// The number of measured writes per visit. Small writes are limited by time and large ones by volume.
 fn writes(bytes: usize) -> usize {

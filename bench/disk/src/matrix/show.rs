@@ -3,8 +3,7 @@
 use bench::measure::report::{self, Better, Figure, MatrixCell, MatrixRow, Section};
 use bench::measure::units::{micros, number};
 
-use super::results::{Cell, Extents, Matrix, Measured, Outcome};
-use super::statistics::CONFIDENCE;
+use super::results::{CONFIDENCE, Cell, Extents, Matrix, Measured, Outcome};
 use super::{SIZES, WriteMethod};
 use crate::terminal::{capitalize, wrapped};
 
@@ -191,7 +190,7 @@ fn reason(cell: &Cell) -> Option<(&str, &Cell)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::statistics::estimate;
+    use super::super::results::estimate;
     use super::*;
 
     /// A matrix with one method and the given number of visits per size.

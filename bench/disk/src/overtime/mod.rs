@@ -16,15 +16,13 @@
 //! ([`crate::commit::Interference`]) and excluded, together with their slow writes. The thresholds are set so that a
 //! normal disk on a noisy machine has no finding in ten runs.
 
-mod levels;
-mod periodic;
+mod detectors;
 mod run;
 mod show;
 mod stalls;
 
-use serde::{Deserialize, Serialize};
-
 pub(crate) use run::{OverTime, cost, run};
+use serde::{Deserialize, Serialize};
 pub(crate) use show::{section, table};
 
 use crate::commit::{Second, SlowWrite};
@@ -75,15 +73,15 @@ pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
     let usable = seconds.iter().filter(|second| second.doubt.is_none());
     let usable: Vec<&Second> =
         usable.flat_map(|second| vec![second; (second.p50_us / 1e6).round().max(1.0) as usize]).collect();
-    let Some(baseline) = levels::baseline(&usable) else { return Vec::new() };
+    let Some(baseline) = detectors::baseline(&usable) else { return Vec::new() };
     let mut found = Vec::new();
-    let fall = levels::fall(&usable);
+    let fall = detectors::fall(&usable);
     let (slow_from, drift) = match &fall {
         Some(Finding::Fall { at, .. }) => (*at, None),
-        _ => (u32::MAX, levels::drift(&usable)),
+        _ => (u32::MAX, detectors::drift(&usable)),
     };
     let episodes = stalls::episodes(seconds, long, baseline, slow_from);
-    let periodic = periodic::find(&episodes, seconds);
+    let periodic = detectors::find_period(&episodes, seconds);
     found.extend(fall);
     if let Some(periodic) = &periodic {
         found.push(periodic.finding());
@@ -97,7 +95,7 @@ pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
         .copied()
         .filter(|second| second.at < slow_from && !stalls::touches(&episodes, second.at))
         .collect();
-    found.extend(levels::neighbor(&before));
+    found.extend(detectors::neighbor(&before));
     found.extend(drift);
     found
 }

@@ -7,7 +7,7 @@ use bench::measure::report::{
 use bench::measure::units::{micros, percent, rounded};
 
 use super::OverTime;
-use super::levels::MIN_SECONDS;
+use super::detectors::MIN_SECONDS;
 use crate::commit::{Interference, Second};
 use crate::terminal::capitalize;
 

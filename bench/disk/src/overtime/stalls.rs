@@ -1,7 +1,7 @@
 //! Detects individual writes that stalled.
 
 use super::Finding;
-use super::levels::median;
+use super::detectors::median;
 use crate::commit::{Interference, Second, SlowWrite};
 
 const MIN_STALL_MS: f64 = 20.0;

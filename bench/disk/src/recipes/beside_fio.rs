@@ -9,8 +9,7 @@ use bench::measure::units::{micros, number};
 use bench::measure::{Align, DirOwner, Error, Result, Stop, Table, WorkDir, guard, note, print_line};
 use clap::Args;
 
-use super::RECIPES;
-use super::job::{Job, run_job};
+use super::{Job, RECIPES, run_job};
 use crate::outcome::Outcome;
 
 /// Options of `graven-disk beside-fio`.

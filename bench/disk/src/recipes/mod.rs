@@ -4,19 +4,23 @@
 //! each write. The percentiles cover only the fdatasync. There is one writer and no other load; later phases add those.
 
 mod beside_fio;
-mod job;
-mod show;
 
-use std::time::Duration;
+use std::fs;
+use std::fs::OpenOptions;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-use bench::measure::units::micros;
-use bench::measure::{Latencies, Result, note};
+use bench::measure::report::Section;
+use bench::measure::units::{micros, rounded};
+use bench::measure::{Align, Cell, Error, Latencies, Result, Stop, Table, Tone, note};
 pub(crate) use beside_fio::{Arguments as BesideFioArguments, run as run_beside_fio};
-use job::{Job, run_job};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fdatasync};
+use rustix::io::write;
 use serde::{Deserialize, Serialize};
-pub(crate) use show::{section, table};
 
 use super::phase::{Context, Cost, Settings};
+use crate::matrix::scramble;
+use crate::terminal::wrapped;
 
 /// A published fio benchmark.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +115,123 @@ pub(crate) fn run(context: &Context) -> Result<Recipes> {
     Ok(Recipes { rows })
 }
 
+// Executes one recipe as fio does.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Job {
+    /// The file size. A remainder smaller than one write is not written.
+    total: u64,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct JobResult {
+    sync: Latencies,
+    /// The time from the first write to the end of the last sync.
+    took: Duration,
+    /// Whether all writes finished within the time limit.
+    complete: bool,
+}
+
+fn run_job(job: Job, dir: &Path, time_limit: Duration, stop: &Stop) -> Result<JobResult> {
+    let path = dir.join("recipe");
+    let io = |what| Error::io(what, &path);
+    let file =
+        OpenOptions::new().read(true).write(true).create_new(true).open(&path).map_err(io("create"))?;
+    // fio also ignores a failure here.
+    let _ = fallocate(&file, FallocateFlags::empty(), 0, job.total);
+    let _ = fadvise(&file, 0, None, Advice::Sequential);
+    let mut bytes = vec![0_u8; job.bytes];
+    let mut sync = Latencies::new();
+    let started = Instant::now();
+    let mut complete = true;
+    for number in 0..job.total / job.bytes as u64 {
+        stop.check()?;
+        if started.elapsed() > time_limit {
+            complete = false;
+            break;
+        }
+        // Make every write different, to defeat deduplication.
+        scramble(&mut bytes, number);
+        let written = write(&file, &bytes).map_err(|error| io("write")(error.into()))?;
+        if written != bytes.len() {
+            return Err(Error::Wrong(format!(
+                "a write to {} wrote {written} of {} bytes",
+                path.display(),
+                bytes.len()
+            )));
+        }
+        let before = Instant::now();
+        fdatasync(&file).map_err(|error| io("sync")(error.into()))?;
+        sync.record(before.elapsed());
+    }
+    let took = started.elapsed();
+    drop(file);
+    fs::remove_file(&path).map_err(Error::io("remove", &path))?;
+    Ok(JobResult { sync, took, complete })
+}
+
+// Renders the results of the `recipes` phase as a table and as an HTML section.
+
+fn rows(recipes: &Recipes) -> Table {
+    let heads = [
+        ("recipe", Align::Left),
+        ("syncs", Align::Right),
+        ("p50", Align::Right),
+        ("p99", Align::Right),
+        ("p99.9", Align::Right),
+        ("longest", Align::Right),
+        ("bound", Align::Right),
+        ("passes", Align::Left),
+    ];
+    let mut table = Table::new(heads);
+    for row in &recipes.rows {
+        let (passes, tone) = if row.passes() { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
+        let time = |share| Cell::from(micros(row.sync.micros(share)));
+        table.row([
+            Cell::from(row.name.clone()),
+            Cell::from(row.sync.count().to_string()),
+            time(0.5),
+            time(0.99),
+            time(0.999),
+            time(1.0),
+            Cell::from(micros(row.bound_us)),
+            Cell::new(passes, tone),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn table(recipes: &Recipes) -> String {
+    let table = rows(recipes);
+    let mut out =
+        format!("Known recipes (one writer, write + fdatasync; latency of the fdatasync)\n{table}\n");
+    for row in &recipes.rows {
+        let end = if row.complete { "" } else { ", stopped at the time limit" };
+        let rate = rounded(row.writes_per_second());
+        let text = format!("{}: {}; {rate} writes/s{end}", row.name, row.by);
+        wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
+    }
+    out
+}
+
+pub(crate) fn section(recipes: &Recipes) -> Section {
+    let passed = recipes.rows.iter().filter(|row| row.passes()).count();
+    let title = match (passed, recipes.rows.len()) {
+        (passed, all) if passed == all => "The disk passes the known recipes".to_owned(),
+        (0, _) => "The disk fails the known recipes".to_owned(),
+        (passed, all) => format!("The disk passes {passed} of {all} known recipes"),
+    };
+    let text = "The recipes run as in fio: one writer calls fdatasync after each write, and the table shows the latency of \
+         that call. They do not cover several writers, background I/O, or changes over time.";
+    let mut section = Section::new("recipes", title).with(text).with(rows(recipes));
+    for row in &recipes.rows {
+        let end = if row.complete { "" } else { ", stopped at the time limit" };
+        section = section.with(format!("{}: {}{end}.", row.name, row.by));
+    }
+    section
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,5 +256,23 @@ mod tests {
             .passes()
         });
         assert_eq!(passes, [true, false]);
+    }
+
+    #[test]
+    fn syncs_every_write_and_removes_the_file() {
+        let dir = harness::test_support::memory_dir();
+        let job = Job { total: 50_000, bytes: 2300 };
+        let result = run_job(job, dir.path(), Duration::from_secs(60), &Stop::default()).unwrap();
+        assert_eq!((result.sync.count(), result.complete), (21, true));
+        assert!(result.took >= result.sync.quantile(1.0));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn stops_at_the_time_limit() {
+        let dir = harness::test_support::memory_dir();
+        let job = Job { total: 1 << 30, bytes: 512 };
+        let result = run_job(job, dir.path(), Duration::from_millis(3), &Stop::default()).unwrap();
+        assert!(!result.complete);
     }
 }

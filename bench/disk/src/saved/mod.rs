@@ -4,11 +4,9 @@
 //! verdict must hold at both bounds. Every part that is not judged is named.
 
 mod fio;
-mod histogram;
 mod judge;
 mod metrics;
 mod paste;
-mod remarks;
 mod results;
 mod show;
 #[cfg(test)]

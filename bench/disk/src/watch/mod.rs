@@ -4,9 +4,6 @@
 //! appends. The default of one write per second adds no noticeable load.
 
 mod metrics;
-mod probe;
-mod serve;
-mod textfile;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,14 +11,15 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::micros;
 use bench::measure::{
-    DirOwner, Error, Latencies, Result, Stop, WalMethod, WorkDir, guard, note, parse_duration, print_line,
+    AlignedBuffer, DirOwner, Error, Latencies, Result, Stop, WalMethod, WorkDir, guard, note, parse_duration,
+    print_line,
 };
 use clap::{ArgGroup, Args};
-use metrics::Metrics;
-use probe::Probe;
-use textfile::TextFile;
+use metrics::{Metrics, TextFile};
+use wal::{Access, File, Io, Method, OsIo};
 
 use super::outcome::Outcome;
+use crate::matrix::check_full_write;
 
 /// Options of `graven-disk watch`.
 #[derive(Args, Clone, Debug)]
@@ -83,7 +81,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let metrics = Arc::new(Metrics::new(arguments));
     // Bind first, so that an address in use is rejected before anything is written.
     if let Some(address) = &arguments.listen {
-        let bound = serve::listen(address, Arc::clone(&metrics))?;
+        let bound = metrics::listen(address, Arc::clone(&metrics))?;
         print_line(format_args!("listening on http://{bound}/metrics"));
     }
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
@@ -153,5 +151,71 @@ fn watch(
                 file.refresh();
             }
         }
+    }
+}
+
+/// The number of blocks in the file.
+const WRITES: u64 = 64;
+
+/// The file that `watch` writes to.
+///
+/// A small, preallocated file whose blocks are overwritten in rotation.
+struct Probe {
+    path: PathBuf,
+    io: OsIo,
+    requested: Method,
+    /// `None` after an error, when the cached contents may differ from the disk.
+    file: Option<Box<dyn File>>,
+    bytes: AlignedBuffer,
+    next: u64,
+}
+
+impl Probe {
+    fn file_bytes(bytes: usize) -> u64 {
+        WRITES * bytes as u64
+    }
+
+    fn create(path: PathBuf, arguments: &Arguments) -> Result<Probe> {
+        let mut bytes = AlignedBuffer::new(arguments.bytes);
+        bytes.as_mut_slice().fill(0x5a);
+        let requested = arguments.method.method();
+        let mut probe = Probe { path, io: OsIo::new(), requested, file: None, bytes, next: 0 };
+        probe.open()?;
+        Ok(probe)
+    }
+
+    fn open(&mut self) -> Result<()> {
+        let io = |what| Error::io(what, &self.path);
+        let mut file = self.io.open(&self.path, Access::Create, self.requested).map_err(io("open"))?;
+        let length = self.bytes.as_slice().len();
+        file.allocate(Self::file_bytes(length)).map_err(io("allocate"))?;
+        for number in 0..WRITES {
+            let written = file.write(number * length as u64, self.bytes.as_slice()).map_err(io("write"))?;
+            check_full_write(written, length).map_err(io("write"))?;
+        }
+        file.sync().map_err(io("sync"))?;
+        self.file = Some(file);
+        Ok(())
+    }
+
+    fn method(&self) -> String {
+        let chosen = self.file.as_ref().map(|file| file.chosen().method);
+        WalMethod::from(chosen.unwrap_or(self.requested)).name()
+    }
+
+    /// Makes one durable write. After a failure, it first rewrites the file.
+    fn write(&mut self) -> Result<()> {
+        if self.file.is_none() {
+            self.open()?;
+        }
+        let length = self.bytes.as_slice().len();
+        let file = self.file.as_mut().expect("opened above");
+        let written = file.write_durable(self.next * length as u64, self.bytes.as_slice());
+        let written = written.and_then(|written| check_full_write(written, length));
+        if written.is_err() {
+            self.file = None;
+        }
+        self.next = (self.next + 1) % WRITES;
+        written.map_err(Error::io("write durably", &self.path))
     }
 }

@@ -1,13 +1,12 @@
 //! `honesty check`: a quick plausibility check that needs no power cut.
 //!
 //! `evidence` collects the kernel's information on the devices under a directory, and their counters while `probe`
-//! syncs. `judge` derives the verdict, with the `doubts` about storage that cannot be followed.
+//! syncs. `judge` derives the verdict, with the doubts about storage that cannot be followed.
 //!
 //! A device that also deceives the kernel cannot be detected, so the best verdict
 //! is "plausible". Speed alone is not suspicious: power-loss protection, battery-backed controllers and hypervisors all
 //! make syncs fast for good reasons.
 
-mod doubts;
 mod evidence;
 mod intervals;
 mod judge;
