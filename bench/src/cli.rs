@@ -4,13 +4,15 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::document::{Document, write_json, write_page};
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
-use crate::measure::note;
+use crate::measure::report::Page;
+use crate::measure::{note, print_line};
 use crate::recording::record;
-use crate::{
-    cold, compare, etcd_flags, local_cluster, measure, preset, report, server, ssd_command, storage,
-};
+use crate::ssd::Arguments;
+use crate::ssd::report::Report;
+use crate::{cold, compare, etcd_flags, local_cluster, measure, preset, report, server, ssd, storage};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -165,7 +167,7 @@ pub fn run() -> ExitCode {
         Command::Replay(load) => Plan::replay(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
-        Command::Ssd(arguments) => ssd_command::run(&arguments),
+        Command::Ssd(arguments) => run_ssd(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => local_cluster::run(&arguments),
@@ -193,4 +195,26 @@ pub fn definition() -> clap::Command {
 
 fn run_load(kind: Result<Kind>, shared: &LoadArguments, fills: bool) -> Result<()> {
     load::run(&Plan::new(kind?, shared, fills)?)
+}
+
+/// `ssd`: runs the measurement of the module `ssd`, and shows and saves its report.
+///
+/// The report is shown and saved also after Ctrl-C or an error.
+fn run_ssd(arguments: &Arguments) -> Result<()> {
+    let (report, result) = ssd::run(arguments)?;
+    report.print();
+    let json = arguments.json.iter().try_for_each(|path| write_json(&report, path));
+    let html = arguments.html.iter().try_for_each(|path| write_page(&report, path));
+    result?;
+    json.and(html)
+}
+
+impl Document for Report {
+    fn print(&self) {
+        print_line(ssd::text(self));
+    }
+
+    fn page(&self) -> Page {
+        ssd::page::page(self)
+    }
 }

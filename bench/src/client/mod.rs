@@ -20,26 +20,20 @@
 //! caller checks its contents.
 
 mod events;
-mod failure;
 mod lean;
 mod login;
-mod method;
 mod servers;
 mod target;
-mod tls;
 
 use std::time::Instant;
 
-pub(crate) use events::{Event, Events, Outcome};
-pub(crate) use failure::{Failure, is_token_rejection};
+pub(crate) use events::{Event, Events, Failure, Outcome, is_token_rejection};
 pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
 pub(crate) use lean::feed;
 pub(crate) use login::{call_unary, find_leader, identify_cluster, log_in};
-pub(crate) use method::Method;
-pub(crate) use servers::Servers;
+pub(crate) use servers::{Servers, TlsFiles};
 pub(crate) use target::{Credentials, Endpoint, Target};
-pub(crate) use tls::TlsFiles;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StreamId {
@@ -56,4 +50,85 @@ pub(crate) enum Until {
     Time(Instant),
     /// Do not wait.
     Now,
+}
+
+/// The RPCs that the loads use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Method {
+    Range,
+    Put,
+    DeleteRange,
+    Txn,
+    Compact,
+    Watch,
+    LeaseGrant,
+    LeaseRevoke,
+    LeaseKeepAlive,
+    Status,
+    Defragment,
+    Snapshot,
+    MoveLeader,
+    MemberList,
+    MemberAdd,
+    MemberRemove,
+    Authenticate,
+}
+
+impl Method {
+    const COUNT: usize = Method::Authenticate as usize + 1;
+
+    pub(crate) const fn path(self) -> &'static str {
+        match self {
+            Method::Range => "/etcdserverpb.KV/Range",
+            Method::Put => "/etcdserverpb.KV/Put",
+            Method::DeleteRange => "/etcdserverpb.KV/DeleteRange",
+            Method::Txn => "/etcdserverpb.KV/Txn",
+            Method::Compact => "/etcdserverpb.KV/Compact",
+            Method::Watch => "/etcdserverpb.Watch/Watch",
+            Method::LeaseGrant => "/etcdserverpb.Lease/LeaseGrant",
+            Method::LeaseRevoke => "/etcdserverpb.Lease/LeaseRevoke",
+            Method::LeaseKeepAlive => "/etcdserverpb.Lease/LeaseKeepAlive",
+            Method::Status => "/etcdserverpb.Maintenance/Status",
+            Method::Defragment => "/etcdserverpb.Maintenance/Defragment",
+            Method::Snapshot => "/etcdserverpb.Maintenance/Snapshot",
+            Method::MoveLeader => "/etcdserverpb.Maintenance/MoveLeader",
+            Method::MemberList => "/etcdserverpb.Cluster/MemberList",
+            Method::MemberAdd => "/etcdserverpb.Cluster/MemberAdd",
+            Method::MemberRemove => "/etcdserverpb.Cluster/MemberRemove",
+            Method::Authenticate => "/etcdserverpb.Auth/Authenticate",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_match_the_api() {
+        let all = [
+            Method::Range,
+            Method::Put,
+            Method::DeleteRange,
+            Method::Txn,
+            Method::Compact,
+            Method::Watch,
+            Method::LeaseGrant,
+            Method::LeaseRevoke,
+            Method::LeaseKeepAlive,
+            Method::Status,
+            Method::Defragment,
+            Method::Snapshot,
+            Method::MoveLeader,
+            Method::MemberList,
+            Method::MemberAdd,
+            Method::MemberRemove,
+            Method::Authenticate,
+        ];
+        assert_eq!(all.len(), Method::COUNT);
+        for (at, method) in all.into_iter().enumerate() {
+            assert_eq!(method as usize, at);
+            assert!(api::METHODS.iter().any(|rpc| rpc.path == method.path()), "{}", method.path());
+        }
+    }
 }

@@ -1,9 +1,15 @@
 //! A server's command line: its placeholders, and the flags that would make a comparison unfair.
 
+use std::fs;
 use std::path::Path;
 
-use super::certificates::{CA_CERTIFICATE, CERTIFICATE, KEY};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose,
+};
+
 use super::cores::Cores;
+use crate::client::TlsFiles;
 use crate::error::{Error, Result};
 use crate::server::MemberAddresses;
 
@@ -189,6 +195,44 @@ pub(super) fn make_names_unique(commands: &mut [Command]) {
             command.name = format!("{} ({})", command.name, command.flag.trim_start_matches('-'));
         }
     }
+}
+
+// Certificates for a compared server. They are created for one turn and removed with its directory.
+
+const CA_CERTIFICATE: &str = "cacert.pem";
+/// One certificate serves the server, its peer connections and the client.
+const CERTIFICATE: &str = "cert.pem";
+const KEY: &str = "key.pem";
+
+/// Writes the files to `dir` and returns the client's TLS settings. Keys use P-256, which servers sign with fastest.
+pub(super) fn make_certificates(dir: &Path) -> Result<TlsFiles> {
+    let failed = |error: rcgen::Error| Error::Runtime(format!("cannot generate certificates: {error}"));
+    let (ca, certificate, key) = pems().map_err(failed)?;
+    let write = |name: &str, text: String| {
+        let path = dir.join(name);
+        fs::write(&path, text).map_err(Error::io("write", &path)).map(|()| Some(path))
+    };
+    Ok(TlsFiles {
+        cacert: write(CA_CERTIFICATE, ca)?,
+        cert: write(CERTIFICATE, certificate)?,
+        key: write(KEY, key)?,
+        skip_verify: false,
+    })
+}
+
+fn pems() -> std::result::Result<(String, String, String), rcgen::Error> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "graven-bench's authority");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
+    params.distinguished_name.push(DnType::CommonName, "graven-bench");
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    let key = KeyPair::generate()?;
+    let certificate = params.signed_by(&key, &ca)?;
+    Ok((ca.pem(), certificate.pem(), key.serialize_pem()))
 }
 
 #[cfg(test)]

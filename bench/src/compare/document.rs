@@ -6,11 +6,10 @@ use super::bytes::ReplayBytes;
 use super::failover::Failover;
 use super::maintenance::Beside;
 use super::parity::{Durability, ParitySample, Verdict};
-use crate::activity::Activity;
+use crate::activity::{Activity, Stages};
 use crate::load::{Ending, FailureCount, Limit, Results};
 use crate::measure::machine::Machine;
 use crate::measure::{Latencies, Probe, Timeline, median};
-use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "compare";
 /// The kinds of requests that the loads of a comparison send.

@@ -6,15 +6,14 @@
 //! the disk's speed changed by more than 30 %, or the host took more than 5 % of the CPU time, the turn is dropped and
 //! repeated, up to `--retries` times. The results are medians over the rounds.
 //!
-//! The user supplies each server as a shell command ([`crate::server`]). The client uses TLS if the command does
-//! ([`certificates`]). A comparison that ends early reports its finished turns.
+//! The user supplies each server as a shell command ([`crate::server`]). The client uses TLS if the command does.
+//! A comparison that ends early reports its finished turns.
 //!
 //! The members of a cluster share one disk or have one each ([`disks`]), which can be simulated ([`layer`]).
 //! A replay also counts its [`bytes`], two loads measure a [`failover`], and others run beside [`maintenance`].
 
 mod arguments;
 mod bytes;
-mod certificates;
 mod command;
 mod cores;
 mod disks;
@@ -26,7 +25,6 @@ mod page;
 mod parity;
 mod placement;
 mod rounds;
-mod sequential_puts;
 mod sustained;
 mod table;
 

@@ -10,8 +10,16 @@
 //! not counted, the verdict is "unknown". Without a block device (tmpfs, network storage), latency can only disprove
 //! durability: no server syncs faster than its storage.
 
+use std::time::Instant;
+
+use api::etcdserverpb::PutRequest;
+use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use crate::calls::{CallResult, CallSource, NextCall};
+use crate::client::Method;
+use crate::error::Result;
+use crate::measure::Latencies;
 use crate::measure::machine::{Counters, WriteCache};
 
 /// The device operations per put that count as durable. Less than 1, because the block layer merges concurrent flushes.
@@ -141,6 +149,42 @@ fn interquartile_range(values: &[f64]) -> f64 {
     let at =
         |share: f64| values.get(((values.len() - 1) as f64 * share) as usize).copied().unwrap_or(f64::MAX);
     if values.is_empty() { f64::MAX } else { at(0.75) - at(0.25) }
+}
+
+/// The puts of the durability check.
+///
+/// Sends one put at a time until a deadline.
+pub(super) struct SequentialPuts {
+    until: Instant,
+    request: Vec<u8>,
+    pub(super) latencies: Latencies,
+    pub(super) failed: Option<String>,
+}
+
+impl SequentialPuts {
+    pub(super) fn new(until: Instant) -> SequentialPuts {
+        let (key, value) = (b"graven-bench/parity".to_vec().into(), vec![b'v'; 256].into());
+        let request = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
+        SequentialPuts { until, request, latencies: Latencies::new(), failed: None }
+    }
+}
+
+impl CallSource for SequentialPuts {
+    fn next(&mut self, _: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
+        if now >= self.until || self.failed.is_some() {
+            return Ok(NextCall::End);
+        }
+        message.extend_from_slice(&self.request);
+        Ok(NextCall::Call(Method::Put))
+    }
+
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        match done.response {
+            Ok(_) => self.latencies.record(done.at.saturating_duration_since(done.sent)),
+            Err(failure) => self.failed = Some(failure.to_string()),
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

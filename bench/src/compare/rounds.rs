@@ -14,10 +14,9 @@ use super::cores::Affinity;
 use super::disks::{Disks, quorum_probe};
 use super::document::{KindSample, Placement, RoundResult, Sample};
 use super::maintenance::{self, Beside, Task};
-use super::parity::ParitySample;
+use super::parity::{ParitySample, SequentialPuts};
 use super::placement::all_except;
-use super::sequential_puts::SequentialPuts;
-use super::{certificates, failover, sustained};
+use super::{command, failover, sustained};
 use crate::activity::ActivityMeter;
 use crate::calls::drive;
 use crate::client::{Client, Target};
@@ -142,7 +141,8 @@ impl Rounds<'_> {
     }
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
-        let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
+        let tls =
+            if command.uses_tls() { Some(command::make_certificates(certificates)?.config()?) } else { None };
         let has_task = self.arguments.loads.iter().any(|load| load.task().is_some());
         let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(sustained::QUOTA_BYTES);
         let mut members = Vec::new();

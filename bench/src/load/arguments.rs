@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 
 use super::keys::{Distribution, KeyFormat};
-use super::part::{Part, parse_time};
+use super::schedule::{Part, parse_time};
 use super::values::ValueSizes;
 use crate::client::Servers;
 pub(crate) use crate::measure::{parse_duration, parse_duration_or_zero};

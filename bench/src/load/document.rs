@@ -7,17 +7,16 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use super::driver::Ending;
 use super::limit::{Cause, Limit, ThreadUsage};
-use super::part::Part;
 use super::plan::{End, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
+use super::schedule::Part;
 use super::search::Search;
 use super::snapshot::SnapshotPart;
 use super::stats::{EMPTY_READS, Stats, Streamed};
-use crate::activity::{Activity, ActivityMeter};
+use crate::activity::{Activity, ActivityMeter, Stages};
 use crate::document::{FORMAT, VERSION};
 use crate::measure::machine::Machine;
 use crate::measure::{Latencies, Summary, Timeline, units};
-use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "load";
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use super::part::Part;
+use super::schedule::Part;
 
 /// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

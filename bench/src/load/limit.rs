@@ -146,8 +146,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::activity::Activity;
-    use crate::stages::Stages;
+    use crate::activity::{Activity, Stages};
 
     /// Ten clients of a remote member, whose puts take 10 ms each, for 10 s.
     fn document(change: impl FnOnce(&mut Document, &mut ThreadUsage, &mut Activity)) -> Document {

@@ -20,12 +20,10 @@ mod keys;
 mod kubernetes;
 mod lease;
 mod limit;
-mod live;
 mod login;
 mod manifests;
 mod other_keys;
 mod page;
-mod part;
 mod plan;
 mod process;
 mod replay;
@@ -39,7 +37,6 @@ mod stats;
 mod stm;
 mod streams;
 mod table;
-mod trace;
 mod values;
 mod watching;
 mod workload;
@@ -58,7 +55,6 @@ pub use kubernetes::control_plane_writes;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
 pub(crate) use limit::Limit;
 pub(crate) use login::LoginArguments;
-pub(crate) use part::Part;
 pub(crate) use plan::{
     End, Files, Kind, OPEN_CLIENTS, Pace, Plan, mixed_options, point_read_options, range_options,
     txn_mixed_options,
@@ -66,9 +62,10 @@ pub(crate) use plan::{
 pub(crate) use process::Process;
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
 pub(crate) use run::{measure, measure_during, run};
+pub(crate) use schedule::Part;
 pub(crate) use snapshot::{SnapshotArguments, SnapshotLoad};
+pub(crate) use stats::Trace;
 pub(crate) use stm::StmArguments;
-pub(crate) use trace::Trace;
 pub(crate) use values::{ValueSizes, renew};
 pub(crate) use watching::{
     STAMP_BYTES, WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions,

@@ -10,9 +10,9 @@ use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArgume
 use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
-use super::part::{Part, time_until};
 use super::process::Process;
 use super::replay::ReplayLoad;
+use super::schedule::{Part, time_until};
 use super::search;
 use super::snapshot::{SnapshotArguments, SnapshotLoad};
 use super::stm::{Isolation, StmArguments, StmLoad};

@@ -1,10 +1,11 @@
 //! The statistics of a load.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::time::{Duration, Instant};
 
 use super::limit::ThreadUsage;
-use super::live::LiveLatencies;
 use crate::measure::{Latencies, Timeline};
 
 /// Failures are counted by message. This limits the distinct messages, which the server controls.
@@ -167,6 +168,67 @@ impl Stats {
     }
 }
 
+/// Latencies for the progress line. The load threads only hand off their samples, and the main thread computes the
+/// percentiles.
+///
+/// The handoff slot of one thread.
+pub(super) struct LiveLatencies {
+    slot: Mutex<Latencies>,
+}
+
+impl LiveLatencies {
+    pub(super) fn new() -> LiveLatencies {
+        LiveLatencies { slot: Mutex::new(Latencies::new()) }
+    }
+
+    /// Moves `recent` into the slot without blocking. If the slot is full or locked, `recent` is kept for the next
+    /// call.
+    pub(super) fn publish(&self, recent: &mut Latencies) {
+        if let Ok(mut slot) = self.slot.try_lock()
+            && slot.count() == 0
+        {
+            std::mem::swap(&mut *slot, recent);
+        }
+    }
+
+    /// Moves the slot's samples into `sum`.
+    pub(super) fn collect(&self, sum: &mut Latencies) {
+        let mut slot = self.slot.lock().expect("the lock is not poisoned");
+        if slot.count() > 0 {
+            sum.merge(&slot);
+            *slot = Latencies::new();
+        }
+    }
+}
+
+/// The kind of a successful request, and the time from when it was due to its response.
+type Request = (&'static str, Range<Instant>);
+
+/// The single requests of a load, for a caller that learns only later which period it measures.
+#[derive(Default)]
+pub(crate) struct Trace {
+    /// Once it is set, no request is due after it.
+    pub(super) end: OnceLock<Instant>,
+    requests: Mutex<Vec<Request>>,
+}
+
+impl Trace {
+    pub(super) fn requests(&self) -> MutexGuard<'_, Vec<Request>> {
+        self.requests.lock().expect("the lock is not poisoned")
+    }
+
+    /// The requests of this kind that were due in `period`.
+    pub(crate) fn timeline(&self, kind: &str, period: &Range<Instant>) -> Timeline {
+        let mut timeline = Timeline::new();
+        for (_, time) in
+            self.requests().iter().filter(|(name, time)| *name == kind && period.contains(&time.start))
+        {
+            timeline.record_at(time.start - period.start, time.end - time.start);
+        }
+        timeline
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,5 +251,36 @@ mod tests {
         assert_eq!(whole.failures().len(), MAX_FAILURE_TEXTS + 1);
         assert_eq!(whole.failures()[OTHERS], 100);
         assert_eq!(whole.latencies().count(), 4);
+    }
+
+    #[test]
+    fn hands_off_each_sample_once_without_blocking() {
+        let live = LiveLatencies::new();
+        let (mut recent, mut sum) = (Latencies::new(), Latencies::new());
+        recent.record(Duration::from_millis(1));
+        live.publish(&mut recent);
+        recent.record(Duration::from_millis(2));
+        // The slot is first full, and then locked.
+        live.publish(&mut recent);
+        live.collect(&mut sum);
+        assert_eq!((sum.count(), recent.count()), (1, 1));
+        let locked = live.slot.lock().unwrap();
+        live.publish(&mut recent);
+        drop(locked);
+        assert_eq!(recent.count(), 1);
+        live.publish(&mut recent);
+        live.collect(&mut sum);
+        live.collect(&mut sum);
+        assert_eq!((sum.count(), recent.count()), (2, 0));
+    }
+
+    #[test]
+    fn a_request_belongs_to_the_period_in_which_it_was_due() {
+        let (trace, start) = (Trace::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let requests = [("put", 0, 2), ("get", 1, 2), ("put", 2, 9), ("put", 3, 4)];
+        trace.requests().extend(requests.map(|(kind, due, ended)| (kind, at(due)..at(ended))));
+        let puts = trace.timeline("put", &(at(1)..at(3)));
+        assert_eq!(Vec::from_iter(puts.intervals().map(|second| second.count())), [0, 1]);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::config::CheckConfig;
+use super::CheckConfig;
 use super::document::Document;
 use crate::activity::ActivityMeter;
 use crate::client::{Servers, log_in};

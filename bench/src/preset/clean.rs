@@ -6,7 +6,7 @@ use api::etcdserverpb::{
 };
 use prost::Message;
 
-use super::config::CheckConfig;
+use super::CheckConfig;
 use crate::calls::{CallResult, CallSource, NextCall, drive_with_login};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};

@@ -2,9 +2,9 @@
 
 use std::time::SystemTime;
 
+use super::CheckConfig;
 use super::arguments::{Datascale, DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
-use super::config::CheckConfig;
 use super::document::{DATASCALE, Document, Settings};
 use super::memory::resident_bytes;
 use super::puts::{Pace, Puts};

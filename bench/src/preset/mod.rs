@@ -5,7 +5,6 @@
 
 mod arguments;
 mod clean;
-mod config;
 mod datascale;
 mod document;
 mod memory;
@@ -14,7 +13,34 @@ mod puts;
 
 pub(crate) use arguments::{DatascaleArguments, PerfArguments, Size, check_prefix};
 pub(crate) use clean::slow_call;
-pub(crate) use config::CheckConfig;
 pub(crate) use datascale::{check as check_datascale, run as run_datascale};
 pub(crate) use document::{DATASCALE, Document, PERF};
 pub(crate) use perf::{check as check_perf, run as run_perf};
+
+use crate::client::Target;
+use crate::load::Server;
+use crate::login::Login;
+
+/// The parameters of a check, from `graven-bench` or `gravenctl`.
+pub(crate) struct CheckConfig<'a> {
+    pub(crate) size: Size,
+    pub(crate) prefix: &'a str,
+    pub(crate) auto_compact: bool,
+    pub(crate) auto_defrag: bool,
+    pub(crate) target: Target,
+    pub(crate) login: Option<&'a dyn Login>,
+    pub(crate) version: String,
+    pub(crate) server_name: Option<String>,
+}
+
+impl CheckConfig<'_> {
+    fn server(&self) -> Server {
+        let endpoints = (0..self.target.endpoints.len()).map(|at| self.target.name(at)).collect();
+        Server {
+            endpoints,
+            version: self.version.clone(),
+            tls: self.target.tls.is_some(),
+            name: self.server_name.clone(),
+        }
+    }
+}

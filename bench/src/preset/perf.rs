@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use super::CheckConfig;
 use super::arguments::{Perf, PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
-use super::config::CheckConfig;
 use super::document::{Document, PERF, Settings};
 use super::puts::{Pace, PutStats, Puts};
 use crate::calls::drive_with_login;

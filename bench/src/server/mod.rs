@@ -3,7 +3,6 @@
 
 mod cluster;
 mod reaper;
-mod relay;
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
@@ -17,9 +16,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
-pub(crate) use self::cluster::{Cluster, MemberAddresses};
+pub(crate) use self::cluster::{Cluster, MemberAddresses, Relay};
 pub(crate) use self::reaper::{REAPER_COMMAND, Reaper, run_reaper};
-pub(crate) use self::relay::Relay;
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
 use crate::measure::{PanicCleanup, ScratchDir, Stop};

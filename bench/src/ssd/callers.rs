@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::measure::{Latencies, Result, cpu};
-use crate::ssd::stores::no_thread;
+use crate::ssd::session::no_thread;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A thread collects this many latencies before it takes the lock of the histogram.

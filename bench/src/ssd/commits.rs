@@ -15,8 +15,7 @@ use crate::ssd::limit::{self, Ceilings, Measured};
 use crate::ssd::plan::{EMPTY_STORE_BYTES, Plan, Shape};
 use crate::ssd::report::{Load, Row};
 use crate::ssd::search::Search;
-use crate::ssd::session::Session;
-use crate::ssd::stores::{failed, in_parallel, open_uncached};
+use crate::ssd::session::{Session, failed, in_parallel, open_uncached};
 use crate::ssd::values::{Values, scramble, wrong_data};
 
 /// The share of the time of a size that one step of the search gets, and the least that is left for the result.

@@ -7,8 +7,8 @@
 //! | `arguments`, `plan` | the flags, and the bounds on space, memory and writes that follow from them |
 //! | `ceilings`, `test_files` | the device without the engine |
 //! | `commits`, `search`, `reads` | the device through the engine |
-//! | `stores`, `values` | opening and evicting stores, and values that can be verified |
-//! | `session`, `callers`, `usage` | the threads of one measurement, and the kernel's counters meanwhile |
+//! | `values` | values that can be verified |
+//! | `session`, `callers`, `usage` | the stores, the threads of one measurement, and the kernel's counters meanwhile |
 //! | `limit` | what kept a rate from being higher |
 //! | `report`, `text`, `page` | the results |
 //! | `bus_error` | the cleanup after a mapped page could not be read |
@@ -26,7 +26,6 @@ pub mod report;
 mod run;
 mod search;
 mod session;
-mod stores;
 mod test_files;
 mod text;
 mod usage;

@@ -16,8 +16,7 @@ use crate::ssd::commits::{self, Puts, RECORD_OVERHEAD_BYTES, SPACE_FACTOR, WRITE
 use crate::ssd::limit::{self, Ceilings, Measured};
 use crate::ssd::plan::{EMPTY_STORE_BYTES, Plan, Shape};
 use crate::ssd::report::{Load, Row};
-use crate::ssd::session::Session;
-use crate::ssd::stores::{SMALL_MEMORY_BYTES, failed, open_uncached};
+use crate::ssd::session::{SMALL_MEMORY_BYTES, Session, failed, open_uncached};
 use crate::ssd::values::{Values, scramble};
 
 /// The share of the time of a size for writing the store. Closing it can take as long again.

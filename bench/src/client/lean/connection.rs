@@ -2,16 +2,17 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
+use std::io;
 use std::time::Instant;
 
 use net::http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, code, flag, kind, setting};
+use net::http2::hpack;
 use net::http2::hpack::{Decoder, Encoder};
 
-use super::super::events::Events;
+use super::super::events::{Events, reset_name};
 use super::super::{Failure, Method};
-use super::close_reason::CloseReason;
+use super::receive::KnownBlocks;
 use super::stream::{self, CallKind, Stream};
-use super::whole_response::KnownBlocks;
 
 pub(super) const STREAM_WINDOW: i64 = 16 << 20;
 /// The receive window of the connection. All input is consumed at once, so it need not apply backpressure.
@@ -361,4 +362,32 @@ impl Connection {
         }
         frame::write_header_block(id, 0, &block.bytes, self.limits.frame, &mut self.out);
     }
+}
+
+/// Why a connection was closed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CloseReason {
+    #[error("the server closed the connection")]
+    Closed,
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("HTTP/2 protocol error: {0}")]
+    Protocol(&'static str),
+    #[error("HTTP/2 protocol error: {0}")]
+    Headers(#[from] hpack::DecodeError),
+    #[error("the server responds with HTTP/1, but gRPC needs HTTP/2")]
+    Http1,
+    #[error("the server sent GOAWAY with {}{}", reset_name(*code), debug_suffix(text))]
+    GoAway {
+        code: u32,
+        /// The debug data.
+        text: String,
+    },
+    /// All 2^30 stream ids are used.
+    #[error("the connection has run out of stream IDs")]
+    StreamIdsExhausted,
+}
+
+fn debug_suffix(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!(" ({text})") }
 }

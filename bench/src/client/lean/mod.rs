@@ -8,7 +8,6 @@
 //! without TLS. Frames and HPACK are the server's, from [`http2`]. Servers are not trusted: a protocol error closes the
 //! connection and fails its calls with the reason.
 
-mod close_reason;
 mod connection;
 mod receive;
 mod renewal;
@@ -16,7 +15,6 @@ mod socket;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod whole_response;
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -26,8 +24,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 use rustix::io::Errno;
 
-use self::close_reason::CloseReason;
-use self::connection::{Connection, RequestHeaders};
+use self::connection::{CloseReason, Connection, RequestHeaders};
 use self::renewal::Renewal;
 use self::socket::{Sent, Socket};
 use self::stream::CallKind;

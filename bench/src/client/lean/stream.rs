@@ -1,8 +1,7 @@
 //! The state of one call: its unsent request data and its received response data.
 
 use super::super::Method;
-use super::super::events::EventRecorder;
-use super::super::failure::Failure;
+use super::super::events::{EventRecorder, Failure};
 
 /// The length of the gRPC message prefix: a compression flag and the message length.
 pub(super) const PREFIX: usize = 5;

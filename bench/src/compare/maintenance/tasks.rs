@@ -7,18 +7,19 @@ use api::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MemberAddRequest, MemberListRequest, MemberListResponse,
     MemberRemoveRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
+use base::text::metric_value;
 use prost::Message;
 
 use super::super::arguments::LIST_PAGE;
 use super::super::failover::wait_until_caught_up;
-use super::periodic;
 use crate::client::{Client, Events, Method, Outcome, Target, Until};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Plan, SnapshotLoad};
 use crate::measure::{Progress, Stop, cpu};
 use crate::preset::slow_call;
 use crate::process::usage_of_all;
-use crate::server::Cluster;
+use crate::scrape::read_metrics;
+use crate::server::{Cluster, Server};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The CPU seconds of idle members in that interval are below this.
@@ -60,8 +61,8 @@ impl Task {
         match self {
             Task::Compaction => compact(&plan.target, stop)?,
             Task::Defrag => call(&plan.target, Method::Defragment, &DefragmentRequest {}, stop)?,
-            Task::Checkpoint => return periodic::checkpoint(&cluster.members[leader], stop),
-            Task::Backup => return periodic::backup(&cluster.members[leader], stop),
+            Task::Checkpoint => return wait_for_checkpoint(&cluster.members[leader], stop),
+            Task::Backup => return wait_for_backup(&cluster.members[leader], stop),
             Task::Snapshot => {
                 let kind = Kind::Snapshot(SnapshotLoad::one_stream());
                 reader_cpu = read(&Plan { kind, end: End::Total(1), ..plan }, stop)?;
@@ -164,4 +165,84 @@ fn call(target: &Target, method: Method, request: &impl Message, stop: &Stop) ->
         }
     }
     Err(failed(format!("no response within {:?}", Task::TIMEOUT)))
+}
+
+// Checkpoints and backups, which no request starts. Graven's log tells when one has ended.
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// The undisturbed time before a task, without which the next one is measured.
+const MIN_QUIET: Duration = Duration::from_secs(1);
+/// After its log line, apply still adopts a checkpoint.
+const ADOPTION: Duration = Duration::from_millis(50);
+
+/// Waits for a whole checkpoint. `None` unless the server is Graven.
+fn wait_for_checkpoint(server: &Server, stop: &Stop) -> Result<Option<Finished>> {
+    let total = || metric(server, "etcd_disk_backend_commit_duration_seconds_sum");
+    let Some(mut seconds) = metric(server, "graven_build_info").and_then(|_| total()) else {
+        return Ok(None);
+    };
+    wait_for(server, "saved snapshot to disk", "--snapshot-count", stop, |at, _| {
+        // Reading the metrics delays requests too.
+        stop.sleep(ADOPTION).ok()?;
+        let before = std::mem::replace(&mut seconds, total()?);
+        Some(at.checked_sub(Duration::try_from_secs_f64(seconds - before).ok()?)?..at + ADOPTION)
+    })
+    .map(Some)
+}
+
+/// Waits for a whole copy of the store. `None` unless the server has a continuous backup.
+fn wait_for_backup(server: &Server, stop: &Stop) -> Result<Option<Finished>> {
+    if metric(server, "graven_backup_checkpoints_total").is_none() {
+        return Ok(None);
+    }
+    wait_for(server, "wrote a checkpoint of the backup", "--backup-checkpoint-interval", stop, |at, line| {
+        Some(at.checked_sub(took(line)?)?..at)
+    })
+    .map(Some)
+}
+
+fn metric(server: &Server, name: &str) -> Option<f64> {
+    metric_value(&read_metrics(&server.target).ok()?, name)
+}
+
+/// In both formats of the log, the fields are a JSON object.
+fn took(line: &str) -> Option<Duration> {
+    let fields: serde_json::Value = serde_json::from_str(&line[line.find('{')?..]).ok()?;
+    let nanos = base::text::parse_duration(fields["took"].as_str()?.as_bytes()).ok()?;
+    Some(Duration::from_nanos(nanos.try_into().ok()?))
+}
+
+fn wait_for(
+    server: &Server,
+    message: &'static str,
+    flag: &str,
+    stop: &Stop,
+    mut period_of: impl FnMut(Instant, &str) -> Option<Range<Instant>>,
+) -> Result<Finished> {
+    crate::measure::note(format_args!(
+        "{}: waiting up to {} s for the log line \"{message}\"; {flag} sets how often it appears",
+        server.name,
+        TIMEOUT.as_secs()
+    ));
+    let (lines, began) = (server.log_lines_with(message), Instant::now());
+    let mut quiet_since = began;
+    while began.elapsed() < TIMEOUT {
+        stop.check()?;
+        let (at, line) = match lines.recv_timeout(POLL_INTERVAL) {
+            Ok(found) => found,
+            Err(std::sync::mpsc::RecvTimeoutError::Timeout) => continue,
+            Err(_) => return Err(Error::Runtime("the server has closed its output".to_owned())),
+        };
+        if let Some(period) = period_of(at, &line).filter(|period| period.start >= quiet_since + MIN_QUIET) {
+            return Ok(Finished {
+                quiet: Some(quiet_since..period.start),
+                period,
+                client_cpu: Duration::ZERO,
+            });
+        }
+        quiet_since = Instant::now();
+    }
+    Err(Error::Runtime(format!(
+        "the server has not logged \"{message}\" after a quiet second within {TIMEOUT:?}; check its {flag} and --log-level"
+    )))
 }

@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::live::LiveLatencies;
 use super::plan::End;
 use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::schedule::Clock;
-use super::stats::{EMPTY_READS, Stats};
+use super::stats::{EMPTY_READS, LiveLatencies, Stats};
 use crate::client::{Client, Event, Events, Until};
 use crate::error::{Error, Result};
 use crate::measure::{Arrivals, Stop, cpu};

@@ -5,8 +5,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::super::arguments::{LoadArguments, parse_duration};
+use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::plan::{Pace, Plan};
-use super::model;
+use super::resource::Resource;
+use super::{kind, requests};
 use crate::error::{Error, Result};
 use crate::measure::units;
 
@@ -50,7 +52,7 @@ fn factor(text: &str) -> std::result::Result<f64, String> {
 
 impl Cluster {
     pub(super) fn rates(&self) -> [f64; 8] {
-        model::rates(self.nodes, self.speed)
+        request_rates(self.nodes, self.speed)
     }
 
     /// An open loop at the sum of the rates.
@@ -81,4 +83,55 @@ impl Cluster {
         };
         Err(Error::Usage(complaint.to_owned()))
     }
+}
+
+// The request rates of a control plane. `graven-bench kubernetes` sends them, and `graven-disk` judges a disk by them.
+
+/// A quarter of the kubelet's `nodeLeaseDurationSeconds` of 40 s.
+const RENEWAL_SECONDS: f64 = 10.0;
+/// A kubelet's `nodeStatusReportFrequency`.
+const STATUS_SECONDS: f64 = 300.0;
+/// Pods created per second and node.
+const CHURN: f64 = 0.004;
+pub(super) const UPDATES: f64 = 5.0;
+const EVENTS: f64 = 6.0;
+/// Lists per second in the whole cluster.
+const LISTS: f64 = 0.5;
+/// One count per minute for each resource.
+const COUNTS: f64 = Resource::ALL.len() as f64 / 60.0;
+
+/// The requests per second of each kind, in the order of [`kind::NAMES`].
+fn request_rates(nodes: u32, speed: f64) -> [f64; 8] {
+    let nodes = f64::from(nodes);
+    let churn = nodes * CHURN;
+    let mut rates = [0.0; 8];
+    rates[kind::RENEWAL] = nodes / RENEWAL_SECONDS;
+    rates[kind::STATUS] = nodes / STATUS_SECONDS;
+    rates[kind::CREATE] = churn;
+    rates[kind::UPDATE] = churn * UPDATES;
+    rates[kind::DELETE] = churn;
+    rates[kind::EVENT] = churn * EVENTS;
+    rates[kind::LIST] = LISTS;
+    rates[kind::COUNT] = COUNTS;
+    rates.map(|rate| rate * speed)
+}
+
+/// For each kind of write of `graven-bench kubernetes`: the requests per second, and their mean size in bytes.
+pub fn control_plane_writes(nodes: u32, speed: f64) -> [(f64, usize); 6] {
+    const WORKLOADS: usize = 32;
+    let (rates, manifests) = (request_rates(nodes, speed), Manifests::new(0));
+    let key = |resource: Resource| resource.key("/registry", 0);
+    let put = |resource: Resource, version| {
+        let value = |workload| resource.value(&manifests, workload * REPLICAS as usize, version);
+        let sizes = (0..WORKLOADS).map(|workload| requests::put(&key(resource), 1, value(workload), 0).len());
+        sizes.sum::<usize>() / WORKLOADS
+    };
+    [
+        (rates[kind::RENEWAL], put(Resource::Lease, RUNNING)),
+        (rates[kind::STATUS], put(Resource::Node, RUNNING)),
+        (rates[kind::CREATE], put(Resource::Pod, 0)),
+        (rates[kind::UPDATE], put(Resource::Pod, RUNNING)),
+        (rates[kind::DELETE], requests::delete(&key(Resource::Pod), 1).len()),
+        (rates[kind::EVENT], put(Resource::Event, 0)),
+    ]
 }

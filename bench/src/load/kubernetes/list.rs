@@ -1,11 +1,15 @@
-//! A paged list. Each page starts after the last key of the previous one, at the revision of the first page.
+//! A paged list, and the load that consists of such lists alone. Each page starts after the last key of the previous
+//! one, at the revision of the first page.
 
 use bytes::Bytes;
 
+use super::super::plan::Plan;
 use super::super::response;
+use super::super::scenario::{FinishedOp, OpResult, Scenario};
 use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation};
 use super::requests;
 use super::resource::end_of;
+use crate::client::{Client, Event, Method, Outcome};
 
 const INCONSISTENT_PAGE: Violation =
     "wrong response: the keys, count and `more` of a list page contradict each other";
@@ -70,6 +74,52 @@ impl List {
         self.left -= kvs;
         self.from = [page.last, &[0]].concat().into();
         Ok(PageResult::More)
+    }
+}
+
+/// Lists alone: each client reads all keys of the key space page by page, again and again. An operation is one page.
+pub(crate) struct Listing {
+    /// A list before its first page.
+    fresh: List,
+    /// The list of each client.
+    lists: Vec<List>,
+    key_space: u64,
+}
+
+impl Listing {
+    pub(crate) fn new(plan: &Plan, page: u32, clients: usize) -> Listing {
+        let fresh = List::new(plan.key_format.prefix(plan.key_size).to_owned(), page.into());
+        Listing { lists: vec![fresh.clone(); clients], fresh, key_space: plan.key_space }
+    }
+}
+
+impl Scenario for Listing {
+    fn kinds(&self) -> &'static [&'static str] {
+        &["list page"]
+    }
+
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+        grpc.call(connection, Method::Range, &self.lists[client].request(), client as u64);
+    }
+
+    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
+        let client = event.tag as usize;
+        let result = match event.outcome {
+            Outcome::Response(response) => match self.lists[client].page(response, 0) {
+                Ok(PageResult::More) => {
+                    return finished.push(FinishedOp { client, result: OpResult::Success(0) });
+                }
+                Ok(PageResult::End { count, .. }) if count.cast_unsigned() == self.key_space => {
+                    OpResult::Success(0)
+                }
+                Ok(PageResult::End { .. }) => OpResult::Wrong(WRONG_COUNT),
+                Err(why) => OpResult::Wrong(why),
+            },
+            Outcome::Failed(failure) => OpResult::Failed(failure.clone()),
+            Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made"),
+        };
+        self.lists[client] = self.fresh.clone();
+        finished.push(FinishedOp { client, result });
     }
 }
 

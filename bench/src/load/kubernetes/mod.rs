@@ -36,17 +36,15 @@ mod compaction;
 mod control_plane;
 mod events;
 mod list;
-mod listing;
-mod model;
 mod objects;
 mod prepare;
 mod requests;
 mod resource;
 
+pub use arguments::control_plane_writes;
 pub(crate) use arguments::{Cluster, KubernetesArguments};
 pub(super) use control_plane::ControlPlane;
-pub(super) use listing::Listing;
-pub use model::control_plane_writes;
+pub(super) use list::Listing;
 
 /// The kinds of operations in the results.
 mod kind {

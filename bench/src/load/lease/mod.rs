@@ -9,20 +9,18 @@
 //!
 //! All granted leases are revoked at the end, also after Ctrl-C.
 
-mod arguments;
 mod close;
-mod streams;
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
+
+use clap::Args;
 
 use super::response::{self, Field, Fields, Malformed};
 use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::stats::Stats;
 use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write, encode};
-use crate::client::{Client, Event, Failure, Method, Outcome};
-
-pub(crate) use arguments::LeaseArguments;
-use streams::Streams;
+use crate::client::{Client, Event, Failure, Method, Outcome, StreamId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseLoad {
@@ -383,4 +381,65 @@ fn first_id(thread: usize) -> i64 {
     // Each of at most 256 threads gets 2^54 ids, so the result stays positive.
     let scattered = nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 10;
     ((thread as u64) << 54 | scattered).cast_signed()
+}
+
+/// Lease grants, keep-alives and revokes.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LeaseArguments {
+    /// The TTL of each lease in seconds. Servers grant at least two or three.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(i64).range(2..=9_000_000_000))]
+    pub(crate) ttl: i64,
+    /// The number of keep-alives for each lease before it is revoked.
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
+    pub(crate) keep_alives: u32,
+    /// The number of keys attached to each lease. The revoke deletes them.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    pub(crate) keys_per_lease: u32,
+}
+
+/// Above every client index.
+const FIRST_TAG: u64 = 1 << 40;
+
+/// One keep-alive stream per connection, opened on first use.
+struct Streams {
+    open: Vec<Option<StreamId>>,
+    /// The clients that wait for a response on each stream, in request order.
+    waiting: Vec<VecDeque<usize>>,
+}
+
+impl Streams {
+    fn new(connections: usize) -> Streams {
+        Streams { open: vec![None; connections], waiting: vec![VecDeque::new(); connections] }
+    }
+
+    fn owns(tag: u64) -> bool {
+        tag >= FIRST_TAG
+    }
+
+    fn send(&mut self, grpc: &mut Client, connection: usize, client: usize, message: &[u8]) {
+        let stream = *self.open[connection].get_or_insert_with(|| {
+            grpc.open(connection, Method::LeaseKeepAlive, FIRST_TAG + connection as u64)
+        });
+        self.waiting[connection].push_back(client);
+        grpc.send(stream, message);
+    }
+
+    /// Removes the first waiting client that satisfies `is_match`, or else the first one. Also returns whether it
+    /// matched.
+    fn pop_waiter(&mut self, connection: usize, is_match: impl Fn(usize) -> bool) -> Option<(usize, bool)> {
+        let waiting = &mut self.waiting[connection];
+        let at = waiting.iter().position(|client| is_match(*client));
+        Some((waiting.remove(at.unwrap_or(0))?, at.is_some()))
+    }
+
+    /// Handles a closed stream, and returns the clients that were still waiting.
+    fn ended(&mut self, connection: usize) -> impl Iterator<Item = usize> + use<> {
+        self.open[connection] = None;
+        std::mem::take(&mut self.waiting[connection]).into_iter()
+    }
+
+    /// Half-closes all streams.
+    fn finish(&mut self, grpc: &mut Client) {
+        self.open.iter_mut().filter_map(Option::take).for_each(|stream| grpc.finish(stream));
+    }
 }

@@ -1,9 +1,8 @@
 //! Nodes, their Leases, Events and ConfigMaps.
 
 use super::message::Message;
-use super::names::{Digest, Uid, mix, word};
-use super::spec::leaves;
-use super::{Identity, Manifests, NAMESPACES, START_SECONDS, managed_fields, object};
+use super::pod::leaves;
+use super::{Digest, Identity, Manifests, NAMESPACES, START_SECONDS, Uid, managed_fields, mix, object, word};
 
 /// The kubelet's `nodeStatusMaxImages`.
 const IMAGES: u64 = 50;

@@ -10,22 +10,22 @@
 //! The data is hashed and discarded, so memory does not grow with the database. A snapshot counts only if its length,
 //! the `remaining_bytes` of each message, and the final SHA-256 are all correct.
 
-mod arguments;
 mod check;
-mod probe;
 mod puts;
 mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-pub(crate) use arguments::SnapshotArguments;
-pub(super) use probe::probe;
+use clap::Args;
 pub(super) use puts::BackgroundPuts;
 pub(super) use streams::Streams;
 
+use super::arguments::{parse_duration_or_zero, rate};
 use super::plan::End;
+use crate::client::{Client, Events, Method, Outcome, Target, Until};
+use crate::error::{Error, Result};
 use crate::measure::units;
 
 #[derive(Clone, Debug)]
@@ -112,6 +112,54 @@ const SNAPSHOT: usize = 0;
 const FIRST_BYTE: usize = 1;
 const PUT_ALONE: usize = 2;
 const PUT_DURING: usize = 3;
+
+/// Snapshot streams, optionally with concurrent puts.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct SnapshotArguments {
+    /// The number of concurrent snapshots, each on its own connection. A new one starts when one ends.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub(crate) streams: u32,
+    /// Also send this many puts per second, on separate --connections, to show how snapshots affect them.
+    #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
+    pub(crate) puts: Option<f64>,
+    /// With --puts: how long the puts run alone before the first snapshot.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "3s")]
+    pub(crate) alone: Duration,
+}
+
+/// How long to wait for the first bytes. After that, the load starts anyway.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checks before the load that the server streams snapshots.
+///
+/// Requests the first bytes of a snapshot from each endpoint. Fails with [`Error::Usage`] and the server's message if
+/// the request fails.
+pub(super) fn probe(target: &Target) -> Result<()> {
+    let mut client = Client::connect(target, target.endpoints.len())?;
+    let mut events = Events::new();
+    for connection in 0..target.endpoints.len() {
+        let stream = client.open(connection, Method::Snapshot, connection as u64);
+        client.send(stream, &[]);
+        client.finish(stream);
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            let polled = client.poll(Until::Time(deadline), &mut events);
+            polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))?;
+            match events.iter().find(|event| event.connection == connection).map(|event| event.outcome) {
+                None => {}
+                Some(Outcome::Failed(failure)) => {
+                    let name = target.name(connection);
+                    let what = "the server does not support snapshots or denies them to this client: give another server, \
+                         or --user";
+                    return Err(Error::Usage(format!("{name}: {failure}; {what}")));
+                }
+                Some(_) => break,
+            }
+        }
+        client.cancel(stream);
+    }
+    Ok(())
+}
 
 #[cfg(test)]
 mod tests {

@@ -4,10 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::super::driver::{Ending, ThreadResult, Transport};
-use super::super::live::LiveLatencies;
 use super::super::plan::End;
 use super::super::schedule::Clock;
-use super::super::stats::{Stats, Streamed};
+use super::super::stats::{LiveLatencies, Stats, Streamed};
 use super::super::workload::Violation;
 use super::check::Verifier;
 use super::{FIRST_BYTE, SNAPSHOT, SnapshotLoad};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::super::plan::Plan;
 use super::super::stats::Stats;
 use super::super::workload::encode;
-use super::{COMMITTED, StmLoad, UNKNOWN, attempt, response};
+use super::{COMMITTED, StmLoad, UNKNOWN, attempt};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
@@ -116,7 +116,7 @@ impl CallSource for Counters<'_> {
             (Ok(_), Kind::Fill) => {}
             (Ok(response), Kind::Sum) => {
                 let counter =
-                    response::read(response, key).and_then(|(_, found)| attempt::counter(found.value));
+                    attempt::decode_read(response, key).and_then(|(_, found)| attempt::counter(found.value));
                 self.sum += counter.map_err(|why| failed(&why))?;
             }
         }

@@ -11,17 +11,19 @@ use prost::Message;
 use rand_chacha::ChaCha8Rng;
 
 use super::super::plan::Plan;
+use super::super::response;
 use super::super::scenario::{FinishedOp, Scenario, SingleCalls};
 use super::super::schedule::Clock;
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
-use super::super::workload::{MALFORMED, Range, ReadOptions, RequestSource, Violation};
+use super::super::workload::{MALFORMED, Range, ReadOptions, RequestSource, Violation, encode};
 use super::create::create_request;
 use super::tracker::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
-use super::{Created, Event, Response, WatchMessage, WatchOptions, create, history, parse_event, run_number};
+use super::{Created, Event, Response, WatchMessage, WatchOptions, create, parse_event, run_number};
+use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{self, Client, Method, is_token_rejection};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::measure::Stop;
 
 /// The prefix of the watched keys, which the reads never use.
@@ -244,7 +246,7 @@ impl Streams for WatchGet {
     fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
         if self.history > 0 {
             let WatchGet { names, history, values, random, .. } = self;
-            self.revisions = history::put(grpc, names, *history, values, random, stop)?;
+            self.revisions = put_history(grpc, names, *history, values, random, stop)?;
         }
         // These watches start at the current revision. `start` restarts them in the history.
         let WatchOptions { streams, watchers, .. } = self.watching;
@@ -287,5 +289,66 @@ impl Streams for WatchGet {
 
     fn lost(&self) -> Option<String> {
         self.lost.clone()
+    }
+}
+
+/// The number of requests in flight.
+const CLIENTS: usize = 256;
+
+/// Writes the history that the watches catch up on.
+///
+/// Puts each key `events` times. Returns the sorted revisions of each key. Fails with [`Error::Usage`] if the server
+/// rejects a put, and on Ctrl-C.
+fn put_history(
+    client: &mut Client,
+    keys: &[Bytes],
+    events: usize,
+    values: &mut Values,
+    random: &mut ChaCha8Rng,
+    stop: &Stop,
+) -> Result<Vec<Vec<i64>>> {
+    let mut puts = Puts {
+        keys,
+        left: events * keys.len(),
+        in_flight: [0; CLIENTS],
+        revisions: vec![Vec::with_capacity(events); keys.len()],
+        values,
+        random,
+    };
+    drive(client, CLIENTS, stop, &mut puts)?;
+    puts.revisions.iter_mut().for_each(|of_key| of_key.sort_unstable());
+    Ok(puts.revisions)
+}
+
+struct Puts<'a> {
+    keys: &'a [Bytes],
+    left: usize,
+    /// The key of each client's current put.
+    in_flight: [usize; CLIENTS],
+    revisions: Vec<Vec<i64>>,
+    values: &'a mut Values,
+    random: &'a mut ChaCha8Rng,
+}
+
+impl CallSource for Puts<'_> {
+    fn next(&mut self, client: usize, _: std::time::Instant, message: &mut Vec<u8>) -> Result<NextCall> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(NextCall::End) };
+        self.left = left;
+        let key = left % self.keys.len();
+        self.in_flight[client] = key;
+        encode::put(&self.keys[key], self.values.next(self.random), message);
+        Ok(NextCall::Call(Method::Put))
+    }
+
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        let rejected = |why: String| Error::Usage(format!("--history: cannot write the events: {why}"));
+        let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
+        match response::revision(response) {
+            Ok(revision @ 1..) => {
+                self.revisions[self.in_flight[done.client]].push(revision);
+                Ok(())
+            }
+            _ => Err(rejected("a response has no revision".to_owned())),
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The watch loads: `watch`, `watch-latency` and `watch-get`.
 //!
 //! A watch must deliver every event of its key exactly once, in ascending order of `mod_revision`. Speed means nothing
-//! otherwise. So each value starts with a [`stamp`] that identifies its run and put, and a [`tracker`] knows which puts
+//! otherwise. So each value starts with a stamp that identifies its run and put, and a [`tracker`] knows which puts
 //! each watch still has to receive. An event may arrive before the response to its put.
 //!
 //! ```text
@@ -12,26 +12,169 @@
 //!
 //! Each thread has its own keys, watches and puts, so the threads share no state.
 
-mod arguments;
 mod create;
 mod get;
-mod history;
 mod response;
-mod stamp;
 mod tracker;
 mod watch;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub(crate) use arguments::{WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions};
+use clap::Args;
 pub(super) use create::{Created, WatchMessage, create, parse_event};
 pub(super) use get::WatchGet;
 pub(super) use response::{Event, Response};
-pub(crate) use stamp::BYTES as STAMP_BYTES;
 pub(super) use watch::{Watch, WatchMode};
+
+use super::arguments::ReadArguments;
+use super::plan::Plan;
+use crate::error::{Error, Result};
 
 /// A number that distinguishes the stamps of this run from those of others.
 fn run_number() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_nanos() as u64 ^ u64::from(std::process::id()) << 48
+}
+
+// The flags of the watch loads.
+
+/// The number of watches, streams and watched keys.
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WatchOptions {
+    /// The number of watch streams, spread over the connections.
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) streams: u32,
+    /// The total number of watches, spread over the streams.
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub(crate) watchers: u32,
+    /// The number of keys that are watched and written, instead of --key-space. Each watch covers one key.
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub(crate) watched_keys: u32,
+    /// Request the previous key-value pair in each event.
+    #[arg(long)]
+    pub(crate) prev_kv: bool,
+}
+
+/// Watches and puts.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct WatchArguments {
+    #[command(flatten)]
+    pub(crate) watching: WatchOptions,
+}
+
+/// One watch or a few.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct WatchLatencyArguments {
+    /// The number of watch streams, spread over the connections.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    streams: u32,
+    /// The total number of watches, spread over the streams.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    watchers: u32,
+    /// The number of keys that are watched and written, instead of --key-space. Each watch covers one key.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    watched_keys: u32,
+    /// Request the previous key-value pair in each event.
+    #[arg(long)]
+    prev_kv: bool,
+}
+
+impl WatchLatencyArguments {
+    /// The default rate of puts. It is low, so that events do not queue behind each other.
+    pub(crate) const RATE: f64 = 100.0;
+
+    pub(crate) fn watching(&self) -> WatchOptions {
+        let WatchLatencyArguments { streams, watchers, watched_keys, prev_kv } = *self;
+        WatchOptions { streams, watchers, watched_keys, prev_kv }
+    }
+}
+
+/// Reads with concurrent watches.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct WatchGetArguments {
+    #[command(flatten)]
+    pub(crate) watching: WatchOptions,
+    /// First write this many events to each watched key. The watches then start at the first event, and restart when
+    /// they have caught up. Without history they stay idle.
+    #[arg(long, value_name = "EVENTS", default_value_t = 0)]
+    pub(crate) history: u32,
+    #[command(flatten)]
+    pub(crate) read_flags: ReadArguments,
+}
+
+impl WatchOptions {
+    /// A description for the report.
+    pub(crate) fn details(&self) -> String {
+        let WatchOptions { streams, watchers, watched_keys, prev_kv } = self;
+        let prev_kv = if *prev_kv { ", with prev-kv" } else { "" };
+        let some = |count: u32, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+        let (watchers, streams) = (some(*watchers, "watcher"), some(*streams, "stream"));
+        format!("{watchers} on {streams}, {}{prev_kv}", some(*watched_keys, "watched key"))
+    }
+
+    /// Fails with [`Error::Usage`] if the flags conflict with each other or with the plan.
+    pub(crate) fn check(&self, plan: &Plan) -> Result<()> {
+        let WatchOptions { streams, watchers, watched_keys, .. } = *self;
+        let threads = plan.threads as u32;
+        let message = if streams > watchers {
+            format!(
+                "--streams {streams} is more than --watchers {watchers}: some streams would have no watcher; give \
+                 fewer"
+            )
+        } else if watched_keys > watchers {
+            format!(
+                "--watched-keys {watched_keys} is more than --watchers {watchers}: some keys would have no watcher; give \
+                 fewer, or more watchers"
+            )
+        } else if threads > streams.min(watched_keys) {
+            format!(
+                "--threads {threads} is more than the number of streams or watched keys: each thread needs at least \
+                 one of each"
+            )
+        } else if plan.value_sizes.min < STAMP_BYTES {
+            format!(
+                "--value-size {} is too small to identify the put of an event: give at least {}",
+                plan.value_sizes, STAMP_BYTES
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::Usage(message))
+    }
+}
+
+// The stamp at the start of a watched value, which identifies its put.
+
+/// The size of a stamp: the run number and the put number.
+pub(crate) const STAMP_BYTES: usize = 16;
+
+/// Overwrites the start of `value` with a stamp.
+///
+/// # Panics
+/// If `value` is shorter than a stamp. The plan rejects such sizes.
+fn write_stamp(run: u64, number: u64, value: &mut [u8]) {
+    value[..8].copy_from_slice(&run.to_le_bytes());
+    value[8..STAMP_BYTES].copy_from_slice(&number.to_le_bytes());
+}
+
+/// The put number in `value`, if its stamp belongs to this run.
+fn read_stamp(run: u64, value: &[u8]) -> Option<u64> {
+    let (head, number) = value.get(..STAMP_BYTES)?.split_at(8);
+    (head == run.to_le_bytes()).then(|| u64::from_le_bytes(number.try_into().expect("the slice has 8 bytes")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_only_stamps_of_the_same_run() {
+        let mut value = vec![9; 20];
+        write_stamp(5, 77, &mut value);
+        assert_eq!(
+            (read_stamp(5, &value), read_stamp(6, &value), read_stamp(5, &value[..15])),
+            (Some(77), None, None)
+        );
+        assert_eq!(value[STAMP_BYTES..], [9; 4]);
+    }
 }

@@ -17,7 +17,9 @@ use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
 use super::super::workload::{MALFORMED, RequestSource, Violation, check_write, encode};
 use super::tracker::{EventTracker, MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
-use super::{Created, Event, WatchMessage, WatchOptions, create, parse_event, run_number, stamp};
+use super::{
+    Created, Event, WatchMessage, WatchOptions, create, parse_event, read_stamp, run_number, write_stamp,
+};
 use crate::client::{self, Client, Method, Outcome};
 use crate::error::Result;
 use crate::measure::Stop;
@@ -160,7 +162,7 @@ impl Watch {
         if kv.key != self.names[watch % self.names.len()] {
             return Err(OTHER_KEY);
         }
-        match stamp::read(self.run, kv.value) {
+        match read_stamp(self.run, kv.value) {
             Some(number) if !is_delete => Ok(number),
             _ => Err(UNEXPECTED_EVENT),
         }
@@ -186,7 +188,7 @@ impl Scenario for Watch {
         let number = self.tracker.put(chosen, self.due);
         self.value.clear();
         self.value.extend_from_slice(self.values.next(&mut self.random));
-        stamp::write(self.run, number, &mut self.value);
+        write_stamp(self.run, number, &mut self.value);
         self.message.clear();
         encode::put(&self.names[chosen], &self.value, &mut self.message);
         self.puts[client] = Put { number, max_revision: self.max_revision };

@@ -1,26 +1,23 @@
 //! Workloads: they generate single requests and check the responses.
 
 pub(super) mod encode;
-mod mixed;
-mod put;
 mod range;
 mod txn;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+pub(crate) use range::{Range, ReadOptions};
+pub(crate) use txn::Txns;
 
 use super::keys::Keys;
 use super::plan::{Kind, Plan};
+use super::response;
 use super::schedule::{self, RngPurpose};
 use super::values::Values;
 use crate::client::Method;
-
-pub(crate) use mixed::Mixed;
-pub(crate) use put::Put;
-pub(crate) use range::{Range, ReadOptions};
-pub(crate) use txn::Txns;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
@@ -120,5 +117,73 @@ pub(super) fn check_write(revision: i64, max_revision: i64) -> Result<i64, Viola
         ..=0 => Err(NO_REVISION),
         revision if revision <= max_revision => Err(STALE_REVISION),
         revision => Ok(revision),
+    }
+}
+
+/// Single puts.
+pub(crate) struct Put {
+    source: RequestSource,
+    name: Vec<u8>,
+}
+
+impl Put {
+    pub(crate) fn new(source: RequestSource) -> Put {
+        Put { source, name: Vec::new() }
+    }
+}
+
+impl Workload for Put {
+    fn kinds(&self) -> &'static [&'static str] {
+        &["put"]
+    }
+
+    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
+        let RequestSource { random, keys, values } = &mut self.source;
+        keys.write(keys.number(random), &mut self.name);
+        encode::put(&self.name, values.next(random), message);
+        RequestInfo { method: Method::Put, kind: 0 }
+    }
+
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        check_write(response::revision(response).map_err(|_| MALFORMED)?, expected.max_revision)
+            .map(Success::of)
+    }
+}
+
+/// A random mix of single puts and single reads.
+pub(crate) struct Mixed {
+    put: Put,
+    /// The fraction of reads, from 0 to 1.
+    reads: f64,
+    options: ReadOptions,
+}
+
+const READ: usize = 0;
+const WRITE: usize = 1;
+
+impl Mixed {
+    pub(crate) fn new(source: RequestSource, reads: f64, options: ReadOptions) -> Mixed {
+        Mixed { put: Put::new(source), reads, options }
+    }
+}
+
+impl Workload for Mixed {
+    fn kinds(&self) -> &'static [&'static str] {
+        &["range", "put"]
+    }
+
+    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
+        if self.put.source.random.random::<f64>() < self.reads {
+            self.options.encode(&mut self.put.source, key, message);
+            return RequestInfo { method: Method::Range, kind: READ };
+        }
+        RequestInfo { kind: WRITE, ..self.put.next(message, key) }
+    }
+
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        match expected.kind {
+            READ => self.options.check(expected, response),
+            _ => self.put.check(expected, response),
+        }
     }
 }

@@ -6,7 +6,6 @@
 mod draw;
 mod figure;
 mod html;
-mod matrix;
 
 pub use figure::{
     Bar, Bars, Better, Curve, Figure, HeatMap, Knee, KneeSeries, Line, Lines, Load, Matrix, MatrixCell,

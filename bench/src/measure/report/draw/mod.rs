@@ -8,7 +8,6 @@ mod bars;
 mod heat_map;
 mod knee;
 mod lines;
-mod percentiles;
 mod plot;
 mod svg;
 
@@ -49,7 +48,7 @@ pub(super) fn pictures(figure: &Figure, number: usize) -> String {
 
 fn picture(figure: &Figure, viewport: Viewport, number: usize) -> Option<String> {
     let drawn = match &figure.picture {
-        Picture::Percentiles(picture) => percentiles::draw(picture, viewport),
+        Picture::Percentiles(picture) => lines::draw_percentiles(picture, viewport),
         Picture::HeatMap(picture) => heat_map::draw(picture, viewport),
         Picture::Knee(picture) => knee::draw(picture, viewport),
         Picture::Bars(picture) => bars::draw(picture, viewport),

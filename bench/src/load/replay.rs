@@ -1,19 +1,20 @@
-//! `replay`: writes the changes of a [recording](crate::recording), one [copy](copies) after another.
+//! `replay`: writes the changes of a [recording](crate::recording), one copy after another.
 //!
 //! The changes of one key are written in their order, one at a time. A change whose key is busy is deferred, and its
 //! client takes the next one. So a latency is that of the server, and all clients stay busy.
 
-mod copies;
-
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use rand::SeedableRng;
+use rand::seq::SliceRandom;
+use rand_chacha::ChaCha8Rng;
 
-use self::copies::Letters;
 use super::arguments::LoadArguments;
 use super::plan::{End, Kind, Plan};
 use super::scenario::{FinishedOp, OpResult, Scenario};
@@ -80,7 +81,7 @@ impl ReplayLoad {
     pub(super) fn after_earlier_copies(&self, plan: &Plan, stop: &Stop) -> Result<ReplayLoad> {
         let mut first_copy = 0;
         other_keys::check_prefix(plan, &format!("{}/", self.prefix), "another --prefix", stop, &mut |key| {
-            let copy = copies::number(&self.prefix, key);
+            let copy = copy_number(&self.prefix, key);
             first_copy = first_copy.max(copy.map_or(0, |copy| u64::from(copy) + 1));
             copy.is_some()
         })?;
@@ -280,4 +281,60 @@ impl Scenario for Replay {
         stats.count(WRITTEN_BYTES, self.written_bytes);
         stats.count(LIVE_BYTES, self.live_bytes);
     }
+}
+
+// The copies of a recording. Each has its own prefix and its own permutation of the letters, so that a server that
+// compresses gains nothing from earlier copies. Copy 0 keeps the recorded text.
+
+/// Recorded keys with this prefix go below [`SECRETS`] in all copies, so that one prefix selects them all.
+const RECORDED_SECRETS: &[u8] = b"/registry/secrets/";
+const SECRETS: &str = "/secrets";
+const COPY: &str = "/copy-";
+
+struct Letters {
+    copy: u64,
+    table: [u8; 256],
+}
+
+impl Letters {
+    fn new(seed: u64, copy: u64) -> Letters {
+        let mut table = std::array::from_fn(|byte| byte as u8);
+        if copy > 0 {
+            let mut random = ChaCha8Rng::seed_from_u64(seed);
+            random.set_stream(copy);
+            for first in [b'a', b'A'] {
+                table[usize::from(first)..][..26].shuffle(&mut random);
+            }
+        }
+        Letters { copy, table }
+    }
+
+    fn replace(&self, text: &mut [u8]) {
+        let (words, rest) = text.as_chunks_mut::<8>();
+        // One store for eight bytes.
+        for word in words {
+            *word = word.map(|byte| self.table[usize::from(byte)]);
+        }
+        for byte in rest {
+            *byte = self.table[usize::from(*byte)];
+        }
+    }
+
+    /// Replaces `out` with the name of a recorded key in this copy.
+    fn write_key(&self, prefix: &str, recorded: &[u8], out: &mut Vec<u8>) {
+        let secrets = if recorded.starts_with(RECORDED_SECRETS) { SECRETS } else { "" };
+        out.clear();
+        write!(out, "{prefix}{secrets}{COPY}{:04}:", self.copy).expect("a Vec accepts all bytes");
+        let start = out.len();
+        out.extend_from_slice(recorded);
+        self.replace(&mut out[start..]);
+    }
+}
+
+/// The copy that a key belongs to. `None` if no replay writes this key.
+fn copy_number(prefix: &str, key: &[u8]) -> Option<u32> {
+    let rest = key.strip_prefix(prefix.as_bytes())?;
+    let rest = rest.strip_prefix(SECRETS.as_bytes()).unwrap_or(rest).strip_prefix(COPY.as_bytes())?;
+    let digits = &rest[..rest.iter().position(|byte| *byte == b':').filter(|length| *length >= 4)?];
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
