@@ -2,7 +2,6 @@
 //!
 //! They come from the flag definitions, so they cannot get out of date. `tools/package/build` packages them.
 
-mod configuration;
 mod proxy_commands;
 mod server_flags;
 
@@ -40,7 +39,7 @@ fn main() -> anyhow::Result<()> {
         write_completions(&program, &dir)?;
         write_man_pages(program, &dir)?;
     }
-    write(&dir.join("etc/default/graven"), configuration::text().as_bytes())
+    write(&dir.join("etc/default/graven"), server_flags::environment_file().as_bytes())
 }
 
 fn write_completions(program: &Command, dir: &Path) -> anyhow::Result<()> {

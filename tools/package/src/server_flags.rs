@@ -1,8 +1,9 @@
-//! Describes the server's flags to clap. The server itself parses them with Go's rules.
+//! Describes the server's flags: to clap, and in the environment file of the systemd service. The server itself parses
+//! them with Go's rules.
 
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command};
-use server::flag_table::{Effect, FLAGS, Flag, Kind};
+use server::flag_table::{Effect, FLAGS, Flag, Kind, env_name};
 
 pub(crate) fn definition() -> Command {
     Command::new("graven")
@@ -41,4 +42,25 @@ fn argument(flag: &'static Flag) -> Arg {
 
 fn with_default(arg: Arg, flag: &'static Flag) -> Arg {
     if flag.default.is_empty() { arg } else { arg.default_value(flag.default) }
+}
+
+const HEAD: &str = "\
+# Configuration of graven.service: the server's flags as environment variables. See graven(1).
+# A line without # in front overrides the default that it shows. After a change: systemctl restart graven
+";
+/// Must match the default in the systemd unit.
+const DATA_DIR: &str = "/var/lib/graven";
+
+/// Generates the environment file of the systemd service: each effective flag as a variable with its default.
+pub(crate) fn environment_file() -> String {
+    let mut text = HEAD.to_owned();
+    for flag in FLAGS.iter().filter(|flag| flag.effect == Effect::Used && flag.name != "version") {
+        let (help, default) = match flag.name {
+            "data-dir" => ("Path to the data directory.", DATA_DIR),
+            _ => (flag.help, flag.default),
+        };
+        let quote = if default.contains('"') { '\'' } else { '"' };
+        text.push_str(&format!("\n# {help}\n#{}={quote}{default}{quote}\n", env_name(flag.name)));
+    }
+    text
 }

@@ -14,12 +14,11 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::backoff::Backoff;
 use super::dial::{Connection, Dialer};
 use super::exit::{Code, Exit};
 use super::log;
 use super::print::write_err;
-use super::renewal::Renewal;
+use super::renewal::{Backoff, Renewal};
 use super::settings::{Identity, Settings};
 
 /// A connection that has lasted this long resets the backoff of its endpoint.

@@ -21,8 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 use super::exit::Exit;
-use super::security::Security;
-use super::settings::Settings;
+use super::settings::{Security, Settings};
 
 /// grpc-go never pings more often, and servers disconnect clients that do.
 const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);

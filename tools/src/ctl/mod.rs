@@ -5,12 +5,10 @@
 //! `commands` validates its arguments in etcdctl's order and sends its requests through a `Session`. `print` has one
 //! file per output format.
 
-mod backoff;
 mod client;
 mod commands;
 mod concurrent;
 mod dial;
-mod discovery;
 mod environment;
 mod log;
 mod password;
@@ -18,7 +16,6 @@ mod print;
 mod range;
 mod removed;
 mod renewal;
-mod security;
 mod session;
 mod settings;
 mod words;

@@ -11,7 +11,7 @@ use super::flags::{Flag, Flags};
 use super::print::{Format, Output, Style, write_err};
 use super::settings::Settings;
 use super::tree::{Invocation, Mode};
-use super::{discovery, environment, password};
+use super::{environment, password, settings};
 
 /// A snapshot cannot be resumed. After a pause of a slow link, the response to a ping follows megabytes of it.
 const SAVE_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -53,7 +53,7 @@ impl Session {
         if is_save && !flags.is_changed("keepalive-timeout") {
             settings.keepalive_timeout = SAVE_KEEPALIVE_TIMEOUT;
         }
-        let discovered = discovery::endpoints(flags)?;
+        let discovered = settings::discover_endpoints(flags)?;
         if !discovered.is_empty() {
             settings.endpoints = discovered;
         }

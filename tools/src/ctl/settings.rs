@@ -1,12 +1,16 @@
 //! The global flags and the connection settings derived from them.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use net::discovery::Address;
+use net::discovery::{Address, Resolver};
+use net::tls;
+use rustls::ClientConfig;
 
 use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
-use super::security::Security;
+use super::print::write_err;
 use super::tree::Mode;
 
 /// Sorted by name, as `options` lists them.
@@ -150,6 +154,85 @@ fn identity(flags: &Flags, prompt_password: impl FnOnce() -> Result<String, Exit
     Ok(Identity::User { name: name.to_owned(), password })
 }
 
+/// `--discovery-srv`: finds endpoints in DNS SRV records.
+///
+/// Like etcdctl, it queries `_etcd-client-ssl._tcp.DOMAIN` for TLS endpoints and `_etcd-client._tcp.DOMAIN` for
+/// plaintext ones. `--discovery-srv-name` appends `-NAME` to the service.
+///
+/// Empty if no domain is given, or if it has no usable endpoint.
+pub(crate) fn discover_endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
+    match flags.text("discovery-srv") {
+        "" => Ok(Vec::new()),
+        domain => found(&Resolver::from_system(), domain, flags),
+    }
+}
+
+fn found(resolver: &Resolver, domain: &str, flags: &Flags) -> Result<Vec<String>, Exit> {
+    let found = net::discovery::client_endpoints(resolver, domain, flags.text("discovery-srv-name"));
+    let mut found = found.map_err(Exit::error)?;
+    if !flags.bool("insecure-discovery") {
+        found.retain(|endpoint| {
+            let is_secure = !endpoint.starts_with("http://");
+            if !is_secure {
+                write_err(&format!("ignoring discovered insecure endpoint {endpoint:?}\n"));
+            }
+            is_secure
+        });
+    }
+    Ok(found)
+}
+
+/// The TLS flags.
+///
+/// The TLS settings, before any file is read.
+#[derive(Clone, Debug)]
+pub(crate) struct Security {
+    files: tls::Settings,
+    /// Use TLS for endpoints without a scheme.
+    is_enabled: bool,
+    /// The name to verify certificates against, instead of each endpoint's host.
+    pub(crate) server_name: Option<String>,
+}
+
+impl Security {
+    pub(crate) fn from_flags(flags: &Flags, mode: Mode) -> Result<Security, Exit> {
+        let file = |name| match flags.text(name) {
+            "" if flags.is_changed(name) => {
+                Err(Exit::bad_args(format!("empty string is passed to --{name} option")))
+            }
+            "" => Ok(None),
+            path => Ok(Some(PathBuf::from(path))),
+        };
+        let (cert, key, cacert) = (file("cert")?, file("key")?, file("cacert")?);
+        let skip_verify = flags.bool("insecure-skip-tls-verify");
+        // DNS records can be forged. Without `--insecure-discovery`, servers need a certificate for the queried domain.
+        let domain = flags.text("discovery-srv");
+        let server_name =
+            (!domain.is_empty() && !flags.bool("insecure-discovery")).then(|| domain.to_owned());
+        let is_enabled = !flags.bool("insecure-transport")
+            || skip_verify
+            || server_name.is_some()
+            || [&cert, &key, &cacert].iter().any(|file| file.is_some());
+        let files = tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: mode == Mode::Etcd };
+        Ok(Security { files, is_enabled, server_name })
+    }
+
+    /// Reads the certificate and key files if TLS is enabled.
+    pub(crate) fn open(&self) -> Result<Option<Arc<ClientConfig>>, Exit> {
+        if !self.is_enabled {
+            return Ok(None);
+        }
+        let by_name = |error: &tls::FileError| format!("{} {}: {error}", error.flag, error.path.display());
+        self.files.config().map(|config| Some(Arc::new(config))).map_err(|error| {
+            // Go's error names the file if it is unreadable, but not if its contents are invalid.
+            match error.why.contains(&*error.path.to_string_lossy()) || self.files.trusts_nobody {
+                true => Exit::bad_args(error),
+                false => Exit::bad_args(by_name(&error)),
+            }
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -187,5 +270,50 @@ mod tests {
         ] {
             assert_eq!(settings(line).unwrap_err(), Exit::bad_args(text), "{line}");
         }
+    }
+
+    fn discover(resolver: &Resolver, line: &str) -> Result<Vec<String>, String> {
+        let mut flags = Flags::new(&GLOBAL);
+        flags.parse(&line.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>()).unwrap();
+        found(resolver, flags.text("discovery-srv"), &flags).map_err(|exit| exit.text)
+    }
+
+    #[test]
+    fn endpoints_come_in_the_order_of_their_records() {
+        let server = net::discovery::testing::name_server(&[
+            ("_etcd-client._tcp.a.example", 1, 2379, "plain.a.example"),
+            ("_etcd-client-ssl._tcp.a.example", 20, 2379, "second.a.example"),
+            ("_etcd-client-ssl._tcp.a.example", 10, 4001, "first.a.example"),
+            ("_etcd-client-east._tcp.a.example", 1, 2379, "east.a.example"),
+            ("_etcd-client._tcp.b.cluster.example", 1, 2379, "completed.b.example"),
+            ("_etcd-client._tcp.long.example", 1, 2379, "long.example"),
+            ("_etcd-client._tcp.none.example", 0, 0, "."),
+            ("_etcd-client._tcp.bad.example", 0, 1, "host/path.example"),
+        ]);
+        let resolver = Resolver::with_server(server, vec!["cluster.example".to_owned()]);
+        let secure = ["https://first.a.example.:4001", "https://second.a.example.:2379"];
+        let all = [&secure[..], &["http://plain.a.example.:2379"]].concat();
+        for (line, expected) in [
+            ("-d a.example", &all[..]),
+            ("-d a.example.", &all),
+            ("-d a.example --insecure-discovery=false", &secure),
+            ("-d a.example --discovery-srv-name east", &["http://east.a.example.:2379"]),
+            ("-d b", &["http://completed.b.example.:2379"]),
+            ("-d long.example", &["http://long.example.:2379"]),
+        ] {
+            assert_eq!(discover(&resolver, line).unwrap(), expected, "{line}");
+        }
+        for (domain, why) in [
+            ("c.example", "no such host"),
+            ("none.example", "no such host"),
+            ("b.", "no such host"),
+            ("broken.example.", "server misbehaving"),
+        ] {
+            let of = |service: &str| format!("lookup _{service}._tcp.{domain} on {server}: {why}");
+            let expected =
+                format!("Error: dns lookup errors: {} and {}\n", of("etcd-client-ssl"), of("etcd-client"));
+            assert_eq!(discover(&resolver, &format!("-d {domain}")).unwrap_err(), expected);
+        }
+        assert!(discover(&resolver, "-d bad.example").unwrap_err().contains("contain invalid names"));
     }
 }

@@ -5,11 +5,16 @@
 
 use std::path::PathBuf;
 
+use api::etcdserverpb::InternalRaftRequest;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bcrypt::{BcryptError, Version};
+use bytes::Bytes;
 use etcd_store::etcd;
 use etcd_store::etcd::{Cluster, Directory, State};
+use prost::Message as _;
 
 use super::data_dir::reject_half_converted;
-use super::passwords;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
@@ -59,7 +64,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         write_err(&format!("warning: {} has keys of the v2 API, which are not imported\n", from.display()));
     }
     let requests: Vec<_> =
-        requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(Exit::error)?;
+        requests.into_iter().map(with_hashed_password).collect::<Result<_, _>>().map_err(Exit::error)?;
     let later = requests.len();
     let revision = etcd_store::convert::import(
         &directory,
@@ -85,5 +90,47 @@ pub(super) fn with_advice(error: etcd::Error) -> String {
             )
         }
         error => error.to_string(),
+    }
+}
+
+/// etcd's default.
+const COST: u32 = 10;
+
+/// Hashes the passwords in an etcd 3.4 log. That version logs them in plaintext and hashes them on apply.
+///
+/// Replaces the password in a request with its hash, as later etcd versions do.
+fn with_hashed_password(encoded: Bytes) -> Result<Bytes, BcryptError> {
+    let Ok(mut request) = InternalRaftRequest::decode(encoded.clone()) else { return Ok(encoded) };
+    let (password, hash) = match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
+        (Some(add), _) => (&mut add.password, &mut add.hashed_password),
+        (_, Some(change)) => (&mut change.password, &mut change.hashed_password),
+        _ => return Ok(encoded),
+    };
+    if password.is_empty() || !hash.is_empty() {
+        return Ok(encoded);
+    }
+    let parts = bcrypt::hash_with_result(std::mem::take(password), COST)?;
+    *hash = STANDARD.encode(parts.format_for_version(Version::TwoA));
+    Ok(request.encode_to_vec().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_a_password_exactly_once() {
+        // Fields 1100 and 1103: user add and password change.
+        for typed in [b"\xe2\x44\x0b\x0a\x01u\x12\x06secret", b"\xfa\x44\x0b\x0a\x01u\x12\x06secret"] {
+            let encoded = with_hashed_password(Bytes::from_static(typed)).unwrap();
+            assert!(!encoded.windows(6).any(|bytes| bytes == b"secret"));
+            assert_eq!(with_hashed_password(encoded.clone()).unwrap(), encoded);
+            let request = InternalRaftRequest::decode(encoded).unwrap();
+            let changed = request.auth_user_change_password.map(|change| change.hashed_password);
+            let hash = request.auth_user_add.map(|add| add.hashed_password).or(changed).unwrap();
+            assert!(
+                bcrypt::verify("secret", str::from_utf8(&STANDARD.decode(hash).unwrap()).unwrap()).unwrap()
+            );
+        }
     }
 }

@@ -19,7 +19,6 @@ mod keyspaces;
 mod lock;
 mod log;
 mod member_file;
-mod passwords;
 mod print;
 mod report;
 mod snapshot;

@@ -5,19 +5,21 @@ use std::io::IsTerminal;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use api::mvccpb::KeyValue;
 use base::text::quote;
+use server_base::kubernetes::{DecodeError, ManagedFields};
 use tonic::Request;
 use tonic::transport::Channel;
 
 use super::super::client::{CallError, Deadline, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Format, Output, Shown};
+use super::super::print::{Format, Output, Shown, Style, write_out};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
-use super::get_decoded;
 use super::learners::note_staleness;
+use crate::cli::output::{note, printable};
 
 /// etcdctl's flags, and the given ones.
 macro_rules! flags {
@@ -49,8 +51,7 @@ macro_rules! flags {
     ]};
 }
 
-pub(super) static NATIVE_GET: Command =
-    Command { flags: flags![get_decoded::DECODE, get_decoded::SHOW_MANAGED_FIELDS], ..GET };
+pub(super) static NATIVE_GET: Command = Command { flags: flags![DECODE, SHOW_MANAGED_FIELDS], ..GET };
 
 /// The command of etcdctl, and of a `txn` script.
 pub(super) static GET: Command = Command {
@@ -69,7 +70,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
     let flags = &invocation.flags;
-    let decoding = get_decoded::requested(flags, session.style)?;
+    let decoding = requested_decoding(flags, session.style)?;
     let response = if flags.bool("stream") {
         stream(&session, request, deadline).map_err(Exit::error)?
     } else {
@@ -95,7 +96,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         session.style.shown = if is_raw { Shown::Bytes } else { Shown::Values };
     }
     if let Some(managed_fields) = decoding {
-        get_decoded::print(&response.kvs, session.style.shown, managed_fields);
+        print_decoded(&response.kvs, session.style.shown, managed_fields);
         return Ok(());
     }
     session.print(&Output::Get(response))
@@ -219,5 +220,52 @@ fn sort_target(name: &str) -> Result<SortTarget, Exit> {
         "VALUE" => Ok(SortTarget::Value),
         "VERSION" => Ok(SortTarget::Version),
         _ => Err(Exit::new(Code::BadFeature, format!("bad sort target {name}"))),
+    }
+}
+
+// `get --decode`: Kubernetes' objects as YAML, and all other values as escaped bytes.
+
+const DECODE: Flag = Flag::new(
+    "decode",
+    Kind::Bool(false),
+    "Print Kubernetes' objects as YAML, and other values with escapes",
+);
+const SHOW_MANAGED_FIELDS: Flag =
+    Flag::new("show-managed-fields", Kind::Bool(false), "With --decode: print managedFields in full");
+
+/// `None` without `--decode`.
+fn requested_decoding(flags: &Flags, style: Style) -> Result<Option<ManagedFields>, Exit> {
+    if style.mode == Mode::Etcd {
+        return Ok(None);
+    }
+    match (flags.bool(DECODE.name), flags.bool(SHOW_MANAGED_FIELDS.name)) {
+        (false, false) => Ok(None),
+        (false, true) => Err(Exit::bad_args("--show-managed-fields needs --decode")),
+        _ if style.format != Format::Simple || style.hex => {
+            Err(Exit::bad_args("--decode is only for `--write-out=simple`, without --hex"))
+        }
+        (true, false) => Ok(Some(ManagedFields::Folded)),
+        (true, true) => Ok(Some(ManagedFields::Shown)),
+    }
+}
+
+/// Without the keys, the objects are a stream of YAML documents.
+fn print_decoded(kvs: &[KeyValue], shown: Shown, managed_fields: ManagedFields) {
+    for (at, kv) in kvs.iter().enumerate() {
+        let heading = match shown {
+            Shown::KeysAndValues => printable(&kv.key) + "\n",
+            _ if at > 0 => "---\n".to_owned(),
+            _ => String::new(),
+        };
+        let value = match server_base::kubernetes::decode(&kv.value) {
+            Ok(object) => object.to_yaml(managed_fields),
+            Err(error) => {
+                if error != DecodeError::NotAnObject {
+                    note(&format!("the value of {} is {error}", printable(&kv.key)));
+                }
+                printable(&kv.value) + "\n"
+            }
+        };
+        write_out((heading + &value).as_bytes());
     }
 }

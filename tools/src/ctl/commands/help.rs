@@ -1,11 +1,11 @@
-//! The `help` and `options` commands.
+//! The `help`, `options` and `version` commands.
 
 use super::super::exit::Exit;
 use super::super::flags::flag_table;
 use super::super::help::HELP;
 use super::super::print::write_out;
 use super::super::settings::GLOBAL;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
 
 pub(super) static OPTIONS: Command = Command {
     usage: "options",
@@ -21,5 +21,23 @@ pub(super) static HELP_COMMAND: Command = HELP;
 fn options(_: Invocation<'_>) -> Result<(), Exit> {
     let table = flag_table(&GLOBAL.iter().collect::<Vec<_>>(), None);
     write_out(format!("The following options can be passed to any command:\n\n{table}").as_bytes());
+    Ok(())
+}
+
+pub(super) static VERSION: Command = Command {
+    usage: "version",
+    short: "Prints the version of etcdctl",
+    group: Some(Group::Utility),
+    arguments: Arguments::Rejected,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+/// Prints the emulated etcd version first, in the form that scripts expect.
+fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+    write_out(b"etcdctl version: 3.7.1\nAPI version: 3.7\n");
+    if invocation.mode() == Mode::Native {
+        write_out(concat!("gravenctl version: ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
+    }
     Ok(())
 }

@@ -30,31 +30,24 @@ mod du;
 mod elect;
 mod endpoint;
 mod get;
-mod get_decoded;
 mod help;
 mod history;
 mod input;
 mod learners;
 mod lease;
 mod limit;
-mod lock;
 mod make_mirror;
 mod member;
-mod move_leader;
 mod mutex;
 mod put;
 mod role;
-mod script;
 mod snapshot;
-mod snapshot_file;
 mod targets;
 mod top;
 mod txn;
 mod undo;
 mod user;
-mod version;
 mod watch;
-mod watch_args;
 mod watch_stream;
 mod witness;
 
@@ -114,14 +107,14 @@ macro_rules! commands {
         &alarm::ALARM,
         &defrag::DEFRAG,
         &endpoint::ENDPOINT,
-        &move_leader::MOVE_LEADER,
+        &member::MOVE_LEADER,
         &watch::WATCH,
-        &version::VERSION,
+        &help::VERSION,
         &lease::LEASE,
         &member::MEMBER,
         &snapshot::SNAPSHOT,
         &make_mirror::MAKE_MIRROR,
-        &lock::LOCK,
+        &mutex::LOCK,
         &elect::ELECT,
         &auth::AUTH,
         &user::USER,

@@ -1,4 +1,4 @@
-//! The distributed mutex behind `lock` and `elect`: a key attached to a lease that this process keeps alive.
+//! The `lock` command, and the distributed mutex behind it and `elect`.
 //!
 //! Each contender puts its own key under the name. The key with the lowest create revision owns the mutex; the others
 //! wait until all older keys are deleted. If a process dies, its key is deleted when its lease expires.
@@ -25,10 +25,11 @@ use tokio::sync::oneshot;
 
 use super::super::client::{CallError, Retry, StatusText};
 use super::super::exit::{Code, Exit};
+use super::super::flags::{Flag, Kind};
 use super::super::print::{Output, write_err};
 use super::super::range::prefix_end;
 use super::super::session::Session;
-use super::super::tree::Mode;
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::child;
 use super::lease::keep_alive_until_gone;
 use super::watch_stream::WatchStream;
@@ -284,4 +285,33 @@ async fn release(session: &Session, key: &Bytes, lease: i64) -> Result<(), CallE
         let _ = client.unary(Retry::Yes, deadline, LeaseClient::lease_revoke, &request).await;
     }
     Ok(())
+}
+
+pub(super) static LOCK: Command = Command {
+    usage: "lock <lockname> [exec-command arg1 arg2 ...]",
+    short: "Acquires a named lock",
+    group: Some(Group::Concurrency),
+    flags: &[Flag::new("ttl", Kind::Int(10), "timeout for session")],
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    if invocation.args.is_empty() {
+        return Err(Exit::bad_args("lock takes a lock name argument and an optional command to execute"));
+    }
+    let session = Session::open(&mut invocation)?;
+    let ttl = invocation.flags.int("ttl");
+    hold(
+        &session,
+        &LockRequest {
+            name: &invocation.args[0],
+            value: b"",
+            ttl: if ttl > 0 { ttl } else { DEFAULT_TTL },
+            command: &invocation.args[1..],
+            variables: ["ETCD_LOCK_KEY", "ETCD_LOCK_REV"],
+            expired: ["mutex: session is expired", "session expired"],
+            gone: Some("lock lost on init"),
+        },
+    )
 }

@@ -9,7 +9,7 @@ use base::text::quote;
 use tokio::sync::mpsc;
 
 use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Flags, Kind};
+use super::super::flags::{Flag, FlagError, Flags, Kind};
 use super::super::print::{Output, Style, WatchReport, write_err, write_out};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
@@ -17,7 +17,6 @@ use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::super::words::split;
 use super::child;
 use super::input::{self, Lines};
-use super::watch_args::{EnvironmentKeys, WatchArgs, from_command_line, from_interactive_line};
 use super::watch_stream::{WatchStream, WatchUpdate};
 
 pub(super) static WATCH: Command = Command {
@@ -239,4 +238,180 @@ fn execute(command: &[Vec<u8>], event: &Event, revision: i64) -> Result<(), Exit
     let words: Vec<_> = command.iter().map(|word| quote(word)).collect();
     write_err(&format!("command [{}] error ({why})\n", words.join(" ")));
     Err(Exit::silent(Code::Error))
+}
+
+// Splits the arguments of `watch` into keys and the command to run, exactly as etcdctl does.
+//
+// The flag parser removes `--`, so the command is found in the raw arguments. An interactive line keeps its `--`.
+
+const BAD_NUMBER: &str = "bad number of arguments";
+const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
+const NO_COMMAND: &str = "bad number of arguments (found separator --, but no commands)";
+
+/// `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`. Empty means unset.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EnvironmentKeys {
+    pub(super) key: Vec<u8>,
+    pub(super) range_end: Vec<u8>,
+}
+
+impl EnvironmentKeys {
+    fn prepend_to(&self, args: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        let keys = [&self.key, &self.range_end].into_iter().filter(|_| !self.key.is_empty());
+        keys.filter(|key| !key.is_empty()).cloned().chain(args).collect()
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct WatchArgs {
+    pub(super) keys: Vec<Vec<u8>>,
+    /// Empty if there is no command to run.
+    pub(super) command: Vec<Vec<u8>>,
+}
+
+/// `typed` is the raw command line without the name of the binary; `args` are the positional arguments.
+fn from_command_line(
+    typed: &[Vec<u8>],
+    args: &[Vec<u8>],
+    environment: &EnvironmentKeys,
+) -> Result<WatchArgs, Exit> {
+    let typed = match typed.iter().position(|word| word == b"watch") {
+        Some(at) => &typed[at + 1..],
+        None => typed,
+    };
+    let separator = typed.iter().position(|word| word == b"--");
+    if separator.is_some_and(|at| at == typed.len() - 1) {
+        return Err(Exit::bad_args(NO_COMMAND));
+    }
+    if separator.is_none() && typed.is_empty() && environment.key.is_empty() {
+        return Err(Exit::bad_args(BAD_NUMBER));
+    }
+    if !environment.key.is_empty() {
+        // Any argument that is not part of the command is a key, which conflicts with the environment.
+        let command_words = separator.map_or(0, |at| typed.len() - at - 1);
+        if args.len() > command_words {
+            return Err(Exit::bad_args(CONFLICT));
+        }
+    }
+    Ok(split_off_command(environment.prepend_to(args.to_vec()), separator.map(|at| &typed[at + 1..])))
+}
+
+/// Parses an interactive line whose first word is `watch`, and sets `flags`.
+fn from_interactive_line(
+    words: &[Vec<u8>],
+    environment: &EnvironmentKeys,
+    flags: &mut Flags,
+) -> Result<WatchArgs, Exit> {
+    let words = &words[1..];
+    let separator = words.iter().position(|word| word == b"--");
+    if separator.is_some_and(|at| at == words.len() - 1) {
+        return Err(Exit::bad_args(NO_COMMAND));
+    }
+    let args = flags.parse(words).map_err(|error| match error {
+        FlagError::Help => Exit::bad_args("pflag: help requested"),
+        FlagError::Bad(why) => Exit::bad_args(why),
+    })?;
+    if separator.is_none() {
+        match (args.is_empty(), environment.key.is_empty()) {
+            (true, true) => return Err(Exit::bad_args(BAD_NUMBER)),
+            (false, false) => return Err(Exit::bad_args(CONFLICT)),
+            _ => {}
+        }
+    }
+    Ok(split_off_command(environment.prepend_to(args), separator.map(|at| &words[at + 1..])))
+}
+
+/// The keys end at the last word that equals the first word of the command.
+fn split_off_command(mut keys: Vec<Vec<u8>>, command: Option<&[Vec<u8>]>) -> WatchArgs {
+    let Some(command) = command else {
+        return WatchArgs { keys, command: Vec::new() };
+    };
+    let end = keys.iter().rposition(|word| *word == command[0]).unwrap_or(0);
+    keys.truncate(end);
+    WatchArgs { keys, command: command.to_vec() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::tree::{CTL, Path};
+    use super::super::ROOT;
+    use super::*;
+
+    fn words(line: &str) -> Vec<Vec<u8>> {
+        line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
+    }
+
+    fn environment(line: &str) -> EnvironmentKeys {
+        let mut keys = words(line).into_iter();
+        EnvironmentKeys { key: keys.next().unwrap_or_default(), range_end: keys.next().unwrap_or_default() }
+    }
+
+    #[test]
+    fn keys_and_command() {
+        for (line, from_environment, keys, command) in [
+            ("watch foo", "", "foo", ""),
+            ("watch foo bar", "", "foo bar", ""),
+            ("watch foo -- echo x", "", "foo", "echo x"),
+            ("watch foo bar --rev 1 -- echo foo", "", "foo bar", "echo foo"),
+            ("watch --rev 1 foo -- echo -n", "", "foo", "echo -n"),
+            ("-w json watch foo", "", "foo", ""),
+            ("watch", "foo", "foo", ""),
+            ("watch", "foo bar", "foo bar", ""),
+            ("watch -- echo x", "foo bar", "foo bar", "echo x"),
+            ("watch --rev 1 -- echo x", "foo", "foo", "echo x"),
+        ] {
+            let typed = words(line);
+            let (path, rest) = Path::find(CTL, &ROOT, &typed);
+            let args = path.flags().parse(&rest).unwrap();
+            let found = from_command_line(&typed, &args, &environment(from_environment)).unwrap();
+            let expected = WatchArgs { keys: words(keys), command: words(command) };
+            assert_eq!(found, expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_command_lines() {
+        for (line, from_environment, why) in [
+            ("watch", "", BAD_NUMBER),
+            ("watch foo --", "", NO_COMMAND),
+            ("watch --", "foo", NO_COMMAND),
+            ("watch foo", "bar", CONFLICT),
+            ("watch foo -- echo x", "bar", CONFLICT),
+        ] {
+            let typed = words(line);
+            let (path, rest) = Path::find(CTL, &ROOT, &typed);
+            let args = path.flags().parse(&rest).unwrap();
+            let result = from_command_line(&typed, &args, &environment(from_environment));
+            assert_eq!(result, Err(Exit::bad_args(why)), "{line}");
+        }
+    }
+
+    #[test]
+    fn interactive_lines() {
+        let parse = |line: &str, from_environment: &str| {
+            let mut flags = Flags::new(WATCH.flags);
+            from_interactive_line(&words(line), &environment(from_environment), &mut flags)
+                .map(|words| (words, flags.int("rev")))
+        };
+        for (line, from_environment, keys, command, revision) in [
+            ("watch foo", "", "foo", "", 0),
+            ("watch foo --rev 3", "", "foo", "", 3),
+            ("watch foo bar -- echo x", "", "foo bar", "echo x", 0),
+            ("watch", "foo bar", "foo bar", "", 0),
+            ("watch --rev 2 -- echo x", "foo", "foo", "echo x", 2),
+        ] {
+            let expected = (WatchArgs { keys: words(keys), command: words(command) }, revision);
+            assert_eq!(parse(line, from_environment), Ok(expected), "{line}");
+        }
+        for (line, from_environment, why) in [
+            ("watch", "", BAD_NUMBER),
+            ("watch foo --", "", NO_COMMAND),
+            ("watch foo", "bar", CONFLICT),
+            ("watch foo --nope", "", "unknown flag: --nope"),
+            ("watch foo -w json", "", "unknown shorthand flag: 'w' in -w"),
+            ("watch --help", "", "pflag: help requested"),
+        ] {
+            assert_eq!(parse(line, from_environment), Err(Exit::bad_args(why)), "{line}");
+        }
+    }
 }

@@ -8,7 +8,6 @@ mod inspect;
 mod migrate;
 mod restore;
 mod verify;
-mod version;
 
 use std::path::PathBuf;
 
@@ -23,7 +22,7 @@ use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_out;
 use crate::cli::removed::Removed;
-use crate::cli::tree::{Command, Invocation};
+use crate::cli::tree::{Action, Arguments, Command, Invocation, Mode};
 use crate::cli::{completion, help, usage_error};
 
 pub(super) static ROOT: Command = Command {
@@ -44,7 +43,7 @@ pub(super) static ROOT: Command = Command {
         &restore::RESTORE,
         &SNAPSHOT,
         &verify::VERIFY,
-        &version::VERSION,
+        &VERSION,
         &force::WITNESS,
     ],
     etcd_variant: Some(&ETCDUTL),
@@ -74,7 +73,7 @@ static ETCDUTL: Command = Command {
         &defrag::DEFRAG,
         &SNAPSHOT,
         &hashkv::HASHKV,
-        &version::VERSION,
+        &VERSION,
         &COMPLETION,
         &migrate::MIGRATE,
         &HELP,
@@ -143,6 +142,26 @@ fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> 
         Verdict::Damaged => Err(Exit::silent(Code::Error)),
         Verdict::Unknown => Err(Exit::silent(Code::Undecided)),
     }
+}
+
+// The `version` command.
+
+static VERSION: Command = Command {
+    usage: "version",
+    short: "Prints the version of etcdutl",
+    arguments: Arguments::Rejected,
+    action: Action::Run(run),
+    usage_error: Code::Undecided,
+    ..Command::EMPTY
+};
+
+fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+    write_out(match invocation.mode() {
+        Mode::Native => concat!("gravenutl version: ", env!("CARGO_PKG_VERSION"), "\n").as_bytes(),
+        // The form in which scripts expect etcd's version.
+        Mode::Etcd => b"etcdutl version: 3.7.1\nAPI version: 3.7\n",
+    });
+    Ok(())
 }
 
 #[cfg(test)]

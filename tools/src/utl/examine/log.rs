@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use wal::{Error, SegmentContent, SegmentReport, Summary};
+use replication::MarkerFile;
+use wal::{Error, Io as _, SegmentContent, SegmentReport, Summary};
 
 use crate::utl::finding::{Finding, Severity, remedy};
 use crate::utl::report::{HardState, Log, Segment, SegmentState};
@@ -140,4 +141,42 @@ fn error_finding(dir: &Path, error: &Error) -> Finding {
         }
         _ => Finding::new(Severity::Unknown, dir, error, remedy::READABLE),
     }
+}
+
+/// Examines the marks: empty files in the log directory that change how a member recovers at startup.
+///
+/// Returns the marks in `dir` and adds a finding for each.
+pub(super) fn examine_marks(dir: &Path, findings: &mut Vec<Finding>) -> Vec<MarkerFile> {
+    // The log scan already reports a directory that cannot be listed.
+    let mut names = wal::OsIo::new().list(dir).unwrap_or_default();
+    names.sort();
+    let mut marks: Vec<_> = names.iter().filter_map(|name| MarkerFile::from_name(name)).collect();
+    marks.sort_by_key(|mark| *mark == MarkerFile::Diverged);
+    findings.extend(marks.iter().filter_map(|mark| finding(dir, *mark)));
+    marks
+}
+
+fn finding(dir: &Path, mark: MarkerFile) -> Option<Finding> {
+    let (severity, reason, remedy) = match mark {
+        MarkerFile::Installing(_) => (
+            Severity::Note,
+            "a peer's snapshot was being installed; the next start completes that or does without it",
+            remedy::NOTHING,
+        ),
+        MarkerFile::Recovering => (
+            Severity::Note,
+            "the member may lack entries that it has acknowledged, and does not vote until it has them",
+            remedy::CATCH_UP,
+        ),
+        MarkerFile::Wiped => {
+            (Severity::Rejection, "the member has run before and has lost its data since", remedy::REPLACE)
+        }
+        MarkerFile::Diverged => (
+            Severity::Rejection,
+            "the member has another history than its cluster, and may have the only copy of some writes",
+            remedy::KEEP_AND_REPLACE,
+        ),
+        _ => return None,
+    };
+    Some(Finding::new(severity, &dir.join(mark.name()), reason, remedy))
 }

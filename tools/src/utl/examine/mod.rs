@@ -2,7 +2,6 @@
 
 mod database;
 mod log;
-mod marks;
 
 use std::fs;
 use std::path::Path;
@@ -103,7 +102,7 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
         return Ok(());
     }
     let (mut log, summary) = log::examine(&dir.wal, findings);
-    let marks = marks::examine(&dir.wal, findings);
+    let marks = log::examine_marks(&dir.wal, findings);
     if let Some(summary) = &summary {
         check_consistency(&dir, &mut log, summary, &marks, has_database, opened.as_ref(), findings);
         let log_is_intact = findings[before..].iter().all(|finding| finding.severity == Severity::Note);

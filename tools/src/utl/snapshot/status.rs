@@ -1,9 +1,18 @@
 //! The `snapshot status` command.
 
-use base::text::byte_size;
-use state::bolt;
+use std::collections::HashSet;
+use std::collections::hash_map::RandomState;
+use std::fs::File;
+use std::hash::BuildHasher as _;
 
-use super::summary::{Summary, summary};
+use api::mvccpb::KeyValue;
+use base::text;
+use base::text::byte_size;
+use prost::Message as _;
+use serde::Serialize;
+use state::bolt;
+use state::bolt::{Bucket, Entry, Error, Reader};
+
 use super::{ends_within_hash, hash_mismatch};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::output::write_out;
@@ -82,4 +91,96 @@ fn cells(summary: &Summary) -> Vec<String> {
         byte_size(summary.total_size),
         summary.version.clone(),
     ]
+}
+
+// Computes the output of `snapshot status`.
+
+/// The fields have etcdutl's names and order.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Summary {
+    /// The CRC-32C of the names, keys and values of all buckets.
+    pub(super) hash: u32,
+    pub(super) revision: i64,
+    #[serde(rename = "totalKey")]
+    pub(super) total_key: usize,
+    #[serde(rename = "totalSize")]
+    pub(super) total_size: u64,
+    /// etcd's storage version. Empty before 3.6.
+    pub(super) version: String,
+}
+
+/// The live keys. Each is identified by two hashes, which saves memory if keys are long.
+#[derive(Default)]
+struct Keys {
+    seen: HashSet<(u64, u64)>,
+    hashers: (RandomState, RandomState),
+}
+
+impl Keys {
+    fn note(&mut self, key: &[u8], deleted: bool) {
+        let hashes = (self.hashers.0.hash_one(key), self.hashers.1.hash_one(key));
+        if deleted {
+            self.seen.remove(&hashes);
+        } else {
+            self.seen.insert(hashes);
+        }
+    }
+}
+
+/// Reads the file twice: first to check its integrity, then to summarize it.
+fn summary(reader: &Reader<File>) -> Result<Summary, String> {
+    reader
+        .check()
+        .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{error}"))?;
+    let mut summary =
+        Summary { total_size: reader.pages() * u64::from(reader.page_bytes()), ..Summary::default() };
+    let mut keys = Keys::default();
+    let mut names = reader.cursor(reader.root()).map_err(|error| error.to_string())?;
+    while let Some(entry) = names.next().map_err(|error| error.to_string())? {
+        let Entry::Bucket { name, bucket } = entry else { continue };
+        summary.hash = crc32c::crc32c_append(summary.hash, name);
+        summary.add(reader, name, bucket, &mut keys)?;
+    }
+    summary.total_key = keys.seen.len();
+    Ok(summary)
+}
+
+impl Summary {
+    fn add(
+        &mut self,
+        reader: &Reader<File>,
+        name: &[u8],
+        bucket: Bucket,
+        keys: &mut Keys,
+    ) -> Result<(), String> {
+        let text = |error: Error| error.to_string();
+        let mut records = reader.cursor(bucket).map_err(text)?;
+        while let Some(entry) = records.next().map_err(text)? {
+            // etcdutl hashes only the name of a nested bucket.
+            let (key, value) = match entry {
+                Entry::Record { key, value } => (key, value),
+                Entry::Bucket { name, .. } => (name, &[][..]),
+            };
+            self.hash = crc32c::crc32c_append(crc32c::crc32c_append(self.hash, key), value);
+            match name {
+                b"key" => self.add_record(key, value, keys)?,
+                b"meta" if key == b"storageVersion" => {
+                    self.version = String::from_utf8_lossy(value).into_owned()
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn add_record(&mut self, revision: &[u8], value: &[u8], keys: &mut Keys) -> Result<(), String> {
+        let main = revision.first_chunk().filter(|_| matches!(revision.len(), 17 | 18));
+        let main = main.ok_or_else(|| format!("cannot parse revision key: {}", text::quote(revision)))?;
+        self.revision = i64::from_be_bytes(*main);
+        let record = KeyValue::decode(value).map_err(|error| {
+            format!("cannot unmarshal value, key: {} err: {error}", text::quote(revision))
+        })?;
+        keys.note(&record.key, revision.len() == 18);
+        Ok(())
+    }
 }

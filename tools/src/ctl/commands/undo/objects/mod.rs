@@ -38,7 +38,6 @@ mod encrypted;
 mod namespace;
 mod nearby;
 mod needs;
-mod node_ports;
 mod object;
 mod order;
 mod plan;

@@ -16,7 +16,7 @@ use super::namespace::Phase;
 use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Objects, States, encrypted, node_ports, order, rejected, report, unchecked, volumes};
+use super::{Objects, States, allocations, encrypted, order, rejected, report, unchecked, volumes};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 use crate::ctl::commands::history::Prefix;
@@ -218,8 +218,10 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         for _ in 0..MAX_ATTEMPTS {
-            let Some(kv) = self.current()?.get(node_ports::PATH)?.map(|bitmap| bitmap.kv) else { break };
-            let Some(value) = node_ports::allocate(&kv.value, ports) else { break };
+            let Some(kv) = self.current()?.get(allocations::NODE_PORTS_PATH)?.map(|bitmap| bitmap.kv) else {
+                break;
+            };
+            let Some(value) = allocations::allocate_node_ports(&kv.value, ports) else { break };
             let step =
                 Step { key: kv.key.clone(), guard: kv.mod_revision, value: Some(value.into()), lease: 0 };
             if step.is_done(Some(&kv)) || self.send(&guarded(&step))?.succeeded {
