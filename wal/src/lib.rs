@@ -21,6 +21,7 @@
 //!   ([`Recovered::torn_tail`]).
 //! * The first failed or short write poisons the log: every later call returns [`Error::Poisoned`]. A sync is never
 //!   retried.
+//! * The first write after a pause poisons the log if another process has appended meanwhile (`log/other_writer.rs`).
 //! * Opening waits for the writes that a killed process has left in flight (`io/earlier_writes.rs`).
 //! * Opening does not write to the log's segments, and opening twice gives the same result.
 //! * Segments are preallocated and recycled in the background. An append waits only if it needs a segment that is not

@@ -86,6 +86,11 @@ impl Tail {
         Ok(())
     }
 
+    /// An open file that no write is using.
+    pub(crate) fn idle_file(&self) -> Option<&dyn File> {
+        self.files.last().map(|file| &**file)
+    }
+
     pub(crate) fn fits(&self, frame_bytes: u64) -> bool {
         frame_bytes <= self.remaining()
     }

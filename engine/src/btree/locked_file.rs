@@ -88,6 +88,8 @@ impl<'a> LockedFile<'a> {
     }
 
     fn extend(&self, end: u64) -> Result<u64, Error> {
+        // A file that another writer has lengthened would be truncated.
+        self.pager.compare_meta_pages_if_due()?;
         let bytes = end * PAGE_BYTES as u64;
         let added_bytes = (end - self.pager.file_pages()) * PAGE_BYTES as u64;
         // The map and the file grow before other threads learn the new length, because they read up to it.

@@ -152,7 +152,7 @@ impl Storage {
         let last_index = batch.last_index();
         let has_segment = space::cost(batch.bytes) <= wal.headroom() && batch.bytes <= self.append_bytes;
         self.written_since_tick = true;
-        if has_segment && !self.must_retry {
+        if has_segment && !self.must_retry && !wal.has_paused() {
             match wal.prepare_shared(&batch.entries, batch.to_wal().hard_state) {
                 Ok(Some(write)) => {
                     self.batches.start_next();
@@ -164,7 +164,8 @@ impl Storage {
             }
         }
 
-        // Otherwise the write may have to wait for a segment. It needs the whole log, so the others must end first.
+        // Otherwise the write may have to wait for a segment or a read. It needs the whole log, so the others must end
+        // first.
         if self.batches.started > 0 {
             self.is_saturated = true;
             return Ok(None);

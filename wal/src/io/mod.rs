@@ -23,6 +23,7 @@ mod write_all;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 pub use buffer::AlignedBuffer;
 pub use directory::Directory;
@@ -122,6 +123,10 @@ pub trait Io: Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Removes a file. It may be slow: large files shrink in steps, so that commits do not stall.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// The wall clock, which shows for how long the files were left alone. `None` if no other process can write them.
+    fn wall_time(&self) -> Option<SystemTime> {
+        None
+    }
     /// Waits until no asynchronous write of an earlier process can change the directory's files any more.
     fn await_earlier_writes(&self, _dir: &Path) -> io::Result<()> {
         Ok(())

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
@@ -166,6 +166,10 @@ fn shrink_in_steps(file: &fs::File) -> io::Result<()> {
 }
 
 impl Io for OsIo {
+    fn wall_time(&self) -> Option<SystemTime> {
+        Some(SystemTime::now())
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let dir = match &self.root {
             Some(root) => root.open_directory(dir)?.into(),

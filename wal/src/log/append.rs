@@ -40,6 +40,7 @@ impl Wal {
 
     /// Makes one frame durable, while no other write is in flight.
     pub(super) fn append_frame(&mut self, content: &Content<'_>) -> Result<(), Error> {
+        self.check_no_other_writer()?;
         let mut attempts = 1;
         loop {
             // 1. Describe the frame. Its header links it to the last durable one.
@@ -78,6 +79,7 @@ impl Wal {
             return Ok(());
         }
         let content = self.content_of(batch)?;
+        self.check_no_other_writer()?;
 
         // These are steps 1 to 3 of `append_frame`.
         let header = self.next_header(&content)?;

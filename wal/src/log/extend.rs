@@ -26,6 +26,7 @@ impl Wal {
             return Ok(());
         }
         self.check_frame_size(bytes)?;
+        self.check_no_other_writer()?;
         self.extend_next_segment(bytes)?;
         self.await_segment()
     }

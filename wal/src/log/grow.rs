@@ -67,6 +67,7 @@ impl Wal {
         if self.maintainer.ready_bytes() == Some(self.options.segment_bytes) {
             return Ok(());
         }
+        self.check_no_other_writer()?;
         let next = self.take_next_segment()?;
         if next.file_bytes > self.options.segment_bytes {
             return self.resize_next_segment(next, self.options.segment_bytes);

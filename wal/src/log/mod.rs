@@ -8,6 +8,7 @@ mod grow;
 mod in_flight;
 mod older_entries;
 mod open;
+mod other_writer;
 mod prepare;
 mod release;
 mod reset;
@@ -20,6 +21,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::compression::CompressionFilter;
@@ -101,6 +103,8 @@ pub struct Wal {
     /// The error of a frame in flight whose write failed for lack of space.
     out_of_space: Option<io::Error>,
     poison: Option<Poison>,
+    /// When the last write began, or else the log was opened.
+    written_at: Option<SystemTime>,
     encoder: Arc<FrameEncoder>,
     compression: CompressionPolicy,
     depth: DepthPolicy,

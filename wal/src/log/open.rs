@@ -125,6 +125,7 @@ impl Wal {
         maintainer: Maintainer,
     ) -> Self {
         Self {
+            written_at: io.wall_time(),
             io,
             metadata,
             grown_segment_bytes: None,

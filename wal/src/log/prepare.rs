@@ -74,7 +74,9 @@ impl Wal {
         let header = self.next_header(&content)?;
         let frame_bytes = header.frame_bytes();
 
-        if !self.in_flight.is_empty() {
+        if self.in_flight.is_empty() {
+            self.check_no_other_writer()?;
+        } else {
             self.depth.record_demand();
             if !self.can_overlap(frame_bytes) {
                 return Ok(None);

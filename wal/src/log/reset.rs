@@ -51,6 +51,7 @@ impl Wal {
 
     /// Appends a frame as the first of a new segment.
     pub(super) fn append_frame_in_next_segment(&mut self, content: &Content<'_>) -> Result<(), Error> {
+        self.check_no_other_writer()?;
         let was_closed = self.tail_closed;
         let skipped_frames = self.counters.skipped_frames;
         self.tail_closed = true;

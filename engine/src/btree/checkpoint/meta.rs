@@ -236,6 +236,7 @@ fn set_checksums(bytes: &mut PageBytes, page: FilePage) {
 pub(crate) struct MetaGenerations {
     /// By meta page: the generation plus one, or 0 if it is unknown.
     known: [AtomicU64; META_PAGES.len()],
+    highest: AtomicU64,
 }
 
 impl MetaGenerations {
@@ -243,13 +244,21 @@ impl MetaGenerations {
         self.known[page.index()].load(Ordering::Acquire).checked_sub(1)
     }
 
+    /// The highest generation that this process has found, or has begun to write.
+    pub(super) fn highest(&self) -> u64 {
+        self.highest.load(Ordering::Acquire)
+    }
+
     /// Records that `generation` is in its meta page.
     pub(crate) fn record(&self, generation: u64) {
+        self.highest.fetch_max(generation, Ordering::AcqRel);
         self.known[page_of_generation(generation).index()].store(generation + 1, Ordering::Release);
     }
 
-    pub(crate) fn forget(&self, page: FilePage) {
-        self.known[page.index()].store(0, Ordering::Release);
+    /// Call it before the meta page of `generation` is written.
+    pub(super) fn begin_write(&self, generation: u64) {
+        self.highest.fetch_max(generation, Ordering::AcqRel);
+        self.known[page_of_generation(generation).index()].store(0, Ordering::Release);
     }
 }
 

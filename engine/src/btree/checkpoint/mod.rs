@@ -50,6 +50,7 @@
 
 pub(super) mod early_values;
 pub(super) mod meta;
+pub(super) mod other_writer;
 pub(super) mod page_writer;
 mod read_back;
 mod spill;
@@ -123,6 +124,7 @@ impl Checkpoint {
         let view = &*self.txn.view;
         let pager = &*view.pager;
         let generation = self.context.generation();
+        pager.compare_meta_pages()?;
         let mut writer = self.context.page_writer(pager, pace)?;
 
         // Steps 1 and 2: write the dirty pages and the free map. They go only to free pages, so a crash leaves the
@@ -146,7 +148,7 @@ impl Checkpoint {
         // Step 4: overwrite the older meta page. If a crash tears it, the other one still holds the previous state. The
         // scrub is told first, so that it does not report a half-written page.
         let meta = Meta { generation, pages: writer.freelist().pages(), free_map, roots, user: view.meta };
-        pager.meta_generations.forget(meta.page());
+        pager.meta_generations.begin_write(generation);
         writer.write_meta(&meta)?;
 
         // Step 5: this sync makes the new state durable. The read-back comes from the device, because the WAL will

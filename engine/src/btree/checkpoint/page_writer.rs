@@ -93,6 +93,7 @@ impl WriteContext {
         pager: &'a Pager,
         pace: PaceFn<'a>,
     ) -> Result<PageWriter<'a>, Error> {
+        pager.compare_meta_pages_if_due()?;
         let buffer = new_buffer(if self.settings.has_long_chunks { LONG_CHUNK_BYTES } else { WRITE_BYTES })?;
         let read_back = if !self.settings.reads_back {
             ReadBack::Off

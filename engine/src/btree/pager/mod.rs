@@ -25,6 +25,7 @@ use super::cache::page_cache::DeviceReads;
 use super::cache::read_mode::{Misses, ReadContext, ReadMode};
 use super::cache::scan_pages::ScanPages;
 use super::checkpoint::meta::{FIRST_DATA_PAGE, MetaGenerations};
+use super::checkpoint::other_writer::wall_seconds;
 use super::space::disk_state::Growth;
 use super::verified::Verified;
 use crate::error::Error;
@@ -55,6 +56,8 @@ pub(crate) struct Pager {
     /// For reads that bypass the map; `None` in a check, which reads each page once.
     device: Option<Device>,
     pub(super) meta_generations: MetaGenerations,
+    /// When the meta pages were last read, in [`wall_seconds`].
+    pub(super) compared_at: AtomicU64,
     pub(super) growth: Growth,
 }
 
@@ -85,6 +88,7 @@ impl Pager {
             name,
             device: None,
             meta_generations: MetaGenerations::default(),
+            compared_at: AtomicU64::new(wall_seconds()),
             growth: Growth::default(),
         }
     }

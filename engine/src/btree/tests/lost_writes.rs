@@ -1,4 +1,5 @@
-//! Lost writes, which the device acknowledges but never stores, are detected before anything relies on them.
+//! Lost writes, which the device acknowledges but never stores, are detected before anything relies on them. So are
+//! the writes of another process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,10 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use harness::fake_disk::{Disk, Fault};
 
 use super::{
-    Model, assert_intact, change, checkpoint, dump, file_with, open, random, small_options, user_meta,
+    Model, assert_intact, change, checkpoint, dump, file_with, memory_file, open, random, small_options, user_meta,
 };
 use crate::btree::Tree;
+use crate::btree::locked_file::LockedFile;
 use crate::error::Error;
+use crate::file::File;
 use crate::schema;
 
 /// Whether the checkpoint detects the loss of its `number`th write; `None` if it has fewer writes.
@@ -61,4 +64,44 @@ fn a_checkpoint_detects_its_own_lost_write() {
     }
     println!("{lost} writes");
     assert!(lost > 3);
+}
+
+#[test]
+fn a_restored_tree_overwrites_no_checkpoint_that_was_written_since_its_image() {
+    type Write = fn(&mut Tree) -> Result<(), Error>;
+    fn pause(tree: &Tree) {
+        tree.pager.compared_at.fetch_sub(2, Ordering::Relaxed);
+    }
+    let first_writes: [Write; 3] = [
+        checkpoint,
+        |tree| {
+            pause(tree);
+            tree.begin_exclusive_early_write().unwrap().run(&mut |_| ()).map(drop)
+        },
+        |tree| {
+            pause(tree);
+            LockedFile::new(&*tree.file, &tree.pager).lengthen(tree.pager.file_pages(), 1, 1).map(drop)
+        },
+    ];
+    for (checkpoints, first_write) in (1..4).flat_map(|count| first_writes.map(|write| (count, write))) {
+        let file: Arc<dyn File> = Arc::new(memory_file());
+        let (random, mut model) = (&mut random(1), Model::new());
+        let mut image = open(&file).unwrap();
+        image.put(schema::KEYS, b"in the image", &[7; 50_000], crate::btree::Weight::Live).unwrap();
+        image.publish();
+
+        let mut tree = open(&file).unwrap();
+        for _ in 0..checkpoints {
+            (0..300).for_each(|_| change(random, &mut tree, &mut model, 200).unwrap());
+            tree.publish();
+            checkpoint(&mut tree).unwrap();
+        }
+        drop(tree);
+
+        let error = first_write(&mut image).unwrap_err();
+        assert!(matches!(error, Error::Io { operation: "compare", .. }), "{error}");
+        assert!(matches!(image.delete(schema::KEYS, b"k"), Err(Error::Poisoned)));
+        assert_eq!(dump(&open(&file).unwrap().publish()).unwrap(), model);
+        assert_intact(&*file);
+    }
 }
