@@ -244,7 +244,7 @@ impl Node {
     pub fn campaign_if_sole_voter(&mut self) {
         if self.can_campaign_as_sole_voter() {
             let campaigned = self.raft.campaign();
-            debug_assert!(campaigned.is_ok(), "raft accepts every local message");
+            assert!(campaigned.is_ok(), "raft accepts every local message");
             self.after_input();
         }
     }

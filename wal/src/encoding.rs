@@ -179,6 +179,7 @@ fn copy_frame(
     lanes.zero_until(position);
     let checksum = header.write(&mut lanes, position, payload);
     let bytes = lanes.finish(previous_end);
+    assert!(lane_bytes(offset + bytes as u64) <= usage.capacity, "a write does not lengthen its segment");
 
     let usage = Usage { end, saved_bytes: usage.saved_bytes + payload.saved_bytes(), ..usage };
     Encoded { offset, bytes, checksum, previous_end, usage, compression_time: None }

@@ -88,7 +88,7 @@ impl Node {
     }
 
     pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placement, RejectReason> {
-        debug_assert!(self.may_change_membership());
+        assert!(self.may_change_membership(), "one membership change is pending at a time");
         let is_own_removal = self.removes_leader_beside_witness(&data);
         if is_own_removal && !self.may_append_own_removal() {
             return Err(RejectReason::NoLeader);

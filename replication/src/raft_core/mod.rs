@@ -42,7 +42,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use entries::{
-    Config, Error, Identity, Limits, Log, MarkerFile, Markers, Position, RejectReason, ReplicatedState,
+    Config, Entry, Error, Identity, Limits, Log, MarkerFile, Markers, Position, RejectReason, ReplicatedState,
     Status, set_flag, set_number,
 };
 
@@ -53,6 +53,7 @@ use self::concurrent::ConcurrentJobs;
 use self::divergence::OwnHistory;
 use self::idle::IdleTimer;
 use self::incoming::Incoming;
+use self::invariants::LogRules;
 use self::lag::LagTracker;
 use self::leader_transfer::TransferTimers;
 use self::outgoing::Outgoing;
@@ -119,6 +120,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
 
     // The log.
     pub(crate) storage: Storage,
+    log_rules: LogRules,
     markers: Markers,
     space: SpaceBudget,
     quorum_space: QuorumSpace,
@@ -179,6 +181,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let applied = state.last_applied();
         let (restored, storage, markers, known_commit) = startup::restore(log, config, &state)?;
         markers.check_diverged(config)?;
+        let last = restored.entries.last().map_or(restored.before, Entry::position);
+        let log_rules = LogRules::new(restored.hard_state, last);
         let mut node = Node::new(&node_config, restored)?;
         node.set_ticks_per_second(config.ticks_in(Duration::from_secs(1)));
         if markers.has(MarkerFile::Recovering) {
@@ -203,6 +207,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             transfers: TransferTimers::default(),
             node,
             storage,
+            log_rules,
             markers,
             state,
             apply: ApplyQueue::new(applied),

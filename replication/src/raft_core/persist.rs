@@ -24,6 +24,9 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     pub(super) fn handle_output(&mut self, mut output: Output) {
+        if !self.log_rules.accept(&output.persist) {
+            return;
+        }
         if let Some(leadership) = output.leadership {
             self.on_leadership_change(leadership);
         }

@@ -98,6 +98,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             return Err(Error::NotInstalled { index: at.index });
         }
         let hard_state = self.node.hard_state();
+        self.log_rules.restart(hard_state, at)?;
         self.storage.replace(NewLog { after: at, entries: Vec::new(), hard_state })?;
         self.markers.end_installing()?;
 

@@ -130,6 +130,7 @@ impl FrameHeader {
 
     /// Writes the whole frame into the lanes and returns its checksum.
     pub(crate) fn write(&self, lanes: &mut LaneWriter<'_>, position: u64, payload: &Payload<'_>) -> u32 {
+        self.assert_invariants(position, payload);
         let header = self.encode(position);
         lanes.put(&header);
 
@@ -149,8 +150,26 @@ impl FrameHeader {
         checksum
     }
 
+    /// Recovery would reject or misread a frame that breaks one of these, after its batch was acknowledged.
+    fn assert_invariants(&self, position: u64, payload: &Payload<'_>) {
+        assert!(position == start_at(position), "a frame header lies within one sector");
+        assert!((position | self.frame_bytes()).is_multiple_of(ALIGNMENT), "a frame is aligned");
+        assert!(self.watermark < self.sequence, "a watermark does not cover its own frame");
+        assert!(self.oldest <= self.segment, "the log needs the segment of its last frame");
+
+        let matches_payload = self.entry_count as usize == payload.entries.len()
+            && self.has_hard_state == payload.hard_state.is_some()
+            && self.is_compressed == payload.block.is_some();
+        assert!(matches_payload, "the header describes the payload");
+        assert!(self.is_compressed || !self.begins_context, "only a compressed frame begins a context");
+        assert!(!self.is_seal || (self.entry_count == 0 && !self.has_hard_state), "a seal has no contents");
+        // Only the first index is stored.
+        let last_index = self.before.index + u64::from(self.entry_count);
+        let has_own_indexes = payload.entries.last().is_none_or(|last| last.index == last_index);
+        assert!(has_own_indexes, "the entries follow the position in the header");
+    }
+
     fn encode(&self, position: u64) -> [u8; HEADER] {
-        assert!(self.watermark < self.sequence, "recovery rejects a watermark that covers its own frame");
         let mut bytes = [0; HEADER];
         put_bytes(&mut bytes, offset::MAGIC, &MAGIC);
         bytes[offset::VERSION] = VERSION;
@@ -296,4 +315,58 @@ fn header_checksum(segment: u64, position: u64, header: &[u8; HEADER]) -> u32 {
     hasher.update(&position_seed(segment, position));
     hasher.update(&header[..offset::HEADER_CHECKSUM]);
     hasher.finalize()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::catch_unwind;
+
+    use super::*;
+    use crate::batch::Entry;
+    use crate::segment::sector::BLOCK;
+
+    #[test]
+    fn a_frame_that_breaks_an_invariant_is_not_encoded() {
+        type Fault = fn(&mut FrameHeader, &mut u64);
+        let panic_of = |fault: Fault| {
+            let write = || {
+                let entries = [Entry { index: 8, term: 1, kind: 0, data: "data".into() }];
+                let payload = Payload::plain(None, &entries);
+                let mut header = FrameHeader {
+                    has_hard_state: false,
+                    is_seal: false,
+                    is_compressed: false,
+                    begins_context: false,
+                    payload_bytes: payload.length(),
+                    entry_count: 1,
+                    segment: 3,
+                    sequence: 5,
+                    watermark: 4,
+                    oldest: 3,
+                    before: Position { index: 7, term: 1 },
+                    previous_checksum: 0,
+                };
+                let mut position = LANE as u64;
+                fault(&mut header, &mut position);
+                header.write(&mut LaneWriter::new(&mut [0; BLOCK], 3, 0, position), position, &payload);
+            };
+            catch_unwind(write).err().map(|panic| *panic.downcast::<&str>().unwrap())
+        };
+        assert_eq!(panic_of(|_, _| ()), None);
+        let faults: [(Fault, &str); 10] = [
+            (|_, position| *position -= ALIGNMENT, "within one sector"),
+            (|header, _| header.payload_bytes += 1, "is aligned"),
+            (|header, _| header.watermark = 5, "its own frame"),
+            (|header, _| header.oldest = 4, "needs the segment"),
+            (|header, _| header.entry_count = 2, "describes the payload"),
+            (|header, _| header.has_hard_state = true, "describes the payload"),
+            (|header, _| header.is_compressed = true, "describes the payload"),
+            (|header, _| header.begins_context = true, "begins a context"),
+            (|header, _| header.is_seal = true, "no contents"),
+            (|header, _| header.before.index = 8, "follow the position"),
+        ];
+        for (fault, expected) in faults {
+            assert!(panic_of(fault).is_some_and(|message| message.contains(expected)), "{expected}");
+        }
+    }
 }

@@ -97,6 +97,7 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; LANE] {
         let metadata = &self.metadata.0;
         assert!(metadata.len() <= MAX_METADATA, "checked when the log was created");
+        assert!(self.sequence > 0 && self.oldest <= self.id, "recovery accepts the header");
         let mut lane = [0; LANE];
         put_bytes(&mut lane, offset::MAGIC, &MAGIC);
         put_u32(&mut lane, offset::VERSION, VERSION);

@@ -49,6 +49,7 @@
 //! poisons the tree, because the contents of the disk are then unknown.
 
 pub(super) mod early_values;
+mod invariants;
 pub(super) mod meta;
 pub(super) mod other_writer;
 pub(super) mod page_writer;
@@ -193,6 +194,9 @@ fn write_state(
     free_after_restart.try_free_all(&superseded.pending_free).map_err(used_and_free)?;
     fault!(EngineFault::FreeMapOmitsPages, free_after_restart = writer.freelist().clone());
     free_old_free_map(&mut free_after_restart, superseded)?;
+    let roots_in_file = roots.iter().filter_map(|root| root.page?.file_page());
+    let used = writer.allocated_pages().chain(roots_in_file);
+    invariants::check_free_map(&free_after_restart, used)?;
 
     let generation = writer.generation();
     let free_map = free_map::write(&free_after_restart, &free_map_pages, generation, |page, bytes| {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base::mutants::fault;
 use rustix::io::Errno;
 
+use super::invariants;
 use super::meta::{FIRST_DATA_PAGE, Meta};
 use super::read_back::{ChunksInFlight, ReadBack};
 use super::state::BorrowedFreelist;
@@ -239,6 +240,7 @@ impl PageWriter<'_> {
         }
 
         let page = self.alloc(1)?;
+        invariants::check_page(&bytes, page, self.generation, self.freelist)?;
         let checksum = header::set_generation_and_checksum(&mut bytes, page, self.generation);
         self.put(page, &bytes)?;
         self.written.placements.push(Placement { slots: SlotRange::single(slot), page, checksum });
@@ -305,7 +307,9 @@ impl PageWriter<'_> {
     pub(super) fn write_meta(&mut self, meta: &Meta) -> Result<(), Error> {
         // It is read back after its sync.
         self.read_back = ReadBack::Off;
-        self.put(meta.page(), &meta.encode())?;
+        let bytes = meta.encode();
+        invariants::check_meta(meta, &bytes, self.pager.file_pages())?;
+        self.put(meta.page(), &bytes)?;
         match self.flush() {
             Err(error @ Error::NoSpace { .. }) => Err(self.on_no_space_for_meta(meta, error)),
             result => result,
@@ -366,6 +370,11 @@ impl<'a> PageWriter<'a> {
         assert!(first >= FIRST_DATA_PAGE, "the meta pages are never free");
         self.allocated.push(PageRange::new(first, pages));
         Ok(first)
+    }
+
+    /// The first page of each allocation so far.
+    pub(super) fn allocated_pages(&self) -> impl Iterator<Item = FilePage> {
+        self.allocated.iter().map(|range| range.first)
     }
 
     /// Frees the allocated pages after an abort. Nothing may refer to them.
@@ -461,6 +470,7 @@ impl PageWriter<'_> {
             return Ok(());
         }
         let range = PageRange::new(self.buffer_start, pages_in(bytes));
+        assert!(range.end() <= self.pager.file_pages(), "the file grows before it is written");
         self.locked_file().write_at(range.offset(), bytes, self.bypasses_cache)?;
         if self.syncs_each_chunk {
             self.locked_file().sync(range.offset())?;

@@ -52,4 +52,4 @@ pub(crate) use lines::Lines;
 pub(crate) use parts::Page;
 pub(crate) use patches::NEWEST_EPOCH;
 pub(crate) use reference::{ArenaRun, Child, ExpectedPage, FileRun, PageRef, Root, Roots, RunRef};
-pub(crate) use validate::validate;
+pub(crate) use validate::{validate, validate_header};

@@ -1,6 +1,6 @@
-//! The validation of a leaf or branch from the file.
+//! The validation of a leaf or branch that is read from the file, or written to it.
 //!
-//! It runs after the checksum has matched, so it finds only bytes that were written wrongly or forged.
+//! A read runs it after the checksum has matched, so it finds only bytes that were written wrongly or forged.
 
 use super::Page;
 use super::cell::{key_prefix, key_prefix_at};
@@ -47,7 +47,8 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn validate_header(page: Page<'_>) -> Result<(), &'static str> {
+/// The part of [`validate`] that reads no cell.
+pub(crate) fn validate_header(page: Page<'_>) -> Result<(), &'static str> {
     if !page.is_leaf() && !page.has_kind(Kind::Branch) {
         return Err("neither leaf nor branch");
     }

@@ -71,6 +71,12 @@ impl<N: PageNumber> Freelist<N> {
         self.pages - self.free
     }
 
+    /// Whether [`Freelist::free_pages`] is the number of set bits, none of which lies beyond the bound.
+    pub(crate) fn matches_its_count(&self) -> bool {
+        let set_bits: u64 = self.bitmap().iter().map(|word| u64::from(word.count_ones())).sum();
+        set_bits == self.free && self.next_free(self.bound()).is_none()
+    }
+
     /// One bit for each page, which is set if the page is free.
     pub(super) fn bitmap(&self) -> &[u64] {
         &self.levels[0]

@@ -129,7 +129,7 @@ impl<'v> Range<'v> {
     /// Returns the keys in descending order. Call it before the first step.
     #[inline]
     pub fn descending(mut self) -> Range<'v> {
-        debug_assert_eq!(self.ahead.remaining(), 0, "the order is set before the first step");
+        assert_eq!(self.ahead.remaining(), 0, "the order is set before the first step");
         if self.range.end != End::Single {
             self.direction = Direction::Back;
         }

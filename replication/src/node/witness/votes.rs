@@ -46,7 +46,7 @@ impl Node {
     pub(in crate::node) fn campaign_now(&mut self) {
         if self.raft.is_voter() {
             let campaigned = self.raft.campaign();
-            debug_assert!(campaigned.is_ok(), "raft accepts every local message");
+            assert!(campaigned.is_ok(), "raft accepts every local message");
         }
         self.after_input();
     }
