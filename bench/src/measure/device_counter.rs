@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use crate::measure::disks::{Counts, DeviceStack, Disk};
-use crate::measure::root::read_trimmed;
 
 /// The unit of the block layer's counters, on every device.
 const SECTOR_BYTES: u64 = 512;
@@ -27,11 +26,7 @@ pub struct Traffic {
 impl Traffic {
     fn of(disk: &Disk) -> Option<Traffic> {
         let Counts { writes, written_bytes, flushes } = disk.counts()?;
-        // A multipath NVMe disk may count only on its paths.
-        let paths = disk.nvme_paths();
-        let on_paths = paths.iter().filter_map(|path| reads_of(path));
-        let on_paths = on_paths.fold((0, 0), |sum, (reads, bytes)| (sum.0 + reads, sum.1 + bytes));
-        let (reads, read_bytes) = reads_of(&disk.path)?.max(on_paths);
+        let (reads, read_bytes) = reads_of(disk)?;
         Some(Traffic { reads, read_bytes, writes, written_bytes, flushes })
     }
 
@@ -87,8 +82,8 @@ impl DeviceCounter {
 }
 
 /// The requests and the bytes. The first fields of `stat` are requests, merges and sectors.
-fn reads_of(device: &Path) -> Option<(u64, u64)> {
-    let stat = read_trimmed(&device.join("stat"))?;
+fn reads_of(disk: &Disk) -> Option<(u64, u64)> {
+    let stat = disk.read("stat")?;
     let number = |at: usize| stat.split_whitespace().nth(at)?.parse::<u64>().ok();
     Some((number(0)?, number(2)? * SECTOR_BYTES))
 }

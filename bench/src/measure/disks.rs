@@ -155,44 +155,41 @@ impl DeviceStack {
 impl Disk {
     /// The current counters, if the kernel reports them.
     pub fn counts(&self) -> Option<Counts> {
-        let own = counts_of(&self.path)?;
-        // A multipath NVMe disk counts its flushes on the paths.
-        let devices = self.nvme_paths();
         // The counters then exist, but never change.
-        let is_disabled = |device: &PathBuf| read(&device.join("queue/iostats")).as_deref() == Some("0");
-        if devices.iter().any(is_disabled) || (devices.is_empty() && is_disabled(&self.path)) {
+        if self.read("queue/iostats").as_deref() == Some("0") {
             return None;
         }
-        let mut paths = Counts::default();
-        for found in devices.iter().filter_map(|device| counts_of(device)) {
-            paths.writes += found.writes;
-            paths.written_bytes += found.written_bytes;
-            paths.flushes = found.flushes.map(|flushes| flushes + paths.flushes.unwrap_or(0));
-        }
-        Some(Counts {
-            writes: own.writes.max(paths.writes),
-            written_bytes: own.written_bytes.max(paths.written_bytes),
-            flushes: own.flushes.max(paths.flushes),
-        })
+        parse(&self.read("stat")?)
     }
 
     /// A multipath NVMe disk is in the directory of its subsystem, beside links to the controllers that have its paths.
-    pub(crate) fn nvme_paths(&self) -> Vec<PathBuf> {
+    fn nvme_paths(&self) -> Vec<PathBuf> {
         let Some(subsystem) = self.path.parent().filter(|_| self.name.starts_with("nvme")) else {
             return Vec::new();
         };
         let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
-        list(subsystem)
+        let mut paths: Vec<_> = list(subsystem)
             .filter(|entry| entry.file_name().as_bytes().starts_with(b"nvme"))
             .flat_map(|controller| list(&controller.path()))
             .filter(|entry| is_path_of(&entry.file_name().to_string_lossy(), &self.name))
             .map(|entry| entry.path())
-            .collect()
+            .collect();
+        paths.sort();
+        paths
     }
 
     /// Reads and trims a file in the disk's `/sys` directory. `None` if it is missing or empty.
+    ///
+    /// A multipath NVMe disk only passes its I/O on. Its paths have the queue of requests, and count the flushes.
     pub fn read(&self, name: &str) -> Option<String> {
-        read(&self.path.join(name))
+        let own = read(&self.path.join(name));
+        let of_paths = || self.nvme_paths().into_iter().filter_map(|path| read(&path.join(name)));
+        match name {
+            "stat" => own.map(|own| with_counters_of_paths(&own, of_paths())),
+            "queue/iostats" => of_paths().min().or(own),
+            "queue/scheduler" | "queue/nr_requests" | "queue/wbt_lat_usec" => of_paths().next().or(own),
+            _ => own,
+        }
     }
 
     pub(crate) fn bytes(&self) -> Option<u64> {
@@ -272,6 +269,20 @@ fn is_path_of(name: &str, disk: &str) -> bool {
         return false;
     };
     path_space == head_space && path.split_once('c').is_some_and(|(controller, _)| controller == head)
+}
+
+/// Raises each counter of a disk's `stat` to the sum of its paths. Since Linux 6.2 the disk has some counters itself.
+fn with_counters_of_paths(own: &str, paths: impl Iterator<Item = String>) -> String {
+    /// The time with requests in flight, which passes on all paths at once.
+    const BUSY_FIELD: usize = 9;
+    let numbers = |stat: &str| Vec::from_iter(stat.split_whitespace().map_while(|word| word.parse::<u64>().ok()));
+    let paths: Vec<_> = paths.map(|stat| numbers(&stat)).collect();
+    let counters = numbers(own).into_iter().enumerate().map(|(field, own)| {
+        let of_paths = paths.iter().filter_map(|path| path.get(field).copied());
+        let of_paths = if field == BUSY_FIELD { of_paths.max().unwrap_or(0) } else { of_paths.sum() };
+        own.max(of_paths).to_string()
+    });
+    counters.collect::<Vec<_>>().join(" ")
 }
 
 /// Reads the counters from a device's `/sys` directory.
@@ -381,17 +392,25 @@ mod tests {
     }
 
     #[test]
-    fn a_multipath_nvme_disk_is_counted_at_its_controllers() {
+    fn a_multipath_nvme_disk_has_the_counters_and_the_queue_of_its_paths() {
         let machine = Machine::new();
         machine.stat("nvme-subsys0/nvme0n1", 0, 0);
         machine.write("nvme-subsys0/nvme0n1/queue/iostats", "0");
+        machine.write("nvme-subsys0/nvme0n1/queue/scheduler", "none");
         symlink(machine.block("nvme-subsys0/nvme0n1"), machine.0.path().join("sys/dev/block/259:0")).unwrap();
         for (controller, path) in [("nvme0", "nvme0c0n1"), ("nvme1", "nvme0c1n1")] {
             machine.stat(&format!("{controller}/{path}"), 10, 4);
+            for (name, text) in [("iostats", "1"), ("scheduler", "none [bfq]"), ("nr_requests", "1023")] {
+                machine.write(&format!("{controller}/{path}/queue/{name}"), text);
+            }
             symlink(machine.block(controller), machine.block("nvme-subsys0").join(controller)).unwrap();
         }
         let counts = machine.stack((259, 0)).counts().unwrap();
         assert_eq!((counts[0].writes, counts[0].flushes), (20, Some(8)));
+        let disk = machine.stack((259, 0)).disks.remove(0);
+        let read = |name| disk.read(name).unwrap();
+        assert_eq!(read("stat"), "2 4 6 8 20 12 16 16 18 10 22 24 26 28 30 8 18");
+        assert_eq!([read("queue/scheduler"), read("queue/nr_requests")], ["none [bfq]", "1023"]);
     }
 
     #[test]
