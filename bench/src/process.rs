@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
+use base::host::{self, Io, Stat, Status, TcpNetEntries, TcpState};
 use rustix::process::Pid;
-
-use crate::measure::machine::status_bytes;
 
 /// The resource usage of a process, or the sum over several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -21,12 +20,11 @@ pub(crate) struct Usage {
 
 /// `None` if the process has exited.
 pub(crate) fn usage(pid: u32) -> Option<Usage> {
-    let Stat { ticks, .. } = stat(pid)?;
-    let name = pid.to_string();
+    let status: Status = host::read(format!("/proc/{pid}/status"))?;
     Some(Usage {
-        cpu_seconds: ticks as f64 / rustix::param::clock_ticks_per_second() as f64,
-        rss_anon_bytes: status_bytes(&name, "RssAnon")?,
-        rss_file_bytes: status_bytes(&name, "RssFile")?,
+        cpu_seconds: host::cpu_time(&stat(pid)?).as_secs_f64(),
+        rss_anon_bytes: status.rssanon? << 10,
+        rss_file_bytes: status.rssfile? << 10,
         written_bytes: written(pid),
     })
 }
@@ -49,11 +47,8 @@ pub(crate) struct ContextSwitches(BTreeMap<PathBuf, u64>);
 impl ContextSwitches {
     pub(crate) fn of_all(pids: &[u32]) -> ContextSwitches {
         let threads = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()).flatten();
-        let count = |thread: PathBuf| {
-            let status = fs::read_to_string(thread.join("status")).ok()?;
-            let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
-            Some((thread, counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum()))
-        };
+        let count =
+            |thread: PathBuf| host::context_switches(thread.join("status")).map(|count| (thread, count));
         ContextSwitches(threads.filter_map(|thread| count(thread.ok()?.path())).collect())
     }
 
@@ -67,7 +62,7 @@ impl ContextSwitches {
 pub(crate) fn members(group: Pid) -> Vec<u32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(|pid| stat(*pid).is_some_and(|stat| stat.group == group.as_raw_pid())).collect()
+    pids.filter(|pid| stat(*pid).is_some_and(|stat| stat.pgrp == group.as_raw_pid())).collect()
 }
 
 /// The TCP ports on which a process listens. `None` if it cannot be inspected, or if it is in another network
@@ -82,45 +77,23 @@ pub(crate) fn listening_ports(pid: u32) -> Option<Vec<u16>> {
         // The descriptor may have been closed meanwhile.
         let Ok(link) = fs::read_link(entry.ok()?.path()) else { continue };
         let inode = link.to_str().and_then(|link| link.strip_prefix("socket:[")?.strip_suffix(']'));
-        sockets.extend(inode.map(str::to_owned));
+        sockets.extend(inode.and_then(|inode| inode.parse::<u64>().ok()));
     }
-    let tables = ["tcp", "tcp6"]
-        .map(|table| fs::read_to_string(format!("/proc/self/net/{table}")).unwrap_or_default());
-    let listener = |line: &str| {
-        // Number, local address, remote address, state, queues, timers, retransmissions, user, timeout, inode.
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_mine =
-            *fields.get(3)? == "0A" && sockets.iter().any(|socket| Some(&socket.as_str()) == fields.get(9));
-        let (_, port) = fields[1].rsplit_once(':')?;
-        is_mine.then(|| u16::from_str_radix(port, 16).ok())?
-    };
-    Some(tables.iter().flat_map(|table| table.lines()).filter_map(listener).collect())
-}
-
-struct Stat {
-    group: i32,
-    /// User and system time.
-    ticks: u64,
+    let tables =
+        ["tcp", "tcp6"].map(|table| host::read_in_units::<TcpNetEntries>(format!("/proc/self/net/{table}")));
+    let entries = tables.into_iter().flatten().flat_map(|table| table.0);
+    let listeners = entries.filter(|entry| entry.state == TcpState::Listen && sockets.contains(&entry.inode));
+    Some(listeners.map(|entry| entry.local_address.port()).collect())
 }
 
 /// `None` if the process has exited, whether or not it was reaped.
 fn stat(pid: u32) -> Option<Stat> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The fields after the command name, which may contain any character: state, parent, group, eight others, user
-    // time, system time.
-    let (_, rest) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    if *fields.first()? == "Z" {
-        return None;
-    }
-    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
-    Some(Stat { group: fields.get(2)?.parse().ok()?, ticks: number(11)? + number(12)? })
+    host::read::<Stat>(format!("/proc/{pid}/stat")).filter(|stat| stat.state != 'Z')
 }
 
 /// The bytes that a process has written to storage. It works until the process is reaped.
 pub(crate) fn written(pid: u32) -> Option<u64> {
-    let io = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-    io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
+    host::read::<Io>(format!("/proc/{pid}/io")).map(|io| io.write_bytes)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant, SystemTime};
 
+use base::host::{self, Io};
 use bench::measure::disks::DeviceStack;
 use bench::measure::{DirLocation, printable, read_trimmed, units};
 use rustix::fs::{major, minor};
@@ -60,9 +61,8 @@ impl Neighbors {
         let counters = move || {
             let all: u64 = devices.counts()?.iter().map(|counts| counts.written_bytes).sum();
             // With large pages in the cache, `write_bytes` can exceed what the device gets.
-            let [stored, passed] =
-                ["write_bytes", "wchar"].map(|name| io_counter(Path::new("/proc/self"), name));
-            Some([all, stored?, passed?].map(|bytes| bytes as f64))
+            let own: Io = host::read("/proc/self/io")?;
+            Some([all, own.write_bytes, own.wchar].map(|bytes| bytes as f64))
         };
         let is_shared = move |device| {
             let disks = || DeviceStack::of(Path::new("/"), device, None).disks;
@@ -114,10 +114,9 @@ fn busiest(samples: &[Sample], seconds: f64) -> Vec<String> {
     busy.map(|(rate, name)| format!("{name} ({}/s)", units::bytes(*rate))).collect()
 }
 
-/// A counter of the file `io` of a process or a thread.
-pub(crate) fn io_counter(dir: &Path, name: &str) -> Option<u64> {
-    let text = read_trimmed(&dir.join("io"))?;
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?.parse().ok()
+/// The bytes that the process or the thread of this directory has written to storage.
+fn written_bytes(dir: &Path) -> Option<u64> {
+    host::read::<Io>(dir.join("io")).map(|io| io.write_bytes)
 }
 
 /// The processes that have written since the last sample, and have changed a file on a shared device.
@@ -139,10 +138,10 @@ fn sample(
 
 impl Process {
     fn update(&mut self, dir: &Path, is_shared: &dyn Fn((u32, u32)) -> bool) -> Option<Writer> {
-        self.total_bytes = io_counter(dir, "write_bytes").filter(|total| *total != self.total_bytes)?;
+        self.total_bytes = written_bytes(dir).filter(|total| *total != self.total_bytes)?;
         let (threads, mut written) = (std::mem::take(&mut self.threads), 0);
         for thread in fs::read_dir(dir.join("task")).ok()?.flatten().map(|entry| entry.path()) {
-            let total = io_counter(&thread, "write_bytes").unwrap_or(0);
+            let total = written_bytes(&thread).unwrap_or(0);
             written += total.saturating_sub(*threads.get(&thread).unwrap_or(&0));
             self.threads.insert(thread, total);
         }
@@ -193,7 +192,9 @@ mod tests {
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(time)).unwrap();
             fs::write(dir.join("comm"), name).unwrap();
             for (name, bytes) in [("io", total), ("task/1/io", own)] {
-                fs::write(dir.join(name), format!("wchar: 1\nwrite_bytes: {bytes}\n")).unwrap();
+                let others =
+                    "rchar: 1\nwchar: 1\nsyscr: 1\nsyscw: 1\nread_bytes: 1\ncancelled_write_bytes: 1";
+                fs::write(dir.join(name), format!("{others}\nwrite_bytes: {bytes}\n")).unwrap();
             }
         };
         let mut processes = HashMap::new();

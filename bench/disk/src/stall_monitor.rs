@@ -12,12 +12,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use base::host::{self, Io};
 use bench::measure::disks::DeviceStack;
 use bench::measure::units::seconds;
 use bench::measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
 use crate::document::{Kind, Measurement, Verdict};
-use crate::neighbors::io_counter;
 use crate::verdict::rules::STALL_US;
 
 const TEST_FILE: &str = "test-sync";
@@ -357,7 +357,7 @@ fn written_with_children() -> u64 {
     let list = format!("/proc/self/task/{}/children", std::process::id());
     let children = read_trimmed(Path::new(&list)).unwrap_or_default();
     let processes = ["self"].into_iter().chain(children.split_whitespace());
-    processes.filter_map(|process| io_counter(&Path::new("/proc").join(process), "wchar")).sum()
+    processes.filter_map(|process| host::read::<Io>(format!("/proc/{process}/io"))).map(|io| io.wchar).sum()
 }
 
 fn test_sync(path: &Path) -> io::Result<()> {

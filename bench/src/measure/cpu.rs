@@ -21,22 +21,5 @@ pub fn of_process() -> Duration {
 
 /// The time for which the calling thread has waited for a CPU. Zero if the kernel does not count it.
 pub fn wait_of_thread() -> Duration {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    parse_wait(&text).unwrap_or_default()
-}
-
-/// The fields are nanoseconds on the CPU, nanoseconds waiting for it, and the number of time slices.
-fn parse_wait(text: &str) -> Option<Duration> {
-    text.split_whitespace().nth(1)?.parse().ok().map(Duration::from_nanos)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_the_run_queue_delay() {
-        assert_eq!(parse_wait("74638291 1500000 12\n"), Some(Duration::from_micros(1500)));
-        assert_eq!(parse_wait("0\n"), None);
-    }
+    base::host::run_queue_wait().unwrap_or_default()
 }

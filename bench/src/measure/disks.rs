@@ -275,7 +275,8 @@ fn is_path_of(name: &str, disk: &str) -> bool {
 fn with_counters_of_paths(own: &str, paths: impl Iterator<Item = String>) -> String {
     /// The time with requests in flight, which passes on all paths at once.
     const BUSY_FIELD: usize = 9;
-    let numbers = |stat: &str| Vec::from_iter(stat.split_whitespace().map_while(|word| word.parse::<u64>().ok()));
+    let numbers =
+        |stat: &str| Vec::from_iter(stat.split_whitespace().map_while(|word| word.parse::<u64>().ok()));
     let paths: Vec<_> = paths.map(|stat| numbers(&stat)).collect();
     let counters = numbers(own).into_iter().enumerate().map(|(field, own)| {
         let of_paths = paths.iter().filter_map(|path| path.get(field).copied());

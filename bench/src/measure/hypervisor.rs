@@ -1,5 +1,7 @@
 //! Detects a virtual machine, where the host determines what a sync does.
 
+use base::host::{self, CpuInfo};
+
 use crate::measure::root::Root;
 
 /// DMI vendor strings of hypervisors, and the name to report for each.
@@ -52,10 +54,8 @@ pub fn virtualization(root: &Root) -> Option<String> {
 
 /// Reads the x86 `hypervisor` flag. `None` on processors that report no flags.
 fn cpu_hypervisor_flag(root: &Root) -> Option<bool> {
-    let info = root.read("proc/cpuinfo")?;
-    let mut flags = info.lines().filter(|line| line.starts_with("flags")).peekable();
-    flags.peek()?;
-    Some(flags.any(|line| line.split_whitespace().any(|flag| flag == "hypervisor")))
+    let info: CpuInfo = host::read(root.path("proc/cpuinfo"))?;
+    Some(info.flags(0)?.contains(&"hypervisor"))
 }
 
 /// Decides by the product name alone whether the machine is virtual.

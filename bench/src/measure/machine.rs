@@ -1,13 +1,14 @@
 //! Describes the machine and disk on which a measurement runs.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
+use base::host::{self, CpuInfo, Io, Meminfo, Stat};
 use serde::{Deserialize, Serialize};
 
 pub use crate::measure::disks::WriteCache;
 use crate::measure::disks::{DeviceStack, counts_of};
 use crate::measure::mount::Mount;
+use crate::measure::root::Root;
 
 /// The machine and its disk.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,12 +32,12 @@ pub struct Machine {
 impl Machine {
     /// Describes this machine and the disk that holds `dir`. Unknown fields stay empty.
     pub fn of(dir: &Path, method: String) -> Machine {
-        let cpu_info = read("/proc/cpuinfo");
+        let cpu_info = host::read::<CpuInfo>("/proc/cpuinfo");
         Machine {
-            processor: field(&cpu_info, "model name").unwrap_or_default().to_owned(),
+            processor: cpu_info.as_ref().and_then(|info| info.model_name(0)).unwrap_or_default().to_owned(),
             cpus: std::thread::available_parallelism().map_or(0, Into::into),
             memory_bytes: memory_bytes(),
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
+            kernel: Root::real().read("proc/sys/kernel/osrelease").unwrap_or_default(),
             file_system: file_system(dir).unwrap_or_default(),
             device: Device::of(dir).map_or_else(String::new, |device| device.describe()),
             method,
@@ -60,7 +61,7 @@ impl Machine {
 
 /// The total memory in bytes, or 0 if it is unknown.
 pub fn memory_bytes() -> u64 {
-    field(&read("/proc/meminfo"), "MemTotal").map_or(0, kibibytes)
+    host::read::<Meminfo>("/proc/meminfo").map_or(0, |info| info.mem_total)
 }
 
 /// The block device that holds a directory.
@@ -137,38 +138,14 @@ impl Device {
     }
 }
 
-/// A memory field of `/proc/PID/status`, in bytes.
-pub fn status_bytes(pid: &str, what: &str) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    field(&status, what).map(kibibytes)
-}
-
 /// Bytes this process has caused to be written to storage (`/proc/self/io`).
 pub fn own_written_bytes() -> Option<u64> {
-    let io = fs::read_to_string("/proc/self/io").ok()?;
-    field(&io, "write_bytes")?.parse().ok()
+    host::read::<Io>("/proc/self/io").map(|io| io.write_bytes)
 }
 
 /// The page faults of this process that read from disk.
 pub fn own_major_faults() -> Option<u64> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The fields after the command name, which may contain any character: state, parent, group, session, terminal, its
-    // group, flags, minor faults, minor faults of children, major faults.
-    let (_, fields) = stat.rsplit_once(')')?;
-    fields.split_whitespace().nth(9)?.parse().ok()
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
-fn field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
-    let line = text.lines().find(|line| line.split(':').next().is_some_and(|found| found.trim() == name))?;
-    line.split_once(':').map(|(_, value)| value.trim())
-}
-
-fn kibibytes(value: &str) -> u64 {
-    value.split_whitespace().next().and_then(|number| number.parse::<u64>().ok()).unwrap_or(0) << 10
+    host::read::<Stat>("/proc/self/stat").map(|stat| stat.majflt)
 }
 
 /// The type and options of the mount that holds `dir`.
@@ -187,13 +164,5 @@ mod tests {
         assert!(machine.cpus > 0 && machine.memory_bytes > 1 << 20, "{machine:?}");
         assert!(!machine.kernel.is_empty() && !machine.file_system.is_empty(), "{machine:?}");
         assert!(own_major_faults().is_some());
-        assert!(status_bytes("self", "RssAnon").is_some_and(|bytes| bytes > 4096));
-    }
-
-    #[test]
-    fn fields_are_found_by_their_whole_name() {
-        let text = "wchar: 5\nwrite_bytes: 77\ncancelled_write_bytes: 3\n";
-        assert_eq!(field(text, "write_bytes"), Some("77"));
-        assert_eq!(field(text, "bytes"), None);
     }
 }

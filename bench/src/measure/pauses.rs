@@ -4,14 +4,14 @@
 //! kernel's counters of steal time and cgroup throttling then name the likely cause.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base::host::{Cgroups, CpuTicks};
 use serde::{Deserialize, Serialize};
 
-use crate::measure::cgroups::Cgroups;
-use crate::measure::root::{Root, read_trimmed};
 use crate::measure::units::{micros, number, percent};
 
 const INTERVAL: Duration = Duration::from_millis(2);
@@ -71,13 +71,14 @@ impl Pauses {
 pub struct PauseMonitor {
     history: Arc<Mutex<History>>,
     started: Instant,
-    counters: Counters,
+    ticks: CpuTicks,
+    throttled: Duration,
 }
 
 impl PauseMonitor {
     /// Starts the thread that reads the clock.
     pub fn start() -> PauseMonitor {
-        let counters = Counters::read(&Root::real());
+        let (ticks, throttled) = (cpu_ticks(), Cgroups::own().throttled_time());
         let started = Instant::now();
         let history = Arc::new(Mutex::new(History::new(started)));
         let shared = Arc::downgrade(&history);
@@ -87,7 +88,7 @@ impl PauseMonitor {
                 thread::sleep(INTERVAL);
             }
         });
-        PauseMonitor { history, started, counters }
+        PauseMonitor { history, started, ticks, throttled }
     }
 
     /// The paused time since `from`, which must be recent.
@@ -97,14 +98,13 @@ impl PauseMonitor {
 
     /// All pauses since the start.
     pub fn pauses(&self) -> Pauses {
-        let counters = Counters::read(&Root::real());
         let history = self.history_until_now();
         Pauses {
             count: history.count,
             share: history.total.as_secs_f64() / self.started.elapsed().as_secs_f64().max(1e-9),
             longest_ms: history.longest.as_secs_f64() * 1e3,
-            steal_share: counters.steal_share_since(&self.counters),
-            throttled_ms: counters.throttled_us.saturating_sub(self.counters.throttled_us) as f64 / 1e3,
+            steal_share: steal_share_since(self.ticks),
+            throttled_ms: Cgroups::own().throttled_time().saturating_sub(self.throttled).as_secs_f64() * 1e3,
         }
     }
 
@@ -170,53 +170,21 @@ impl History {
 
 /// Returns a function that tells which share of the CPU time the host has given to others since now.
 pub fn steal_meter() -> impl Fn() -> f64 {
-    let before = Counters::read(&Root::real());
-    move || Counters::read(&Root::real()).steal_share_since(&before)
+    let before = cpu_ticks();
+    move || steal_share_since(before)
 }
 
-/// The kernel's counters since boot. Those that it does not provide are 0.
-#[derive(Debug, PartialEq)]
-struct Counters {
-    all_ticks: u64,
-    steal_ticks: u64,
-    throttled_us: u64,
+fn cpu_ticks() -> CpuTicks {
+    CpuTicks::read(Path::new("/")).unwrap_or_default()
 }
 
-impl Counters {
-    fn steal_share_since(&self, before: &Counters) -> f64 {
-        self.steal_ticks.saturating_sub(before.steal_ticks) as f64
-            / self.all_ticks.saturating_sub(before.all_ticks).max(1) as f64
-    }
-
-    fn read(root: &Root) -> Counters {
-        // The first line is: cpu user nice system idle iowait irq softirq steal.
-        let stat = root.read("proc/stat").unwrap_or_default();
-        let ticks: Vec<u64> =
-            stat.split_whitespace().skip(1).take(8).map_while(|word| word.parse().ok()).collect();
-        let groups = Cgroups::of(root);
-        let files =
-            groups.unified.iter().chain(&groups.cpu).filter_map(|dir| read_trimmed(&dir.join("cpu.stat")));
-        Counters {
-            all_ticks: ticks.iter().sum(),
-            steal_ticks: ticks.get(7).copied().unwrap_or(0),
-            throttled_us: files.filter_map(|text| text.lines().find_map(throttled_us)).sum(),
-        }
-    }
-}
-
-/// Version 2 of cgroups counts microseconds, and version 1 nanoseconds.
-fn throttled_us(line: &str) -> Option<u64> {
-    match line.split_once(' ')? {
-        ("throttled_usec", micros) => micros.parse().ok(),
-        ("throttled_time", nanos) => nanos.parse().ok().map(|nanos: u64| nanos / 1_000),
-        _ => None,
-    }
+fn steal_share_since(before: CpuTicks) -> f64 {
+    let passed = cpu_ticks().since(before);
+    passed.share_of(passed.steal)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -229,23 +197,6 @@ mod tests {
         history.on_wake_up(at(45));
         assert_eq!((history.count, history.total.as_millis(), history.longest.as_millis()), (2, 30, 20));
         assert_eq!([0, 25, 31, 44].map(|ms| history.paused_since(at(ms)).as_millis()), [30, 15, 10, 0]);
-    }
-
-    #[test]
-    fn reads_steal_time_and_the_throttling_of_both_cgroup_versions() {
-        let dir = tempfile::tempdir().unwrap();
-        let root = Root(dir.path().to_owned());
-        assert_eq!(Counters::read(&root), Counters { all_ticks: 0, steal_ticks: 0, throttled_us: 0 });
-        for (path, text) in [
-            ("proc/stat", "cpu  10 0 10 70 0 0 0 10 5 0\ncpu0 1 1"),
-            ("proc/self/cgroup", "0::/pod/app\n3:cpu:/old"),
-            ("sys/fs/cgroup/unified/pod/cpu.stat", "nr_throttled 3\nthrottled_usec 700"),
-            ("sys/fs/cgroup/cpu/old/cpu.stat", "throttled_time 50000"),
-        ] {
-            fs::create_dir_all(root.path(path).parent().unwrap()).unwrap();
-            fs::write(root.path(path), text).unwrap();
-        }
-        assert_eq!(Counters::read(&root), Counters { all_ticks: 100, steal_ticks: 10, throttled_us: 750 });
     }
 
     #[test]

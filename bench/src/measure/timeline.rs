@@ -296,7 +296,7 @@ mod tests {
     }
 
     fn peak_memory() -> u64 {
-        crate::measure::machine::status_bytes("self", "VmHWM").unwrap()
+        base::host::read::<base::host::Status>("/proc/self/status").unwrap().vmhwm.unwrap() << 10
     }
 
     #[test]

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use base::host::Cgroups;
+
 use crate::measure::units::bytes;
 use crate::measure::{
-    BLOCK, Cgroups, DirOwner, DirectIo, Error, Progress, Reserve, Result, Root, SpaceGuard, SpaceNeed, Stop,
-    Storage, WorkDir, check_outputs, guard, machine, note,
+    BLOCK, DirOwner, DirectIo, Error, Progress, Reserve, Result, SpaceGuard, SpaceNeed, Stop, Storage,
+    WorkDir, check_outputs, guard, machine, note,
 };
 use crate::ssd::arguments::Arguments;
 use crate::ssd::bus_error::clean_up_after_bus_error;
@@ -41,7 +43,7 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let stop = Stop::listen()?;
     // This comes before the plan, because it frees the space that a killed run has left.
     let work = WorkDir::create(dir, OWNER)?;
-    let (guard, groups) = (SpaceGuard::new(dir, Reserve::Small), Cgroups::of(&Root::real()));
+    let (guard, groups) = (SpaceGuard::new(dir, Reserve::Small), Cgroups::own());
     let plan = plan(arguments, &guard, &groups)?;
     // No other thread exists yet. An eighth keeps the free memory of all arenas below a 32nd of the memory.
     server_base::allocator::configure(plan.memory_bytes / 8);

@@ -4,14 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use base::host::{self, Cgroups, CpuQuota, Io, IoLimit, IoResource};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::measure;
 use crate::measure::disks::{DeviceStack, Disk};
 use crate::measure::units::{bytes, number};
-use crate::measure::{
-    Cgroups, CpuQuota, DeviceCounter, IoLimit, IoResource, Root, Storage, cpu, read_trimmed,
-};
+use crate::measure::{DeviceCounter, Root, Storage, cpu, read_trimmed};
 use crate::ssd::callers::ratio;
 use crate::ssd::report::Traffic;
 
@@ -149,18 +148,16 @@ impl Machine {
     }
 
     fn counters(&self) -> Counters {
-        let root = Root::real();
-        let own = root.read("proc/self/io").unwrap_or_default();
-        let own = |name: &str| own.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-        let (ticks, idle_ticks) = ticks_of(&root.read("proc/stat").unwrap_or_default(), &self.cpus);
+        let own = host::read::<Io>("/proc/self/io");
+        let (ticks, idle_ticks) = ticks_of(&Root::real().read("proc/stat").unwrap_or_default(), &self.cpus);
         // The tenth field of `stat` is the time with requests in flight.
         let busy = |disk: &Disk| disk.read("stat")?.split_whitespace().nth(9)?.parse().ok();
         let exhausted = self.quota.as_ref().and_then(CpuQuota::exhausted_time);
         Counters {
             busy_milliseconds: self.disks.iter().map(|disk| busy(disk).unwrap_or(0.0)).collect(),
             // The first lacks the writes through io_uring, and the second most of those without a block device.
-            own_written_bytes: f64::max(own("wchar:").unwrap_or(0.0), own("write_bytes:").unwrap_or(0.0)),
-            own_read_bytes: own("rchar:").unwrap_or(0.0),
+            own_written_bytes: own.map_or(0, |io| io.wchar.max(io.write_bytes)) as f64,
+            own_read_bytes: own.map_or(0, |io| io.rchar) as f64,
             cpu_seconds: cpu::of_process().as_secs_f64(),
             ticks,
             idle_ticks,
@@ -188,6 +185,7 @@ fn count_of(resource: IoResource, traffic: measure::Traffic) -> u64 {
 }
 
 /// All ticks and the idle ones. A line of `/proc/stat` is: `cpuN` user nice system idle iowait irq softirq steal.
+/// `KernelStats` does not keep N, and an offline processor has no line.
 fn ticks_of(stat: &str, cpus: &[usize]) -> (f64, f64) {
     let (mut all, mut idle) = (0.0, 0.0);
     for (name, counts) in stat.lines().filter_map(|line| line.strip_prefix("cpu")?.split_once(' ')) {

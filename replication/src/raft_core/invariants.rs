@@ -113,7 +113,10 @@ impl LogRules {
         }
         for entry in &persist.entries {
             rule(entry.index == last.index + 1, "the log has no gaps")?;
-            rule((last.term..=new.term).contains(&entry.term), "the terms of entries rise up to the current one")?;
+            rule(
+                (last.term..=new.term).contains(&entry.term),
+                "the terms of entries rise up to the current one",
+            )?;
             last = entry.position();
         }
         rule(new.commit <= last.index, "the log has the committed entries")?;

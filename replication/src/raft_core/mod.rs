@@ -42,8 +42,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use entries::{
-    Config, Entry, Error, Identity, Limits, Log, MarkerFile, Markers, Position, RejectReason, ReplicatedState,
-    Status, set_flag, set_number,
+    Config, Entry, Error, Identity, Limits, Log, MarkerFile, Markers, Position, RejectReason,
+    ReplicatedState, Status, set_flag, set_number,
 };
 
 use self::apply::ApplyQueue;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
+use base::host::{self, KernelStats, Stat};
 use features::usage::{Figure, Figures};
 use rustix::process::{Resource, getrlimit};
 
@@ -23,38 +23,32 @@ pub(super) fn render(out: &mut String) {
         gauge("process_max_fds", "gauge", "Maximum number of open file descriptors.", files);
         gauge("process_open_fds", "gauge", "Number of open file descriptors.", open);
     }
-    let Some(stat) = Stat::read(Path::new("/proc/self/stat")) else { return };
-    let ticks = rustix::param::clock_ticks_per_second() as f64;
-    gauge(
-        "process_cpu_seconds_total",
-        "counter",
-        "Total user and system CPU time spent in seconds.",
-        stat.cpu_ticks as f64 / ticks,
-    );
+    let Some(stat) = host::read::<Stat>("/proc/self/stat") else { return };
+    let help = "Total user and system CPU time spent in seconds.";
+    gauge("process_cpu_seconds_total", "counter", help, host::cpu_time(&stat).as_secs_f64());
     if let Some((received, sent)) = network_bytes() {
         let help = "Number of bytes received by the process over the network.";
         gauge("process_network_receive_bytes_total", "counter", help, received as f64);
         let help = "Number of bytes sent by the process over the network.";
         gauge("process_network_transmit_bytes_total", "counter", help, sent as f64);
     }
-    let resident = stat.resident_pages as f64 * rustix::param::page_size() as f64;
+    let resident = stat.rss as f64 * rustix::param::page_size() as f64;
     gauge("process_resident_memory_bytes", "gauge", "Resident memory size in bytes.", resident);
-    if let Some(boot) = boot_time() {
-        let start = boot as f64 + stat.start_ticks as f64 / ticks;
+    if let Some(kernel) = host::read_in_units::<KernelStats>("/proc/stat") {
+        let start = kernel.btime as f64 + host::duration_of(stat.starttime).as_secs_f64();
         let help = "Start time of the process since unix epoch in seconds.";
         gauge("process_start_time_seconds", "gauge", help, start);
     }
-    let virtual_bytes = stat.virtual_bytes as f64;
-    gauge("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", virtual_bytes);
+    gauge("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", stat.vsize as f64);
     let max = getrlimit(Resource::As).current.map_or(-1.0, |limit| limit as f64);
     let help = "Maximum amount of virtual memory available in bytes.";
     gauge("process_virtual_memory_max_bytes", "gauge", help, max);
 }
 
 pub(super) fn add_figures(figures: &mut Figures) {
-    if let Some(stat) = Stat::read(Path::new("/proc/self/stat")) {
-        figures.add(Figure::Cpu, "", stat.cpu_ticks * 1_000_000 / rustix::param::clock_ticks_per_second());
-        figures.add(Figure::MemoryBytes, "", stat.resident_pages * rustix::param::page_size() as u64);
+    if let Some(stat) = host::read::<Stat>("/proc/self/stat") {
+        figures.add(Figure::Cpu, "", host::cpu_time(&stat).as_micros() as u64);
+        figures.add(Figure::MemoryBytes, "", stat.rss * rustix::param::page_size() as u64);
     }
     // Listing many descriptors is slow. From Linux 6.2 on their number is the directory's size, which was 0 before.
     figures.add(Figure::OpenFiles, "", fs::metadata("/proc/self/fd").map_or(0, |found| found.len()));
@@ -89,40 +83,12 @@ pub(super) struct ThreadTime {
 /// The threads of this process. Empty if they cannot be read.
 pub(super) fn thread_times() -> Vec<ThreadTime> {
     let read = |entry: fs::DirEntry| {
-        let stat = Stat::read(&entry.path().join("stat"))?;
-        let micros = stat.cpu_ticks * 1_000_000 / rustix::param::clock_ticks_per_second();
-        let id = (entry.file_name().to_str()?.parse().ok()?, stat.start_ticks);
-        Some(ThreadTime { id, name: stat.name, cpu: Duration::from_micros(micros) })
+        let stat: Stat = host::read(entry.path().join("stat"))?;
+        Some(ThreadTime {
+            id: (stat.pid as u64, stat.starttime),
+            cpu: host::cpu_time(&stat),
+            name: stat.comm,
+        })
     };
     fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(read).collect()
-}
-
-struct Stat {
-    name: String,
-    cpu_ticks: u64,
-    start_ticks: u64,
-    virtual_bytes: u64,
-    resident_pages: u64,
-}
-
-impl Stat {
-    fn read(path: &Path) -> Option<Stat> {
-        let text = fs::read_to_string(path).ok()?;
-        // The second field is the name in parentheses, which may contain anything. The third starts after the last `)`.
-        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<&str> = rest.split_whitespace().collect();
-        let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-        Some(Stat {
-            name: name.to_owned(),
-            cpu_ticks: field(14)? + field(15)?,
-            start_ticks: field(22)?,
-            virtual_bytes: field(23)?,
-            resident_pages: field(24)?,
-        })
-    }
-}
-
-fn boot_time() -> Option<u64> {
-    let text = fs::read_to_string("/proc/stat").ok()?;
-    text.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }

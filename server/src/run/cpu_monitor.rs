@@ -6,6 +6,7 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
+use base::host::Cgroups;
 use base::threads::CoreCount;
 use net::front::loops::MachineMeter;
 use rustix::time::{ClockId, clock_gettime};
@@ -41,7 +42,7 @@ impl CpuMonitor {
     pub(super) fn new(log: wal::SyncMonitor, cores: CoreCount) -> CpuMonitor {
         let counted = cores.get().min(CoreCount::detected().get()) as f64;
         // The count rounds a quota up, but the member gets no more time than the quota.
-        let cores = counted.min(base::threads::cpu_quota().unwrap_or(counted));
+        let cores = counted.min(Cgroups::own().cpu_quota().map_or(counted, |quota| quota.cpus));
         let load = Load { cores, bytes_per_second: 0.0 };
         CpuMonitor { last: Totals::now(&log), log, machine: MachineMeter::default(), load }
     }

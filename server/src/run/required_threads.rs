@@ -2,13 +2,13 @@
 //!
 //! They all start before the member opens its directory. Any further thread only adds speed.
 
-use std::path::Path;
+use std::io;
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use base::host::Cgroups;
 use base::threads;
-use base::threads::{Cgroup, Hold, Kind, Pool, Reserve};
+use base::threads::{Hold, Kind, Pool, Reserve};
 use rustix::process::{Resource, getrlimit};
 use tracing::warn;
 
@@ -54,23 +54,13 @@ pub(super) fn start(config: &Config, hosting: &Hosting) -> Result<(Reserve, Vec<
 
 /// The limits that may have refused a thread.
 fn limits() -> String {
-    let mut limits = cgroup_limits(Path::new("/"));
+    let of_groups = Cgroups::own().thread_limits();
+    let mut limits =
+        Vec::from_iter(of_groups.iter().map(|(file, max)| format!("{} is {max}", file.display())));
     let of_user = getrlimit(Resource::Nproc).current;
     limits.extend(of_user.map(|max| format!("RLIMIT_NPROC is {max} for all processes of the user")));
     limits.push("kernel.threads-max, kernel.pid_max and the memory also limit them".to_owned());
     limits.join("; ")
-}
-
-/// Those of the process's cgroup and its ancestors, in version 1 or 2.
-fn cgroup_limits(root: &Path) -> Vec<String> {
-    let mut limits = Vec::new();
-    for dir in Cgroup::find(root, "pids").into_iter().flat_map(|group| group.dirs) {
-        let file = dir.join("pids.max");
-        let max = fs::read_to_string(&file).ok().and_then(|max| max.trim().parse::<u64>().ok());
-        let shown = file.strip_prefix(root).unwrap_or(&file);
-        limits.extend(max.map(|max| format!("/{} is {max}", shown.display())));
-    }
-    limits
 }
 
 /// The count of failed starts at the last warning, and its time.
@@ -103,24 +93,6 @@ mod tests {
             [(0_u32, 0, None), (0, 2, Some(2)), (1, 5, None), (2, 5, Some(3)), (9, 5, None), (9, 6, Some(1))]
         {
             assert_eq!(failed.take_due(total, start + WARNING_INTERVAL / 2 * half_intervals), warning);
-        }
-    }
-
-    #[test]
-    fn the_limits_of_both_versions_of_cgroups_are_named() {
-        for (groups, limited) in [
-            ("0::/pod/own", "sys/fs/cgroup/pod/pids.max"),
-            ("0::/path/of/the/host", "sys/fs/cgroup/pids.max"),
-            ("4:memory:/pod\n3:pids:/pod/own\n0::/", "sys/fs/cgroup/pids/pod/own/pids.max"),
-        ] {
-            let root = tempfile::tempdir().unwrap();
-            let unlimited = ("sys/fs/cgroup/pod/own/pids.max", "max\n");
-            for (path, text) in [("proc/self/cgroup", groups), (limited, "9\n"), unlimited] {
-                let path = root.path().join(path);
-                fs::create_dir_all(path.parent().unwrap()).unwrap();
-                fs::write(path, text).unwrap();
-            }
-            assert_eq!(cgroup_limits(root.path()), [format!("/{limited} is 9")]);
         }
     }
 }

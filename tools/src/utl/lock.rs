@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base::host::{self, LockType, Locks};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -97,16 +98,9 @@ impl LockTimeout {
 
 /// The process that holds the lock, such as `process 123 (graven)`, if `/proc/locks` lists it.
 fn lock_holder(file: &File) -> Option<String> {
-    let inode = file.metadata().ok()?.ino().to_string();
-    let locks = fs::read_to_string("/proc/locks").ok()?;
-    for line in locks.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let Some(flock) = words.iter().position(|word| *word == "FLOCK") else { continue };
-        let (Some(pid), Some(file_id)) = (words.get(flock + 3), words.get(flock + 4)) else { continue };
-        if file_id.rsplit(':').next() == Some(inode.as_str()) {
-            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            return Some(format!("process {pid} ({})", name.trim_end()));
-        }
-    }
-    None
+    let inode = file.metadata().ok()?.ino();
+    let Locks(locks) = host::read("/proc/locks")?;
+    let pid = locks.iter().find(|lock| lock.lock_type == LockType::FLock && lock.inode == inode)?.pid?;
+    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    Some(format!("process {pid} ({})", name.trim_end()))
 }

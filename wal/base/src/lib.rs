@@ -1,6 +1,7 @@
-//! What every layer uses: threads, planted faults, text formats and durable files.
+//! What every layer uses: threads, planted faults, text formats, durable files and the host's limits.
 
 pub mod files;
+pub mod host;
 pub mod mutants;
 pub mod text;
 pub mod threads;

@@ -20,7 +20,8 @@ use crate::segment::sector::{BLOCK, LANE, block_offset, offset_of};
 /// A shorter time between two writes is no pause.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
-const REASON: &str = "the log has changed since this process last wrote it, as after a restore of the process's memory";
+const REASON: &str =
+    "the log has changed since this process last wrote it, as after a restore of the process's memory";
 
 impl Wal {
     /// Whether the next write first reads two blocks of the log, and waits for them. That includes [`Wal::prepare`].
@@ -115,7 +116,9 @@ mod tests {
             fill: Fill::Allocate,
             ..Options::default()
         };
-        for (later_write, first_write) in later_writes.into_iter().flat_map(|it| first_writes.map(|first| (it, first))) {
+        for (later_write, first_write) in
+            later_writes.into_iter().flat_map(|it| first_writes.map(|first| (it, first)))
+        {
             let dir = tempfile::tempdir().unwrap();
             let open = || Wal::open(dir.path(), Arc::new(OsIo::new()), options.clone()).unwrap();
             let io = Arc::new(OsIo::new());

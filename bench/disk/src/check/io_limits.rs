@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use bench::measure::{Cgroups, IoLimit, IoResource, Root, Storage, read_trimmed};
+use base::host::{Cgroups, IoLimit};
+use bench::measure::{Storage, read_trimmed};
 
 use super::load::lock;
 
@@ -20,8 +21,8 @@ pub(super) struct IoLimits {
 
 impl IoLimits {
     pub(super) fn of(dir: &Path) -> IoLimits {
-        let mut limits = Cgroups::of(&Root::real()).io_limits();
-        limits.retain(|limit| matches!(limit.resource, IoResource::Writes | IoResource::WrittenBytes));
+        let mut limits = Cgroups::own().io_limits();
+        limits.retain(|limit| limit.resource.is_of_writes());
         if !limits.is_empty() {
             let storage = Storage::of(dir);
             let volume = storage.top_devices().top.and_then(|top| read_trimmed(&top.join("dev")));

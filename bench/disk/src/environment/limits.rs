@@ -1,8 +1,9 @@
 //! The cgroup limits of this process.
 
+use base::host::Cgroups;
+use bench::measure::Root;
 use bench::measure::disks::DeviceStack;
 use bench::measure::units::bytes;
-use bench::measure::{Cgroups, Root};
 
 use super::{Fact, Level};
 
@@ -13,7 +14,7 @@ const MEMORY: &str =
     "At the limit, the kernel evicts database pages from the cache, and reads go to the disk.";
 
 pub(super) fn facts(root: &Root, stack: &DeviceStack) -> Vec<Fact> {
-    let groups = Cgroups::of(root);
+    let groups = Cgroups::below(&root.0);
     vec![io(&groups, stack), cpu(&groups), memory(&groups)]
 }
 

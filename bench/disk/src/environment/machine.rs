@@ -1,5 +1,6 @@
 //! Facts about the machine: virtualization, processors, memory and kernel.
 
+use base::host::{self, CpuInfo, CpuTicks, Meminfo};
 use bench::measure::Root;
 use bench::measure::units::{bytes, percent};
 
@@ -49,13 +50,10 @@ fn container(root: &Root) -> Fact {
 }
 
 fn processors(root: &Root) -> Fact {
-    let info = root.read("proc/cpuinfo").unwrap_or_default();
-    let count = info.lines().filter(|line| line.starts_with("processor")).count();
-    let model = info.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        (name.trim() == "model name").then(|| value.trim().to_owned())
-    });
-    let value = format!("{count} ({})", model.unwrap_or_else(|| "unknown".to_owned()));
+    let info = host::read::<CpuInfo>(root.path("proc/cpuinfo"));
+    let count = info.as_ref().map_or(0, CpuInfo::num_cores);
+    let model = info.as_ref().and_then(|info| info.model_name(0));
+    let value = format!("{count} ({})", model.unwrap_or("unknown"));
     let level = if count == 1 { Level::Warning } else { Level::Fine };
     let why = "With one processor, the log and the network compete for CPU.";
     Fact::new("processors", value, level, why)
@@ -63,13 +61,8 @@ fn processors(root: &Root) -> Fact {
 
 /// The share of CPU time since boot that the hypervisor gave to other machines.
 fn steal(root: &Root) -> Option<Fact> {
-    let stat = root.read("proc/stat")?;
-    let line = stat.lines().find(|line| line.starts_with("cpu "))?;
-    // user nice system idle iowait irq softirq steal, in ticks.
-    let ticks: Vec<u64> =
-        line.split_whitespace().skip(1).take(8).filter_map(|word| word.parse().ok()).collect();
-    let all: u64 = ticks.iter().sum();
-    let share = *ticks.get(7)? as f64 / all.max(1) as f64;
+    let ticks = CpuTicks::read(&root.0)?;
+    let share = ticks.share_of(ticks.steal);
     let level = match share {
         STEAL_WARNING.. => Level::Warning,
         STEAL_NOTE.. => Level::Note,
@@ -80,11 +73,9 @@ fn steal(root: &Root) -> Option<Fact> {
 }
 
 fn memory(root: &Root) -> Option<Fact> {
-    let text = root.read("proc/meminfo")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    let info: Meminfo = host::read(root.path("proc/meminfo"))?;
     let why = "Memory caches the database's pages. Pages that do not fit are read from disk again.";
-    Some(Fact::new("memory", bytes(kibibytes << 10), Level::Fine, why))
+    Some(Fact::new("memory", bytes(info.mem_total), Level::Fine, why))
 }
 
 fn kernel(root: &Root) -> Option<Fact> {

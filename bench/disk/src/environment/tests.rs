@@ -80,10 +80,10 @@ fn describes_a_partition_of_a_server_ssd() {
         .put(&format!("{disk}/nvme0n1p2/partition"), "2")
         .link("sys/dev/block/259:2", "../../devices/pci0/nvme/nvme0/nvme0n1/nvme0n1p2")
         .put("proc/self/mountinfo", "25 1 259:1 / / rw - ext4 /dev/nvme0n1p1 rw\n36 25 259:2 / /var/lib/etcd rw,noatime - xfs /dev/nvme0n1p2 rw,attr2\n")
-        .put("proc/cpuinfo", "processor\t: 0\nmodel name\t: AMD EPYC 7763\nflags\t: fpu sse2\nprocessor\t: 1\n")
+        .put("proc/cpuinfo", "processor\t: 0\nmodel name\t: AMD EPYC 7763\nflags\t: fpu sse2\n\nprocessor\t: 1\n")
         .put("sys/class/dmi/id/sys_vendor", "Microsoft Corporation")
         .put("proc/sys/kernel/osrelease", "6.1.0-18-amd64")
-        .put("proc/stat", "cpu  100 0 100 800 0 0 0 0 0 0\ncpu0 1 2 3\n");
+        .put("proc/stat", "cpu  100 0 100 800 0 0 0 0 0 0\nctxt 1\nbtime 1\nprocesses 1\n");
     let found = tree.read_facts("/var/lib/etcd/member", (259, 2));
     expect(&found, "device", "nvme0n1p2 (partition) on nvme0n1", Level::Fine);
     expect(&found, "model", "SAMSUNG MZQL2960HCJR-00A07", Level::Fine);
@@ -148,12 +148,11 @@ fn describes_a_cloud_container_with_limits() {
         .put("proc/self/mountinfo", "1 0 0:5 / / rw - overlay overlay rw,lowerdir=/a\n2 1 254:0 / /data rw - ext4 /dev/vda rw,discard\n")
         .put("proc/cpuinfo", "processor\t: 0\nflags\t: fpu hypervisor\n")
         .put("sys/class/dmi/id/sys_vendor", "Amazon EC2")
-        .put("proc/stat", "cpu  50 0 10 900 0 0 0 40 0 0\n")
+        .put("proc/stat", "cpu  50 0 10 900 0 0 0 40 0 0\nctxt 1\nbtime 1\nprocesses 1\n")
         .put(".dockerenv", "")
         .put("proc/self/cgroup", "0::/kubepods/pod1\n")
-        .put("sys/fs/cgroup/cgroup.controllers", "cpu io memory")
         .put("sys/fs/cgroup/kubepods/cpu.max", "max 100000")
-        .put("sys/fs/cgroup/kubepods/memory.max", "1073741824")
+        .put("sys/fs/cgroup/kubepods/memory.high", "1073741824")
         .put("sys/fs/cgroup/kubepods/pod1/io.max", "254:0 rbps=max wbps=1048576 riops=max wiops=120\n8:0 wbps=1\n")
         .put("sys/fs/cgroup/kubepods/pod1/cpu.max", "50000 100000")
         .put("sys/fs/cgroup/kubepods/pod1/memory.max", "max");
@@ -184,8 +183,8 @@ fn reads_cgroup_v1_limits() {
         .put("proc/self/cgroup", "4:memory:/a/b\n3:cpu,cpuacct:/a\n2:blkio:/a\n0::/\n")
         .put("sys/fs/cgroup/memory/a/b/memory.limit_in_bytes", "9223372036854771712")
         .put("sys/fs/cgroup/memory/a/memory.limit_in_bytes", "4294967296")
-        .put("sys/fs/cgroup/cpu,cpuacct/a/cpu.cfs_quota_us", "-1")
-        .put("sys/fs/cgroup/cpu,cpuacct/a/cpu.cfs_period_us", "100000")
+        .put("sys/fs/cgroup/cpu/a/cpu.cfs_quota_us", "-1")
+        .put("sys/fs/cgroup/cpu/a/cpu.cfs_period_us", "100000")
         .put("sys/fs/cgroup/blkio/a/blkio.throttle.write_iops_device", "7:0 500\n");
     let found = tree.read_facts("/x", (7, 0));
     expect(&found, "device", "loop0 (the file disk.img)", Level::Note);

@@ -1,7 +1,8 @@
 //! Measures the CPU use of processes other than the member and its clients.
 
-use std::fs;
+use std::path::Path;
 
+use base::host::{self, CpuTicks};
 use bench::measure::cpu;
 
 /// CPU seconds of the machine since boot, and of this process since its start.
@@ -15,9 +16,11 @@ pub(super) struct CpuUsage {
 impl CpuUsage {
     /// `None` if /proc/stat is unavailable.
     pub(super) fn read() -> Option<CpuUsage> {
-        let (busy, idle) = parse(&fs::read_to_string("/proc/stat").ok()?)?;
-        let second = rustix::param::clock_ticks_per_second() as f64;
-        Some(CpuUsage { busy: busy / second, idle: idle / second, own: cpu::of_process().as_secs_f64() })
+        let ticks = CpuTicks::read(Path::new("/"))?;
+        // Steal time counts as busy, because it was not available.
+        let [busy, idle] =
+            [ticks.all - ticks.idle, ticks.idle].map(|ticks| host::duration_of(ticks).as_secs_f64());
+        Some(CpuUsage { busy, idle, own: cpu::of_process().as_secs_f64() })
     }
 
     /// The share of all CPUs that other processes used since `before`. `member` is the member's CPU time in seconds.
@@ -27,26 +30,9 @@ impl CpuUsage {
     }
 }
 
-/// Returns the busy and idle ticks. Steal time counts as busy, because it was not available.
-fn parse(text: &str) -> Option<(f64, f64)> {
-    let line = text.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    let ticks: Vec<f64> = line.split_whitespace().map_while(|word| word.parse().ok()).collect();
-    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is included in user.
-    let &[user, nice, system, idle, waiting, interrupts, soft, steal, ..] = &ticks[..] else { return None };
-    Some((user + nice + system + interrupts + soft + steal, idle + waiting))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_busy_and_idle_ticks() {
-        let text = "cpu  100 10 50 800 40 5 15 20 7 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
-        assert_eq!(parse(text), Some((200.0, 840.0)));
-        assert_eq!(parse("cpu 1 2 3\n"), None);
-        assert!(CpuUsage::read().is_some());
-    }
 
     #[test]
     fn subtracts_the_member_and_this_process() {

@@ -3,8 +3,10 @@
 //! Each resource gets the share of its capacity that the measurement has used. A resource is the limit if its share is
 //! high, and clearly above that of any other. A wrong name is worse than none, so all else is unknown.
 
+use base::host::IoResource;
+
+use crate::measure::BLOCK;
 use crate::measure::units::{bytes, number, rounded};
-use crate::measure::{BLOCK, IoResource};
 use crate::ssd::callers::{Calls, ratio};
 use crate::ssd::report::{Ceiling, DeviceLoad, Limit, Load, Row};
 use crate::ssd::usage::Usage;

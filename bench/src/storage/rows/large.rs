@@ -1,10 +1,10 @@
 //! Put latency and memory use with 30 times the data.
 
 use graven::Store;
+use base::host::{self, Status};
 
 use super::{RowKind, Space};
 use crate::error::Result;
-use crate::measure::machine::status_bytes;
 use crate::storage::Bench;
 use crate::storage::drive::{LoadResult, Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts};
@@ -87,6 +87,7 @@ fn part(bench: &Bench, store: &Store, keys: u64, load: f64) -> Result<(LoadResul
     flush(store)?;
     // Maintenance returns the memory in slices.
     bench.stop.sleep(bench.sizes.probe)?;
-    let memory = status_bytes("self", "RssAnon").map_or(f64::NAN, |bytes| bytes as f64 / 1e6);
+    let kibibytes = host::read::<Status>("/proc/self/status").and_then(|status| status.rssanon);
+    let memory = kibibytes.map_or(f64::NAN, |kibibytes| (kibibytes << 10) as f64 / 1e6);
     Ok((load_result, memory))
 }

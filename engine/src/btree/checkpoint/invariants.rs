@@ -23,7 +23,8 @@ pub(super) fn check_page(
     freelist: &Freelist,
 ) -> Result<(), Error> {
     let page = Page::new(bytes);
-    let skips_cells = page.is_leaf() && !(u64::from(number) + generation).is_multiple_of(LEAVES_PER_VALIDATION);
+    let skips_cells =
+        page.is_leaf() && !(u64::from(number) + generation).is_multiple_of(LEAVES_PER_VALIDATION);
     let validated = if skips_cells { validate_header(page) } else { validate(bytes) };
     validated.map_err(|reason| rejected(number, reason))?;
     if page.is_leaf() {
@@ -76,7 +77,8 @@ mod tests {
     use crate::schema::KEYS;
     use crate::tests::campaign::memory_file;
 
-    const OPTIONS: TreeOptions = TreeOptions { reserve_bytes: 1 << 30, grow_bytes: 16 << 10, memory_bytes: 1 << 30 };
+    const OPTIONS: TreeOptions =
+        TreeOptions { reserve_bytes: 1 << 30, grow_bytes: 16 << 10, memory_bytes: 1 << 30 };
 
     /// A tree of two levels, with a checkpoint.
     fn tree(file: &Arc<dyn File>) -> Tree {

@@ -13,7 +13,8 @@ use crate::btree::pager::{Pager, new_buffer};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
-const REASON: &str = "the file has changed since this process last wrote it, as after a restore of the process's memory";
+const REASON: &str =
+    "the file has changed since this process last wrote it, as after a restore of the process's memory";
 
 /// Only the wall clock shows the time between an image and its restore.
 pub(in crate::btree) fn wall_seconds() -> u64 {
@@ -41,7 +42,11 @@ impl Pager {
         let (found, _) = buffer.filled().as_chunks();
         for ((page, bytes), lowest) in META_PAGES.into_iter().zip(found).zip(lowest) {
             if Meta::decode(bytes, page).is_ok_and(|meta| !(lowest..=highest).contains(&meta.generation)) {
-                return Err(self.on_write_error(Error::io("compare", page.offset(), io::Error::other(REASON))));
+                return Err(self.on_write_error(Error::io(
+                    "compare",
+                    page.offset(),
+                    io::Error::other(REASON),
+                )));
             }
         }
         self.compared_at.store(wall_seconds(), Ordering::Relaxed);

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use harness::fake_disk::{Disk, Fault};
 
 use super::{
-    Model, assert_intact, change, checkpoint, dump, file_with, memory_file, open, random, small_options, user_meta,
+    Model, assert_intact, change, checkpoint, dump, file_with, memory_file, open, random, small_options,
+    user_meta,
 };
 use crate::btree::Tree;
 use crate::btree::locked_file::LockedFile;

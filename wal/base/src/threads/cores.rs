@@ -3,11 +3,10 @@
 //! Only this file asks the machine. A member or a store decides its count once, and passes the value to its parts. So
 //! two of them in one process may differ.
 
-use std::path::Path;
 use std::sync::LazyLock;
-use std::{env, fs, thread};
+use std::{env, thread};
 
-use crate::threads::cgroups::{Cgroup, CgroupVersion};
+use crate::host::Cgroups;
 use crate::threads::system;
 
 /// As in Go, a quota gives at least this many cores. It limits the time of all threads, and not how many run at once.
@@ -65,12 +64,8 @@ impl CoreCount {
 /// The cores that the calling thread's CPU affinity and the cgroups' quota allow now. Each call reads several files.
 pub fn current_cores() -> CoreCount {
     let of_system = || thread::available_parallelism().map_or(1, usize::from);
-    limit_by_quota(system::affinity_cores().unwrap_or_else(of_system), cpu_quota())
-}
-
-/// The lowest CPU quota of this process's cgroups, in cores. Each call reads several files.
-pub fn cpu_quota() -> Option<f64> {
-    min_quota(&Cgroup::find(Path::new("/"), "cpu"))
+    let quota = Cgroups::own().cpu_quota().map(|quota| quota.cpus);
+    limit_by_quota(system::affinity_cores().unwrap_or_else(of_system), quota)
 }
 
 /// Rounds the quota up, as Go does, so that all of it can be used.
@@ -78,27 +73,6 @@ fn limit_by_quota(cores: usize, quota: Option<f64>) -> CoreCount {
     let Some(quota) = quota else { return CoreCount(cores) };
     let allowed = (quota.ceil() as usize).max(MIN_QUOTA_CORES);
     CoreCount(cores.min(allowed))
-}
-
-fn min_quota(groups: &[Cgroup]) -> Option<f64> {
-    let quotas =
-        groups.iter().flat_map(|group| group.dirs.iter().filter_map(|dir| quota_in(dir, group.version)));
-    quotas.min_by(f64::total_cmp)
-}
-
-fn quota_in(dir: &Path, version: CgroupVersion) -> Option<f64> {
-    let read = |file: &str| fs::read_to_string(dir.join(file)).ok();
-    // Without a quota, the file has `-1` or `max`.
-    let positive = |text: &str| text.trim().parse::<u64>().ok().filter(|number| *number > 0);
-    let (time, period) = match version {
-        CgroupVersion::V1 => (positive(&read("cpu.cfs_quota_us")?)?, positive(&read("cpu.cfs_period_us")?)?),
-        CgroupVersion::V2 => {
-            let text = read("cpu.max")?;
-            let (time, period) = text.split_once(' ')?;
-            (positive(time)?, positive(period)?)
-        }
-    };
-    Some(time as f64 / period as f64)
 }
 
 #[cfg(test)]
@@ -121,31 +95,9 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_quota_is_read_again_on_each_call() {
-        let root = tempfile::tempdir().unwrap();
-        for (path, text, expected) in [
-            ("proc/self/cgroup", "3:cpu,cpuacct:/box/unit\n0::/pod/own\n", None),
-            ("proc/self/mountinfo", "1 0 0:1 /box /v1 ro - cgroup cgroup rw,cpu,cpuacct\n", None),
-            ("sys/fs/cgroup/pod/own/cpu.max", "max 100000\n", None),
-            ("sys/fs/cgroup/pod/own/cpu.max", "100000 0\n", None),
-            ("sys/fs/cgroup/pod/own/cpu.max", "190000 100000\n", Some(1.9)),
-            ("sys/fs/cgroup/pod/own/cpu.max", "800000 100000\n", Some(8.0)),
-            ("sys/fs/cgroup/pod/cpu.max", "200000 50000\n", Some(4.0)),
-            ("v1/unit/cpu.cfs_period_us", "100000\n", Some(4.0)),
-            ("v1/unit/cpu.cfs_quota_us", "-1\n", Some(4.0)),
-            ("v1/unit/cpu.cfs_quota_us", "50000\n", Some(0.5)),
-        ] {
-            let file = root.path().join(path);
-            fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(file, text).unwrap();
-            assert_eq!(min_quota(&Cgroup::find(root.path(), "cpu")), expected, "{path}: {text}");
-        }
-    }
-
-    #[test]
     fn the_count_is_that_of_the_standard_library_but_for_the_rounding() {
         let rounded_down = thread::available_parallelism().unwrap().get();
-        let rounding = usize::from(cpu_quota().is_some());
+        let rounding = usize::from(Cgroups::own().cpu_quota().is_some());
         assert!((rounded_down..=rounded_down + rounding).contains(&current_cores().get()));
     }
 

@@ -10,7 +10,6 @@
 //! - Long work calls [`pace`], which gives its core to requests.
 
 mod call;
-mod cgroups;
 mod cores;
 mod job_queue;
 mod kind;
@@ -31,8 +30,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use call::Call;
-pub use cgroups::{Cgroup, CgroupVersion};
-pub use cores::{CoreCount, cpu_quota, current_cores};
+pub use cores::{CoreCount, current_cores};
 pub use job_queue::JobQueue;
 pub use kind::Kind;
 #[cfg(feature = "testing")]

@@ -1,6 +1,6 @@
 //! Measures the latency of a buffered write, a direct write and a sync.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -136,10 +136,7 @@ fn timed(latencies: &mut Latencies, call: impl FnOnce() -> io::Result<()>) -> io
 
 /// Includes the involuntary ones, because a FUSE process can preempt the thread and respond before it sleeps.
 fn context_switches() -> Option<u64> {
-    let status = fs::read_to_string("/proc/thread-self/status").ok()?;
-    let counts =
-        status.lines().filter_map(|line| line.split_once("_ctxt_switches:")?.1.trim().parse::<u64>().ok());
-    counts.reduce(u64::saturating_add)
+    base::host::context_switches("/proc/thread-self/status")
 }
 
 fn median(stop: &Stop, time: Duration, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {

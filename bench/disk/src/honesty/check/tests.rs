@@ -131,7 +131,7 @@ impl Machine {
             format!("30 1 8:1 / / {} shared:1 - {} {} rw", self.options, self.file_system, self.source);
         write(&root.join("proc/self/mountinfo"), &mount);
         let flags = if self.virtualized { "flags : fpu hypervisor" } else { "flags : fpu" };
-        write(&root.join("proc/cpuinfo"), flags);
+        write(&root.join("proc/cpuinfo"), &format!("processor : 0\n{flags}"));
         self.stat(&disk, 0, 0.0);
 
         let at = DirLocation { path: "/data".into(), device: (8, 1) };

@@ -1,8 +1,9 @@
 //! Reads the times from which `scaling.rs` decides. Only the clocks are required; `/proc` adds precision.
 
 use std::cell::Cell;
-use std::fs::read_to_string;
 use std::time::{Duration, Instant};
+
+use base::host::{self, CpuTicks, KernelStats};
 
 use super::scaling::{Machine, PERIOD};
 use crate::front::call::thread_cpu_time;
@@ -30,9 +31,7 @@ pub(super) struct ThreadTimes {
 
 impl ThreadTimes {
     pub(super) fn now() -> ThreadTimes {
-        let text = read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-        let in_run_queue =
-            text.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).map(Duration::from_nanos);
+        let in_run_queue = host::run_queue_wait();
         ThreadTimes { at: Instant::now(), slept: SLEPT.get(), cpu: thread_cpu_time(), in_run_queue }
     }
 
@@ -50,13 +49,7 @@ impl ThreadTimes {
 
 /// Measures the machine's idle cores. It keeps the last reading.
 #[derive(Default)]
-pub struct MachineMeter(Option<(Instant, Ticks)>);
-
-#[derive(Clone, Copy, Default)]
-struct Ticks {
-    idle: u64,
-    all: u64,
-}
+pub struct MachineMeter(Option<(Instant, CpuTicks)>);
 
 impl MachineMeter {
     /// The mean since the last call, or 0 if that was not recent. `None` if the system does not tell.
@@ -65,29 +58,19 @@ impl MachineMeter {
     }
 
     pub(super) fn read(&mut self, allowed_cores: usize) -> Machine {
-        let stat = read_to_string("/proc/stat").unwrap_or_default();
-        self.update(Instant::now(), &stat, allowed_cores)
+        self.update(Instant::now(), host::read_in_units("/proc/stat"), allowed_cores)
     }
 
-    fn update(&mut self, now: Instant, stat: &str, allowed_cores: usize) -> Machine {
-        let mut lines = stat.lines().take_while(|line| line.starts_with("cpu"));
-        let mut ticks = Ticks::default();
-        // The later columns are guests, which the first ones include.
-        let columns = lines.next().unwrap_or_default().split(' ').flat_map(str::parse::<u64>).take(8);
-        for (column, count) in columns.enumerate() {
-            ticks.all += count;
-            // Idle, and idle while a thread waits for I/O.
-            ticks.idle += if matches!(column, 3 | 4) { count } else { 0 };
-        }
-        let cores = lines.count();
+    fn update(&mut self, now: Instant, stats: Option<KernelStats>, allowed_cores: usize) -> Machine {
+        let (ticks, cores) =
+            stats.map(|stats| (CpuTicks::of(&stats), stats.cpu_time.len())).unwrap_or_default();
         if cores == 0 || ticks.all == 0 {
             return Machine { cores: allowed_cores, idle_cores: None };
         }
         // Without a recent reading, the decision waits for the next period.
         let before = self.0.replace((now, ticks)).filter(|(at, _)| now - *at < 5 * PERIOD);
-        let before = before.map_or(ticks, |(_, before)| before);
-        let idle = ticks.idle.saturating_sub(before.idle) as f64
-            / ticks.all.saturating_sub(before.all).max(1) as f64;
+        let passed = ticks.since(before.map_or(ticks, |(_, before)| before));
+        let idle = passed.share_of(passed.idle);
         Machine { cores: cores.min(allowed_cores), idle_cores: Some(idle * cores as f64) }
     }
 }
@@ -123,8 +106,8 @@ mod tests {
             (10, "cpu  0 0 0 0 0 0 0 0 0 0", 192, None),
             (11, "", 192, None),
         ] {
-            let machine =
-                meter.update(start + period * PERIOD, &format!("{sums}\ncpu0 1\ncpu1 1\nintr 5"), 192);
+            let stat = format!("{sums}\ncpu0 1 1 1 1\ncpu1 1 1 1 1\nctxt 1\nbtime 1\nprocesses 1");
+            let machine = meter.update(start + period * PERIOD, host::parse_in_units(&stat), 192);
             assert_eq!((machine.cores, machine.idle_cores), (cores, idle_cores), "{sums}");
         }
     }
