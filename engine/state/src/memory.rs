@@ -3,6 +3,8 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use base::host::Cgroups;
+
 /// The least time between two readings of the limit.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -11,15 +13,22 @@ pub fn bytes() -> u64 {
     engine::process_memory()
 }
 
-/// Like [`bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and the start of a
-/// store asks several times. So the function repeats its result for a part of [`READ_INTERVAL`].
+/// The part of `bytes` that a store can use now. It is less while a limit that the cgroup does not show is reached, so
+/// that checkpoints begin before the kernel ends the process.
+pub fn usable_bytes(bytes: u64, groups: &Cgroups) -> u64 {
+    groups.hidden_memory_limit().map_or(bytes, |limit| limit.min(bytes))
+}
+
+/// Reads the [`usable_bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and
+/// the start of a store asks several times. So the function repeats its result for a part of [`READ_INTERVAL`].
 pub fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
     let last = Mutex::new((Instant::now(), bytes_now));
     move || {
+        let read = || usable_bytes(bytes(), &Cgroups::own());
         // In the child of a `fork`, the lock may be held forever.
-        let Ok(mut last) = last.try_lock() else { return bytes() };
+        let Ok(mut last) = last.try_lock() else { return read() };
         if last.0.elapsed() > READ_INTERVAL / 4 {
-            *last = (Instant::now(), bytes());
+            *last = (Instant::now(), read());
         }
         last.1
     }
@@ -66,5 +75,32 @@ impl MemoryFollower {
         }
         self.next_read = Some(now + READ_INTERVAL);
         Some((self.read)())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use engine::CheckpointPolicy;
+
+    use super::*;
+
+    #[test]
+    fn checkpoints_begin_early_at_a_limit_above_the_cgroup_namespace() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |dir: &str, file: &str, text: &str| {
+            fs::create_dir_all(root.path().join(dir)).unwrap();
+            fs::write(root.path().join(dir).join(file), text).unwrap();
+        };
+        write("proc/self", "cgroup", "0::/\n");
+        write("sys/fs/cgroup", "memory.max", "max\n");
+        write("sys/fs/cgroup", "memory.current", "2147483648\n");
+        for (percent, dirty_bytes) in [(0, 1 << 30), (5, 32 << 20)] {
+            let means = format!("avg10={percent}.00 avg60=0.00 avg300=0.00 total=1");
+            write("sys/fs/cgroup", "memory.pressure", &format!("some {means}\nfull {means}\n"));
+            let bytes = usable_bytes(64 << 30, &Cgroups::below(root.path()));
+            assert_eq!(CheckpointPolicy::dirty_bytes_for(bytes), dirty_bytes);
+        }
     }
 }
