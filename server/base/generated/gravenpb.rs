@@ -197,6 +197,9 @@ pub struct MemberDetails {
     /// The snapshots that the member sends or receives now.
     #[prost(message, repeated, tag = "201")]
     pub transfers: ::prost::alloc::vec::Vec<Finding>,
+    /// The limits of its cgroups on writes, such as "wiops=120 on device 254:0".
+    #[prost(string, tag = "202")]
+    pub write_limits: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {

@@ -636,6 +636,7 @@ Field { number: 107, name: "leader_losses", json_name: "leaderLosses", kind: Kin
 Field { number: 108, name: "rejected_connections", json_name: "rejectedConnections", kind: Kind::Message(&GRAVENPB__REJECTEDCONNECTIONS), repeated: true, oneof: None },
 Field { number: 109, name: "failed_requests", json_name: "failedRequests", kind: Kind::Message(&GRAVENPB__FAILEDREQUESTS), repeated: true, oneof: None },
 Field { number: 201, name: "transfers", json_name: "transfers", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
+Field { number: 202, name: "write_limits", json_name: "writeLimits", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__FINDING: Message = Message { name: "gravenpb.Finding", fields: &[
 Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use base::host::Cgroups;
 use base::threads;
 use prometheus::IntCounter;
 use state::lease::Clock;
@@ -126,7 +127,8 @@ fn report(writes: Writes, stall: Stall, limit: Duration) {
         (Writes::Database, Stall::Lasting(_)) => "slow write of the database: it still hangs",
         (Writes::Database, Stall::Over(_)) => "slow write of the database",
     };
-    tracing::warn!(name: "slow-request", ?took, "expected-duration" = ?limit, "{message}");
+    let write_limits = Some(Cgroups::own().describe_write_limits()).filter(|limits| !limits.is_empty());
+    tracing::warn!(name: "slow-request", ?took, "expected-duration" = ?limit, "cgroup-limits" = write_limits, "{message}");
 }
 
 /// Decides which stalls to report.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use base::host::Cgroups;
 use features::diagnosis::{SNAPSHOT_TRANSFER, display_name};
 use net::front::tls::Endpoint;
 use server_base::admin_api::gravenpb::finding::Severity;
@@ -16,6 +17,7 @@ const REJECTION_WINDOW: Duration = Duration::from_secs(120);
 
 pub(super) fn own_details(member: &Member) -> MemberDetails {
     let mut details = member.health_details();
+    details.write_limits = Cgroups::own().describe_write_limits();
     details.transfers = own_transfers(&member.metrics().transfers, member.now());
     for (endpoint, tls) in member.health.tls_listeners() {
         let mut by_address = BTreeMap::<_, RejectedConnections>::new();

@@ -23,7 +23,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, corrupt);
     findings.for_each(cluster, full);
     findings.for_each(cluster, |facts| stalled(cluster, facts));
-    findings.for_each(cluster, slow);
+    findings.for_each(cluster, |facts| slow(cluster, facts));
     findings.for_each(cluster, |facts| overloaded(cluster, facts));
 }
 
@@ -66,16 +66,24 @@ fn stalled(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
     } else {
         return None;
     };
-    Some(Problem::of_symptom(severity, "disk-stalled", cause))
+    Some(Problem::of_symptom(severity, "disk-stalled", with_write_limits(cluster, facts, cause)))
 }
 
-fn slow(facts: &MemberFacts) -> Option<Problem> {
+fn slow(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.syncs >= MIN_SYNCS && recent.sync_p50_us > SLOW_MEDIAN_MICROS).then(|| {
         let (median, p99) = (duration(recent.sync_p50_us), duration(recent.sync_p99_us));
         let cause = format!("durable writes to the disk take {median} (median), and {p99} at p99");
-        Problem::of_symptom(Warning, "disk-slow", cause)
+        Problem::of_symptom(Warning, "disk-slow", with_write_limits(cluster, facts, cause))
     })
+}
+
+/// A cgroup's limit on writes looks like a slow disk.
+fn with_write_limits(cluster: &Cluster, facts: &MemberFacts, cause: String) -> String {
+    match cluster.details(facts.member_id).filter(|details| !details.write_limits.is_empty()) {
+        Some(details) => format!("{cause}; its cgroup allows {}", details.write_limits),
+        None => cause,
+    }
 }
 
 fn overloaded(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {

@@ -132,3 +132,16 @@ fn each_cause_of_an_overload_has_its_own_advice() {
         assert_eq!(finding.remedy.contains("--checkpoint-bytes"), cause == "checkpoint");
     }
 }
+
+#[test]
+fn a_slow_disk_names_the_limit_of_its_cgroup() {
+    let mut members = healthy();
+    let recent = members[0].facts.as_mut().unwrap().recent.get_or_insert_default();
+    recent.syncs = 100;
+    recent.sync_p50_us = 50_000;
+    let mut observations = observations();
+    observations.details[0].write_limits = "wiops=20 on device 8:0".into();
+    let findings = Cluster::new(members, Vec::new()).with_observations(observations).diagnose();
+    let slow = findings.iter().find(|finding| finding.code == "disk-slow").unwrap();
+    assert!(slow.cause.ends_with("; its cgroup allows wiops=20 on device 8:0"), "{slow:?}");
+}
