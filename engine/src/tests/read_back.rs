@@ -90,7 +90,10 @@ impl File for Buffered {
     }
 
     fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.record(Call::Read, offset, bytes.len() as u64)?;
+        // The comparison of both meta pages is no read-back.
+        if (offset, bytes.len()) != (0, 2 * PAGE_BYTES) {
+            self.record(Call::Read, offset, bytes.len() as u64)?;
+        }
         self.file.read_device_at(offset, bytes)
     }
 

@@ -104,7 +104,13 @@ mod tests {
                 "cell sizes do not match",
             ),
             (|_, pending| pending.free(PageRange::single(META_PAGES[1])), "the free map lists it as free"),
-            (|_, pending| pending.extend_free(1 << 20), "does not match its count"),
+            (
+                |_, pending| {
+                    pending.extend(1 << 20);
+                    pending.extend_free((1 << 20) + 1);
+                },
+                "does not match its count",
+            ),
         ];
         for (fault, expected) in faults {
             let file: Arc<dyn File> = Arc::new(memory_file());
