@@ -1,7 +1,7 @@
 //! Put latency and memory use with 30 times the data.
 
-use graven::Store;
 use base::host::{self, Status};
+use graven::Store;
 
 use super::{RowKind, Space};
 use crate::error::Result;

@@ -49,9 +49,8 @@
 //! poisons the tree, because the contents of the disk are then unknown.
 
 pub(super) mod early_values;
-mod invariants;
+pub(super) mod invariants;
 pub(super) mod meta;
-pub(super) mod other_writer;
 pub(super) mod page_writer;
 mod read_back;
 mod spill;
