@@ -46,6 +46,7 @@ mod systemd;
 mod transport;
 mod version;
 mod wal_method;
+mod wire;
 mod witness_handle;
 
 pub use arch::unsupported_arch;

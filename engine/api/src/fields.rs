@@ -1,6 +1,6 @@
 //! Reads the fields of a message in the order in which encoders write them, without a copy or an allocation.
 
-use prost::encoding::WireType;
+use prost::encoding::{WireType, encoded_len_varint};
 
 use crate::varint;
 
@@ -73,4 +73,22 @@ pub fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, Option<&[u8
         let bytes = if has_bytes { Some(message.split_off(..number as usize)?) } else { None };
         Some((key >> WIRE_TYPE_BITS, number, bytes))
     })
+}
+
+/// The field number in a key.
+#[inline]
+pub fn field_of_key(key: u64) -> u64 {
+    key >> WIRE_TYPE_BITS
+}
+
+/// The wire type in a key. It may be invalid.
+#[inline]
+pub fn type_of_key(key: u64) -> u64 {
+    key & u64::from(WIRE_TYPE_MASK)
+}
+
+/// The size of a length-delimited field with a number below 16.
+#[inline]
+pub fn bytes_len(contents: usize) -> usize {
+    1 + encoded_len_varint(contents as u64) + contents
 }

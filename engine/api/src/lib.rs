@@ -11,12 +11,14 @@ mod fields;
 mod flat;
 #[macro_use]
 mod macros;
+mod rejection;
 pub mod schema;
 pub mod varint;
 
-pub use fields::{Fields, fields};
+pub use fields::{Fields, bytes_len, field_of_key, fields, type_of_key};
 pub use flat::DecodeFlat;
 pub use macros::name_field_in_error;
+pub use rejection::Rejection;
 
 /// One method of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

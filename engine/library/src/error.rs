@@ -1,9 +1,10 @@
 //! The error type. `member/failures.rs` makes it from the errors of the log and the database.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
+
+use api::Rejection;
 
 use crate::Revision;
 
@@ -322,15 +323,14 @@ impl Error {
         matches!(self, Error::Io { .. } | Error::Corrupt { .. } | Error::Unusable { .. })
     }
 
-    /// For the log lines of the member's own proposals.
-    pub(crate) fn to_status(&self) -> grpc::Status {
-        grpc::Status::new(grpc::Code::Unavailable, self.to_string())
-    }
-
-    /// The state machine's messages have a prefix for the clients of a server.
-    pub(crate) fn rejected(message: &str) -> Error {
-        let reason = message.strip_prefix("etcdserver: ").unwrap_or(message);
-        Error::Rejected { reason: reason.to_owned() }
+    /// For a rejection whose error needs no facts of the store.
+    pub(crate) fn rejected(why: Rejection) -> Error {
+        match why {
+            Rejection::EmptyKey => Error::EmptyKey,
+            Rejection::LeaseNotFound => Error::LeaseNotFound,
+            Rejection::Corrupt => Error::Rejected { reason: "corrupt cluster".to_owned() },
+            _ => Error::Rejected { reason: format!("the request is invalid: {why:?}") },
+        }
     }
 
     pub(crate) fn io(path: PathBuf, cause: &(dyn std::error::Error + 'static)) -> Error {

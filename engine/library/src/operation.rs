@@ -1,7 +1,7 @@
 //! Encodes puts and deletes as etcd's requests. The generated types own their bytes, which would cost another copy.
 
+use api::bytes_len;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
-use state::wire::bytes_len;
 
 // Fields of TxnRequest.
 pub(crate) const COMPARE: u32 = 1;

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use api::Rejection;
 use api::etcdserverpb::Compare;
 use bytes::Bytes;
 use engine::Contents;
 use prost::encoding::message;
 use state::kv::{self, Txn};
-use state::status::{self, Status};
 
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
@@ -86,8 +86,8 @@ impl<'b> ValidRequest<'b> {
         let may_write_key_twice = match request.check_txn() {
             // The server's check ignores deletes without an end, as etcd's does.
             Ok(()) => batch.has_unbounded_delete && batch.has_put,
-            Err(status) if status == status::DUPLICATE_KEY => true,
-            Err(status) => return Err(rejection(status)),
+            Err(Rejection::DuplicateKey) => true,
+            Err(why) => return Err(Error::rejected(why)),
         };
         if !may_write_key_twice {
             return Ok(request);
@@ -97,7 +97,7 @@ impl<'b> ValidRequest<'b> {
         // The operations are limited before a range is split, but the bytes must fit into an entry afterward.
         check_size(rewritten.len(), batch.len())?;
         let request = ValidRequest { encoded: Cow::Owned(rewritten.into()), ..request };
-        request.check_txn().map_err(rejection)?;
+        request.check_txn().map_err(Error::rejected)?;
         Ok(request)
     }
 
@@ -121,9 +121,7 @@ impl<'b> ValidRequest<'b> {
             Some(Box::new(move |contents, expired| are_true(contents, expired, &conditions, &counts)))
         };
         let request = kind.request(&encoded);
-        let pending =
-            if has_lease { member.submit_with_leases(request, check) } else { member.submit(request, check) };
-        pending
+        if has_lease { member.submit_with_leases(request, check) } else { member.submit(request, check) }
     }
 
     /// Ends an exclusive transaction with this request, which must have no conditions.
@@ -160,7 +158,7 @@ impl<'b> ValidRequest<'b> {
         })
     }
 
-    fn check_txn(&self) -> Result<(), Status> {
+    fn check_txn(&self) -> Result<(), Rejection> {
         let txn = Txn::decode_request(Bytes::copy_from_slice(&self.encoded)).expect(VALID_ENCODING);
         // `check_size` has limited the operations, before any range was split.
         kv::check_txn(&txn, usize::MAX)
@@ -195,8 +193,4 @@ pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {
         return Err(Error::TooManyOperations { operations, limit: MAX_BATCH_OPERATIONS });
     }
     Ok(())
-}
-
-fn rejection(status: Status) -> Error {
-    if status == status::EMPTY_KEY { Error::EmptyKey } else { Error::rejected(&status.message) }
 }

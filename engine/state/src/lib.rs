@@ -48,6 +48,3 @@ pub mod storage;
 pub mod testing;
 pub mod wal_method;
 pub mod watch_index;
-pub mod wire;
-
-pub use grpc as status;

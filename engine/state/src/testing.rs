@@ -1,15 +1,15 @@
 //! Requests for tests.
 
+use api::Rejection;
 use api::etcdserverpb::{RequestOp, TxnRequest};
 use bytes::Bytes;
-use grpc::Status;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use crate::kv::{Txn, check_txn};
 
 /// `check_txn` for a `TxnRequest`.
-pub fn check_message(request: &TxnRequest, max_ops: usize) -> Result<(), Status> {
+pub fn check_message(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
     check_txn(&flat(request), max_ops)
 }
 
@@ -20,9 +20,9 @@ pub fn flat(request: &TxnRequest) -> Txn {
 
 /// A length-delimited field.
 pub fn delimited(field: u32, contents: &[u8]) -> Vec<u8> {
-    let mut out = bytes::BytesMut::new();
-    crate::wire::bytes(&mut out, field, contents);
-    out.to_vec()
+    let mut out = Vec::new();
+    prost::encoding::bytes::encode(field, &contents.to_vec(), &mut out);
+    out
 }
 
 /// A transaction that contains `op`, nested in `others` further transactions.

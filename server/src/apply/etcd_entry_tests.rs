@@ -5,10 +5,10 @@ use std::time::Duration;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
-use api::leasepb;
+use api::{Rejection, leasepb};
 use bytes::Bytes;
 use engine::SystemBucket;
-use net::front::grpc::{self, Status};
+use net::front::grpc::Status;
 use prost::Message;
 use replication::{Apply, Inspect, MembershipChange, MembershipKind};
 use state::cluster::{EtcdRelease, LearnerLimits, encode_member, learner_context};
@@ -189,13 +189,13 @@ fn rejections_that_an_etcd_member_may_not_share_are_recognized() {
     let with_previous = op(Request::RequestPut(PutRequest { prev_kv: true, ..put("a", "1") }));
     let range = op(Request::RequestRange(RangeRequest::default()));
     let rejections = [
-        (nest(0, &plain), grpc::NO_SPACE),
-        (nest(0, &plain), grpc::PERMISSION_DENIED),
-        (nest(1, &plain), grpc::LEASE_NOT_FOUND),
-        (nest(1, &plain), grpc::NO_SPACE),
-        (nest(1, &plain), grpc::PERMISSION_DENIED),
-        (nest(0, &with_previous), grpc::PERMISSION_DENIED),
-        (nest(0, &range), grpc::COMPACTED),
+        (nest(0, &plain), Rejection::NoSpace),
+        (nest(0, &plain), Rejection::PermissionDenied),
+        (nest(1, &plain), Rejection::LeaseNotFound),
+        (nest(1, &plain), Rejection::NoSpace),
+        (nest(1, &plain), Rejection::PermissionDenied),
+        (nest(0, &with_previous), Rejection::PermissionDenied),
+        (nest(0, &range), Rejection::Compacted),
     ];
     for (release, expected) in [("3.6.5", &[3, 4, 5, 6][..]), ("3.6.17", &[6]), ("3.7.1", &[]), ("", &[])] {
         fixture.members.set_release(1, EtcdRelease::parse(release));
@@ -204,7 +204,7 @@ fn rejections_that_an_etcd_member_may_not_share_are_recognized() {
         let reported = (0..rejections.len()).filter(|at| {
             let (body, why) = rejections[*at].clone();
             let proposal = Proposal { operation: Operation::Txn, body };
-            state::apply::may_have_diverged(&fixture.members, &fixture.alarms.get(), &proposal, &why)
+            state::apply::may_have_diverged(&fixture.members, &fixture.alarms.get(), &proposal, why)
         });
         assert_eq!(reported.collect::<Vec<_>>(), expected, "{release}");
     }

@@ -5,10 +5,10 @@ use bytes::BytesMut;
 use engine::DeferredChanges;
 use net::front::grpc::{CallId, Frame, Status};
 use net::front::loops::CompletionBatch;
-use state::apply::SimpleResponse;
 use state::metrics::Executed;
 
 use super::request_times::{BatchTimes, RequestTimer};
+use super::simple_response::SimpleResponse;
 use super::{ChangeSink, Handles};
 
 /// The lists of a batch shrink to this capacity when it is finished.

@@ -1,6 +1,6 @@
 //! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use engine::Reader;
@@ -9,7 +9,6 @@ use net::front::loops::Completions;
 use replication::Identity;
 use state::alarm::Alarms;
 use state::cluster::{ClusterOptions, Members};
-use state::compaction::AutoCompactionResult;
 use state::kv::{CompactionHashes, Quota, StoreSizes};
 use state::lease::{Clock, Lessor};
 use state::maintenance::MemoryPressure;
@@ -25,6 +24,22 @@ use crate::witness_handle::WitnessHandle;
 
 /// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
+
+/// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
+#[derive(Debug, Default)]
+pub(crate) struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
+
+impl AutoCompactionResult {
+    /// Records the result.
+    pub(crate) fn set(&self, outcome: Result<(), Status>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+    }
+
+    /// The result, once.
+    pub(crate) fn take(&self) -> Option<Result<(), Status>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
 
 /// The handles that exist before the member, or that a test replaces.
 pub(crate) struct Dependencies {

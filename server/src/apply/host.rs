@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::AlarmMember;
-use net::front::grpc::Status;
 use state::alarm::AlarmName;
 use state::apply::Host;
 use state::auth::AuthPolicy;
 
 use super::Handles;
+use super::simple_response::MAX_PUT_RESPONSE_BYTES;
+use crate::wire::max_message_bytes;
 
 pub(super) struct ServerHost(pub(super) Handles);
 
@@ -28,12 +29,8 @@ impl Host for ServerHost {
         }
     }
 
-    fn response_limit(&self) -> usize {
-        self.0.budget.limit()
-    }
-
-    fn response_too_large(&self) -> Status {
-        self.0.budget.too_large()
+    fn has_room_for_puts(&self, puts: usize) -> bool {
+        puts * MAX_PUT_RESPONSE_BYTES <= self.0.budget.limit().min(max_message_bytes())
     }
 
     fn alarm_changed(&self, alarm: &AlarmMember, is_active: bool) {

@@ -8,18 +8,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
+use ::grpc::header::Header;
+use api::etcdserverpb::ResponseHeader;
+use bytes::{Bytes, BytesMut};
 use engine::{Applied, Contents, Store, View, WriteHints};
 use net::front::grpc::{self, CallId, Frame, Status};
 use replication::{
     Apply, ConcurrentWork, Detached, Entry, Inspect, Leadership, MembershipChange, Position, Prepared,
     Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
-use state::apply::{
-    ApplyResult, Caller, ProposalInspector, Received, StateMachine, corruption_status, rejection,
-};
+use state::apply::{Caller, ProposalInspector, Received, StateMachine, may_have_diverged};
 use state::cluster;
-use state::kv::Failure;
+use state::kv::Proposal;
 use state::maintenance::Maintainer;
 
 use super::concurrent_work::ApplyWork;
@@ -28,13 +28,25 @@ use super::host::ServerHost;
 use super::inspector::Inspector;
 use super::log_writes::LogWrites;
 use super::prefetch::Prefetcher;
+use super::responses::{ApplyResponse, ResponseWriter, corruption_status, rejection};
+use super::simple_response::SimpleResponse;
 use super::stopwatch::Stopwatch;
 use super::{ChangeSink, Handles, InternalProposal, Ticket, Waiter};
+use crate::kv::Failure;
 use crate::maintenance::DefragmentCalls;
+
+/// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
+/// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
+/// chunk alive.
+const ARENA_CHUNK_BYTES: usize = 4 << 10;
 
 /// A member's replicated state machine.
 pub struct Applier {
     machine: StateMachine,
+    /// The ids and the term for every response. Its revision is not used.
+    header: ResponseHeader,
+    /// Responses are encoded here and then split off, so that several share one allocation.
+    response_arena: BytesMut,
     /// Held back until the batch is published.
     batch: Batch,
     finisher: Finisher,
@@ -61,8 +73,6 @@ impl Applier {
         changes: Box<dyn ChangeSink>,
     ) -> Result<Applier, engine::Error> {
         let parts = state::apply::Parts {
-            cluster_id: handles.cluster_id,
-            member_id: handles.member_id,
             lessor: Arc::clone(&handles.lessor),
             members: handles.members.clone(),
             alarms: handles.alarms.clone(),
@@ -80,7 +90,15 @@ impl Applier {
             notifier: Arc::clone(&handles.notifier),
             apply_steps: machine.steps(),
         };
+        let Handles { cluster_id, member_id, .. } = *handles;
         Ok(Applier {
+            header: ResponseHeader {
+                cluster_id,
+                member_id,
+                revision: 0,
+                raft_term: machine.last_applied().term,
+            },
+            response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
             machine,
             batch: Batch::default(),
             finisher: Finisher::new(handles, changes),
@@ -155,7 +173,10 @@ impl Applier {
             Some(_) => Ok(None),
         };
         match applied {
-            Ok(Some(response)) => {
+            Ok(Some((result, revision))) => {
+                let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
+                let header = Header { cluster_id, member_id, revision, raft_term };
+                let response = SimpleResponse { header, result };
                 if let Some(Ticket::Call(id)) = ticket {
                     self.batch.responses.push((id, Response::Simple(response)));
                 }
@@ -183,23 +204,32 @@ impl Applier {
     #[inline(never)]
     fn apply_general(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>, started: Instant) {
         let ticket = waiter.map(|waiter| waiter.ticket);
-        let (request, result) =
-            match self.machine.apply(at, proposal, ticket.map_or(Caller::None, Ticket::for_apply)) {
-                Ok(applied) => applied,
-                Err(error) => return self.fail(&error),
-            };
+        let caller = ticket.map_or(Caller::None, Ticket::for_apply);
+        let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, &self.handles.budget);
+        let (request, result) = match self.machine.apply(at, proposal, caller, &mut writer) {
+            Ok(applied) => applied,
+            Err(error) => return self.fail(&error),
+        };
+        let result = match result {
+            Ok(_) if caller == Caller::None => Ok(ApplyResponse::Done(None)),
+            Ok(result) => Ok(writer.finish(result, self.machine.store().revision())),
+            Err(failure) => {
+                self.log_divergence(at, &request, &failure);
+                Err(Failure::from(failure))
+            }
+        };
         self.stopwatch.applied(started, &request, &result, waiter);
         match (result, ticket) {
             (Err(Failure::Storage(error)), ticket) => self.fail_request(ticket, &error),
             (Err(Failure::Rejected(status)), Some(ticket)) => self.response(ticket, Err(status)),
-            (Ok(ApplyResult::TooLarge(status)), Some(ticket)) => {
+            (Ok(ApplyResponse::TooLarge(status)), Some(ticket)) => {
                 if let Some(id) = ticket.caller() {
                     self.handles.completions.mark_executed(id, self.store().contents().revision());
                 }
                 self.response(ticket, Err(status));
             }
-            (Ok(ApplyResult::AfterCompaction), Some(ticket)) => self.compacting.extend(ticket.caller()),
-            (Ok(ApplyResult::Done(Some(response))), Some(ticket)) => {
+            (Ok(ApplyResponse::AfterCompaction), Some(ticket)) => self.compacting.extend(ticket.caller()),
+            (Ok(ApplyResponse::Done(Some(response))), Some(ticket)) => {
                 self.response(ticket, Ok(Frame::with_prefix(response)));
             }
             (Ok(_), Some(Ticket::Internal(internal))) => {
@@ -210,6 +240,19 @@ impl Applier {
             }
             (Ok(_), Some(ticket @ Ticket::OverQuota(_))) => self.response(ticket, Err(grpc::NO_SPACE)),
             _ => {}
+        }
+    }
+
+    /// Logs an error if an etcd member may have applied a request that this member has rejected.
+    fn log_divergence(&self, at: Position, request: &Proposal, failure: &state::kv::Failure) {
+        if let state::kv::Failure::Rejected(why) = *failure
+            && may_have_diverged(&self.handles.members, &self.handles.alarms.get(), request, why)
+        {
+            tracing::error!(
+                index = at.index,
+                error = %Status::from(why).message,
+                "an older etcd member may have applied a request that this member rejected; compare the members with `endpoint hashkv`, and replace those that differ"
+            );
         }
     }
 
@@ -225,7 +268,9 @@ impl Applier {
 
     fn finish_internal(&mut self, internal: InternalProposal, outcome: Result<(), Status>) {
         match internal {
-            InternalProposal::ExpireLease => self.handles.lessor.revocation_ended(outcome),
+            InternalProposal::ExpireLease => {
+                self.handles.lessor.revocation_ended(outcome.map_err(|status| status.message.into()))
+            }
             InternalProposal::Compact => self.handles.compactions.set(outcome),
             InternalProposal::Awaited(id) => self.batch.results.push((id, outcome)),
             InternalProposal::NoSpace => {}
@@ -309,7 +354,7 @@ impl Apply for Applier {
         if self.failed.get() {
             return;
         }
-        let outcome = match self.machine.apply_conf_change(at, &change, &conf_state) {
+        let outcome = match self.machine.apply_conf_change(at, &change, &conf_state).map_err(Failure::from) {
             Ok(()) => Ok(()),
             Err(Failure::Rejected(status)) => Err(status),
             Err(Failure::Storage(error)) => return self.fail(&error),
@@ -353,6 +398,7 @@ impl Apply for Applier {
     }
 
     fn leadership_changed(&mut self, leadership: Leadership) {
+        self.header.raft_term = leadership.term;
         self.machine.leadership_changed(leadership);
         if !self.is_detached.get() {
             self.handles.notifier.set_leadership(leadership);
@@ -434,6 +480,7 @@ impl Snapshots for Applier {
         if let Err(error) = self.machine.install_snapshot(snapshot) {
             return self.fail(&error);
         }
+        self.header.raft_term = self.header.raft_term.max(self.machine.last_applied().term);
         self.finisher.installed(self.store().revision());
     }
 }

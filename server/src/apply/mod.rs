@@ -1,5 +1,5 @@
-//! Runs the state machine (`state::apply`) for a server: sends its responses to the event loops, its changes to the
-//! watchers, and its counts and times to the metrics.
+//! Runs the state machine (`state::apply`) for a server: encodes its results as responses for the event loops, sends its
+//! changes to the watchers, and its counts and times to the metrics.
 
 mod cache_checks;
 mod change_sink;
@@ -13,8 +13,11 @@ mod machine;
 mod notifier;
 mod prefetch;
 mod request_times;
+mod responses;
+mod simple_response;
 mod stopwatch;
 mod ticket;
+mod txn_responses;
 
 #[cfg(test)]
 mod alarm_tests;
@@ -43,8 +46,10 @@ mod transcript;
 
 pub(crate) use change_sink::ChangeSink;
 pub use handles::FailStop;
-pub(crate) use handles::{Dependencies, Handles};
+pub(crate) use handles::{AutoCompactionResult, Dependencies, Handles};
 pub use machine::Applier;
 pub use notifier::TaskNotifier;
 pub(crate) use prefetch::{fetch_write, uncached_write};
+pub use responses::ResponseWriter;
+pub(crate) use responses::{corruption_status, rejection};
 pub use ticket::{InternalProposal, Ticket, Waiter};

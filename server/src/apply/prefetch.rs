@@ -15,13 +15,11 @@ use bytes::Bytes;
 use engine::{Contents, Error, KeyRange, Reader, SystemBucket, View};
 use prost::Message;
 use state::auth::Access;
-use state::kv::record::Projection;
-use state::kv::sorted::passes_filters;
-use state::kv::txn::{Path, Step};
-use state::kv::{Op, Operation, Proposal, Txn};
+use state::kv::{Op, Operation, Path, Proposal, Step, Txn};
 
 use super::cache_checks::CacheChecks;
 use crate::fetch::FetchThreads;
+use crate::kv::{Projection, passes_filters};
 
 /// Prefetching ends after this many entries without a read from the device.
 const ACTIVE_ENTRIES: usize = 1024;

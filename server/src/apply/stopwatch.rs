@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use net::front::grpc::{Frame, Status};
 use net::spans::Span;
-use state::apply::{ApplyResult, SimpleResponse};
-use state::kv::{Failure, Operation, Proposal, describe};
+use state::kv::{Operation, Proposal, describe};
 use state::lease::Clock;
 
 use super::log_writes::LogWrites;
 use super::request_times::{BatchTimes, LogTimes, RESULT_EVENT, SlowRequest, WaiterGroup};
+use super::responses::ApplyResponse;
+use super::simple_response::SimpleResponse;
 use super::{Handles, Waiter};
+use crate::kv::Failure;
 use crate::kv::request_log::{self, RequestStats};
 use crate::metrics::{Metrics, Request};
 
@@ -151,7 +153,7 @@ impl Stopwatch {
             let proposal = Proposal::decode(entry).expect("a simple write is a proposal");
             let caller = waiter.and_then(|waiter| waiter.ticket.caller());
             let response = caller.map(|_| response.encode(&mut BytesMut::new()));
-            self.report_if_slow(&proposal, &Ok(ApplyResult::Done(response)), waiter, took, now);
+            self.report_if_slow(&proposal, &Ok(ApplyResponse::Done(response)), waiter, took, now);
         }
         Some(now)
     }
@@ -161,7 +163,7 @@ impl Stopwatch {
         &mut self,
         started: Instant,
         proposal: &Proposal,
-        result: &Result<ApplyResult, Failure>,
+        result: &Result<ApplyResponse, Failure>,
         waiter: Option<Waiter>,
     ) {
         let now = self.end_proposal();
@@ -210,7 +212,7 @@ impl Stopwatch {
     fn report_if_slow(
         &mut self,
         proposal: &Proposal,
-        result: &Result<ApplyResult, Failure>,
+        result: &Result<ApplyResponse, Failure>,
         waiter: Option<Waiter>,
         took: Duration,
         now: Instant,
@@ -252,11 +254,11 @@ impl Stopwatch {
 }
 
 /// The response, if a local caller waits for one, or the error.
-fn response_of(result: &Result<ApplyResult, Failure>) -> Result<Option<Frame>, &Status> {
+fn response_of(result: &Result<ApplyResponse, Failure>) -> Result<Option<Frame>, &Status> {
     match result {
-        Ok(ApplyResult::Done(frame)) => Ok(frame.clone().map(Frame::with_prefix)),
-        Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => Err(status),
-        Ok(ApplyResult::AfterCompaction) | Err(Failure::Storage(_)) => Ok(None),
+        Ok(ApplyResponse::Done(frame)) => Ok(frame.clone().map(Frame::with_prefix)),
+        Ok(ApplyResponse::TooLarge(status)) | Err(Failure::Rejected(status)) => Err(status),
+        Ok(ApplyResponse::AfterCompaction) | Err(Failure::Storage(_)) => Ok(None),
     }
 }
 

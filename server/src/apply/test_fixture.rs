@@ -69,7 +69,7 @@ impl Fixture {
     }
 
     pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Fixture {
-        state::kv::allowance::MESSAGE_LIMIT.set(Some(1 << 20));
+        crate::wire::MESSAGE_LIMIT.set(Some(1 << 20));
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         Fixture::over(Arc::new(file), dir, checkpoints)
     }

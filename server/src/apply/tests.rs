@@ -16,12 +16,13 @@ use replication::{
     Apply, Inspect, Leadership, Maintain, MembershipChange, MembershipKind, Position, RejectReason,
 };
 use state::cluster::encode_member;
-use state::kv::{Operation, Proposal, append_range};
+use state::kv::{Operation, Proposal};
 use state::lease::ExpiredLease;
 use state::maintenance::CheckpointPolicy;
 
 use super::test_fixture::Fixture;
 use super::{InternalProposal, Ticket};
+use crate::kv::append_range;
 
 pub(super) fn put(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..PutRequest::default() }
@@ -78,7 +79,7 @@ fn put_responses_and_events() {
 #[test]
 fn an_oversized_response_does_not_stop_the_txn() {
     let mut fixture = Fixture::new();
-    let large = "v".repeat(state::kv::max_message_bytes() / 2 + 100);
+    let large = "v".repeat(crate::wire::max_message_bytes() / 2 + 100);
     let _: PutResponse = fixture.done(Operation::Put, &put("large", &large));
     let inner = TxnRequest { success: vec![range_op("large"), put_op("c", "3")], ..TxnRequest::default() };
     let success = vec![

@@ -20,11 +20,12 @@ use engine::ChangeKind;
 use net::front::grpc::Status;
 use prost::Message;
 use replication::{Apply, Leadership};
-use state::kv::{Failure, Operation, append_range, check_delete, check_put, check_range};
+use state::kv::{Operation, check_delete, check_put, check_range};
 use state::testing::check_message;
 
 use super::test_fixture::{Fixture, ProposalResult};
 use super::{InternalProposal, Ticket};
+use crate::kv::{Failure, append_range};
 
 struct Tokens<'t> {
     words: std::iter::Peekable<std::vec::IntoIter<&'t str>>,

@@ -17,7 +17,7 @@ use net::front::grpc::{self, Call, Metadata, Status};
 use net::front::loops::LoopId;
 use ring::rand::SystemRandom;
 use state::auth::{Access, AuthPolicy, Principal, ROOT};
-use state::kv::{Failure, Header};
+use state::kv::Header;
 use state::lease::Clock;
 use tokio::sync::Notify;
 
@@ -25,6 +25,7 @@ use super::jwt::{Jwt, KeyError};
 use super::passwords::Passwords;
 use super::tokens::{TokenHandle, Tokens};
 use crate::config::{Auth, AuthTokens};
+use crate::kv::Failure;
 
 /// The random letters before a token's index: 136 bits.
 const PREFIX_LETTERS: usize = 24;
@@ -255,12 +256,12 @@ impl Authorizer {
             Principal { revision: policy.revision, ..principal }
         };
         let view = reader.view();
-        policy.authorize(principal, access, &|| view.contents())
+        Ok(policy.authorize(principal, access, &|| view.contents())?)
     }
 
     /// The keys that an admitted caller may read, as disjoint ranges in order. `None` if it has the role root.
     pub(crate) fn readable(&self, caller: &Caller) -> Result<Option<Vec<KeyRange>>, Status> {
-        self.policy.load().readable(caller.principal())
+        Ok(self.policy.load().readable(caller.principal())?)
     }
 
     /// Call this when a read's response is ready: the data may be newer than the policy that allowed the read.

@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use api::Rejection;
 use base::threads::CoreCount;
 use bcrypt::{BcryptError, Version};
 use net::front::LogRateLimiter;
 use net::front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
-use state::auth::{AuthPolicy, NO_PASSWORD_USER, User};
+use state::auth::{AuthPolicy, User};
 use state::lease::Clock;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
@@ -64,7 +65,7 @@ impl LoginRequest {
     /// The error for a wrong password.
     fn failure(&self) -> Status {
         let has_none = self.user.as_ref().is_some_and(|user| user.has_no_password());
-        if has_none { NO_PASSWORD_USER } else { grpc::AUTH_FAILED }
+        if has_none { Rejection::NoPasswordUser.into() } else { grpc::AUTH_FAILED }
     }
 
     fn log_failure(&self, suppressed: Option<u32>) {
@@ -366,6 +367,9 @@ mod tests {
         assert_eq!(check(&passwords, &alice(User::new(record(""))), ""), Err(grpc::AUTH_FAILED));
         let options = Some(authpb::UserAddOptions { no_password: true });
         let left_over = authpb::User { options, ..record(passwords.hash("left over").unwrap()) };
-        assert_eq!(check(&passwords, &alice(User::new(left_over)), "left over"), Err(NO_PASSWORD_USER));
+        assert_eq!(
+            check(&passwords, &alice(User::new(left_over)), "left over"),
+            Err(Rejection::NoPasswordUser.into())
+        );
     }
 }

@@ -7,18 +7,18 @@ use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
 use net::front::grpc::Status;
-use state::kv::allowance::check_message_size;
-use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
-use state::kv::record::Projection;
-use state::kv::sorted::{
+use state::kv::has_revision_filters;
+use tokio::task::yield_now;
+
+use super::Failure;
+use super::piece_sender::PieceSender;
+use super::range::{HEADER, KVS, RangeSummary, effective_revision};
+use super::record::Projection;
+use super::sorted::{
     Collector, Row, Sorted, is_in_key_order, keys_of, keys_to_visit, limit_of, passes_filters, range_of,
     rows_to_keep,
 };
-use state::kv::{Failure, has_revision_filters};
-use state::wire;
-use tokio::task::yield_now;
-
-use super::piece_sender::PieceSender;
+use crate::wire::{self, check_message_size};
 
 /// A slice ends after this many keys, or as many KiB of records.
 const SLICE_KEYS: usize = 1024;
@@ -216,7 +216,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
                     return Ok(RangeSummary { more: true, count: self.count()? });
                 }
                 self.keys += 1;
-                out.bytes += wire::bytes_len(record_bytes);
+                out.bytes += api::bytes_len(record_bytes);
                 out.check_size()?;
             }
             if let Some(summary) = self.summary_at_limit()? {

@@ -6,17 +6,17 @@ use bytes::{Bytes, BytesMut};
 use engine::Contents;
 use net::front::grpc::Status;
 use prost::encoding::uint64;
-use state::kv::allowance::{Allowance, check_message_size};
-use state::kv::range::append_within;
-use state::kv::sorted::{limit_of, range_of};
-use state::kv::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
-use state::kv::{Failure, Op, Txn};
-use state::wire;
+use state::kv::{Op, Path, Step, Txn, check_revision};
 
+use super::allowance::Allowance;
 use super::long_range::{LongRange, Output};
 use super::piece_sender::PieceSender;
+use super::range::{HEADER, append_within};
 use super::request_log::{KEY_COUNT, Measure};
+use super::sorted::{limit_of, range_of};
+use super::{Failure, RESPONSE_RANGE, RESPONSES, SUCCEEDED, TXN_HEADER};
 use crate::metrics::Operations;
+use crate::wire::{self, check_message_size};
 
 pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
     /// The ranges of all branches.
@@ -159,7 +159,7 @@ fn begin_txn<'t>(
     for range in ranges(&path) {
         check_revision(view, range.revision)?;
     }
-    wire::message(out, HEADER, header);
+    wire::message(out, TXN_HEADER, header);
     wire::bool(out, SUCCEEDED, path.succeeded());
     Ok(path)
 }
@@ -215,7 +215,7 @@ impl<'r, 'v> LongResponse<'r, 'v> {
             }
             self.lengths.push(out.bytes);
             let is_nested = self.layout.txn_fields.is_some();
-            total += if is_nested { wire::bytes_len(wire::bytes_len(out.bytes)) } else { out.bytes };
+            total += if is_nested { api::bytes_len(api::bytes_len(out.bytes)) } else { out.bytes };
             check_message_size(total)?;
         }
         Ok(total)
@@ -238,7 +238,7 @@ impl<'r, 'v> LongResponse<'r, 'v> {
         let mut fields = self.layout.txn_fields.unwrap_or_default();
         for (mut range, length) in self.ranges.into_iter().zip(self.lengths) {
             if is_nested {
-                wire::begin_bytes(&mut fields, RESPONSES, wire::bytes_len(length));
+                wire::begin_bytes(&mut fields, RESPONSES, api::bytes_len(length));
                 wire::begin_bytes(&mut fields, RESPONSE_RANGE, length);
                 out.write(&mut fields, &[]).await?;
             }

@@ -16,10 +16,10 @@ use net::front::loops::Completions;
 use prost::Message;
 use prost::encoding::encoded_len_varint;
 use server_base::admin_api::gravenpb::SlowRequest;
-use state::kv::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
 use state::kv::{Describe, Op, Operation, Txn, describe};
 use tracing::warn;
 
+use super::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
 use crate::logging::events;
 use crate::metrics::{Metrics, Request};
 

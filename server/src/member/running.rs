@@ -9,10 +9,8 @@ use net::front::grpc::{self, Cancellations, MemoryBudget, Status, Timeout};
 use net::front::loops::{Completions, LoopInbox};
 use replication::{Driver, Proposer, Reads};
 use state::alarm::Alarms;
-use state::apply::corruption_status;
 use state::cluster::Members;
-use state::compaction::AutoCompactionResult;
-use state::kv::{CompactionHashes, Failure, Quota, RequestIds, StoreSizes};
+use state::kv::{CompactionHashes, Quota, RequestIds, StoreSizes};
 use state::lease::{Clock, Lessor};
 use state::maintenance::MemoryPressure;
 
@@ -24,9 +22,12 @@ use super::task_queue::TaskQueue;
 use super::writes::WriteState;
 use super::{Continuations, LogDisk, RequestLimits, SnapshotSlots};
 use crate::activity::Activity;
-use crate::apply::{Applier, FailStop, Handles, TaskNotifier, Waiter};
+use crate::apply::{
+    Applier, AutoCompactionResult, FailStop, Handles, TaskNotifier, Waiter, corruption_status,
+};
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
+use crate::kv::Failure;
 use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;
 use crate::watch::Hub;
@@ -122,8 +123,8 @@ impl Member {
     }
 
     /// Converts a failure to the client's error. Corrupt storage stops the member.
-    pub(crate) fn status_of(&self, failure: Failure) -> Status {
-        match failure {
+    pub(crate) fn status_of(&self, failure: impl Into<Failure>) -> Status {
+        match failure.into() {
             Failure::Rejected(status) => status,
             Failure::Storage(error) => {
                 (self.fail_stop())(&error);

@@ -101,7 +101,7 @@ where
     member.spawn_long_read(id, Start::InOrder, move |member| async move {
         let (view, pacer) = (member.reader().view().for_random_reads(), Pacer::new(member.metrics().front()));
         let response = query(view.contents(), &readable, pacer, Some(member.header(view.revision()))).await;
-        let response = response.map_err(|error| member.status_of(error.into())).and_then(|response| {
+        let response = response.map_err(|error| member.status_of(error)).and_then(|response| {
             member.authorizer().confirm(&caller)?;
             Ok(Frame::encode(&response, &mut BytesMut::new()))
         });

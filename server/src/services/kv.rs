@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-use net::front::grpc::{self, Call, Outcome, Timeout};
+use net::front::grpc::{self, Call, Outcome, Status, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Canonical, Operation, Txn, check_kept_keys};
@@ -74,10 +74,10 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
     let Admitted { request, bytes, caller, .. } = admitted;
     tracing_spans::begin(call.metadata.span(), "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
     if !request.is_read_only() {
-        if let Err(status) = check_kept_keys(&request)
+        if let Err(why) = check_kept_keys(&request)
             && member.members().may_have_etcd(member.member_id())
         {
-            return status.into();
+            return Status::from(why).into();
         }
         // An outdated etcd would apply it in spite of the alarm.
         if request.has_only_nested_puts()

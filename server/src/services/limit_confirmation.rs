@@ -41,7 +41,7 @@ pub(super) async fn check_kubernetes(member: &Arc<Member>, target: &Target) -> R
         }
     };
     let risk = member.run_blocking(search).await.ok_or(grpc::STOPPED)?;
-    let Some(reason) = risk.map_err(|error| member.status_of(error.into()))? else { return Ok(()) };
+    let Some(reason) = risk.map_err(|error| member.status_of(error))? else { return Ok(()) };
     Err(Status::new(
         Code::FailedPrecondition,
         format!("graven: a limit on {target} can stop Kubernetes: {reason}"),

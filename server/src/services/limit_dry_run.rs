@@ -63,5 +63,5 @@ fn sizes(member: &Member, limit: &Limit, task: &Weak<()>) -> Result<Vec<pb::Limi
         if task.strong_count() == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     let sizes = largest_sizes(limit, &member.reader().view(), pause);
-    sizes.map_err(|error| member.status_of(error.into()))?.ok_or(grpc::TIMEOUT)
+    sizes.map_err(|error| member.status_of(error))?.ok_or(grpc::TIMEOUT)
 }

@@ -12,10 +12,11 @@ use bytes::BytesMut;
 use net::front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use state::alarm::StatusText;
 use state::cluster::Version;
-use state::kv::{Failure, Operation, hash_all};
+use state::kv::Operation;
 
 use super::admission::Admitted;
 use crate::Member;
+use crate::kv::Failure;
 use crate::kv::request_log::warn_if_slow_maintenance;
 use crate::limits::{MAINTENANCE_TIMEOUT, MAX_WAITING_HASHES};
 use crate::tasks::set_downgrade;
@@ -101,8 +102,8 @@ pub(super) fn downgrade(
 
 /// Even listing alarms goes through the log, as in etcd.
 pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AlarmRequest>) -> Outcome {
-    if let Err(status) = member.members().get().may_propose_alarm(&admitted.request) {
-        return status.into();
+    if let Err(why) = member.members().get().may_propose_alarm(&admitted.request) {
+        return Status::from(why).into();
     }
     member.propose(
         call,
@@ -128,25 +129,28 @@ pub(super) fn hash_kv(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<H
     let current = member.reader().view().revision();
     in_background(member, call, move |member, header| {
         let hashing = member.hashes().at(revision).is_none().then(|| member.now());
-        let response = state::kv::hash_kv(member.reader(), member.hashes(), revision)?;
+        let engine::HashKv { hash, compact_revision, revision: hash_revision } =
+            state::kv::hash_kv(member.reader(), member.hashes(), revision)?;
         if let Some(started) = hashing {
             member.metrics().mvcc_hash_rev_duration_seconds.observe(member.elapsed(started).as_secs_f64());
         }
         // Without a requested revision, the hash is at the revision that was current when hashing started.
-        let revision = current.max(response.hash_revision);
+        let revision = current.max(hash_revision);
         let header = Some(ResponseHeader { revision, ..header });
-        Ok(Frame::encode(&api::etcdserverpb::HashKvResponse { header, ..response }, &mut BytesMut::new()))
+        Ok(Frame::encode(
+            &api::etcdserverpb::HashKvResponse { header, hash, compact_revision, hash_revision },
+            &mut BytesMut::new(),
+        ))
     })
 }
 
 pub(super) fn hash(member: &Arc<Member>, call: Call<'_>, _: Admitted<HashRequest>) -> Outcome {
     in_background(member, call, |member, header| {
         let (view, started) = (member.reader().view(), member.now());
-        let response = hash_all(&view);
+        let hash = view.hash_all();
         member.metrics().mvcc_hash_duration_seconds.observe(member.elapsed(started).as_secs_f64());
-        let response = response?;
         let header = Some(ResponseHeader { revision: view.revision(), ..header });
-        Ok(Frame::encode(&api::etcdserverpb::HashResponse { header, ..response }, &mut BytesMut::new()))
+        Ok(Frame::encode(&api::etcdserverpb::HashResponse { header, hash: hash? }, &mut BytesMut::new()))
     })
 }
 

@@ -276,7 +276,7 @@ fn check_read(member: &Member, id: CallId) -> Result<(), String> {
     let get = |contents: engine::Contents<'_>| contents.get(b"health", 0).map(drop);
     let read = || match member.health.probe_read().run(member.reader(), member.fetch(), get) {
         Some(Ok(())) | None => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
-        Some(Err(error)) => Err(member.status_of(error.into())),
+        Some(Err(error)) => Err(member.status_of(error)),
     };
     member.read(caller, &CallTimer::default(), &(), read).map(drop).map_err(reason_of)
 }

@@ -23,18 +23,19 @@ use net::front::grpc::{
 };
 use net::spans::Span;
 use prost::Message;
-use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};
-use state::wire;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self};
 
 use super::admission::Handler;
 use super::tracing_spans;
-use crate::Member;
 use crate::auth::Caller;
-use crate::kv::{LongRange, SortedKeys, build_frame};
+use crate::kv::{
+    Failure, LongRange, SortedKeys, append_key, append_one, append_range, append_record, build_frame,
+    effective_revision, limit_of,
+};
 use crate::member::Start;
 use crate::metrics::Operations;
+use crate::{Member, wire};
 
 const FIRST_CHUNK_KEYS: usize = 10;
 /// A chunk ends at this many times `--max-request-bytes`, or at a quarter of the memory budget.

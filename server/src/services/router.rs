@@ -75,7 +75,7 @@ impl Router {
             }
             Method::RangeStream => {
                 let handler = RangeStream::new(Arc::clone(member), &call, waker, span);
-                Ok(admission.guard(check_range_stream, |r| Access::Range(r), handler))
+                Ok(admission.guard(|r| Ok(check_range_stream(r)?), |r| Access::Range(r), handler))
             }
             Method::Lock => self.steps(admission, &call, waker, concurrency::lock),
             Method::Unlock => self.steps(admission, &call, waker, concurrency::unlock),
@@ -127,12 +127,16 @@ fn route(admission: Admission<'_>) -> Outcome {
     }
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {
-        Method::Range => admission.admit_in_place(check_range, |r| Access::Range(r), kv::range),
-        Method::Put => admission.admit_in_place(check_put, |r| Access::Put(r), kv::put),
-        Method::DeleteRange => {
-            admission.admit_unary::<_, Flat>(check_delete, |r| Access::DeleteRange(r), kv::delete_range)
+        Method::Range => admission.admit_in_place(|r| Ok(check_range(r)?), |r| Access::Range(r), kv::range),
+        Method::Put => admission.admit_in_place(|r| Ok(check_put(r)?), |r| Access::Put(r), kv::put),
+        Method::DeleteRange => admission.admit_unary::<_, Flat>(
+            |r| Ok(check_delete(r)?),
+            |r| Access::DeleteRange(r),
+            kv::delete_range,
+        ),
+        Method::Txn => {
+            admission.admit_with_quota(|r| Ok(check_txn(r, max_ops)?), |r| Access::Txn(r), kv::txn)
         }
-        Method::Txn => admission.admit_with_quota(|r| check_txn(r, max_ops), |r| Access::Txn(r), kv::txn),
         Method::Compact => admission.admit_listed(no_validation, kv::compact),
         Method::LeaseGrant => admission.admit_with_quota(
             no_validation,
@@ -169,7 +173,7 @@ fn route(admission: Admission<'_>) -> Outcome {
         }
         Method::UserGrantRole => admission.admit_listed(no_validation, auth::user_grant_role),
         Method::UserRevokeRole => admission.admit_listed(no_validation, auth::user_revoke_role),
-        Method::RoleAdd => admission.admit_listed(check_role_add, auth::role_add),
+        Method::RoleAdd => admission.admit_listed(|r| Ok(check_role_add(r)?), auth::role_add),
         Method::RoleGet => admission.admit_unary(no_validation, |r| Access::Role(&r.role), auth::role_get),
         Method::RoleList => admission.admit_listed(no_validation, auth::role_list),
         Method::RoleDelete => admission.admit_listed(no_validation, auth::role_delete),

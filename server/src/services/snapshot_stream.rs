@@ -20,13 +20,12 @@ use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
 use engine::{ExpiryCause, View, ViewPriority};
 use net::front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
-use state::kv::Failure;
 use state::snapshot;
 use state::snapshot::SnapshotWriter;
 
 use super::admission::Handler;
 use crate::Member;
-use crate::kv::READ_TOO_SLOWLY;
+use crate::kv::{Failure, READ_TOO_SLOWLY};
 use crate::limits::{
     MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT, SNAPSHOT_PROGRESS_BYTES, SNAPSHOT_PROGRESS_TIMEOUT,
     VIEW_CHECK_INTERVAL,

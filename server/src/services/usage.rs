@@ -28,7 +28,7 @@ pub(super) fn usage_space(
         return report(member, call, admitted, |member, request, scope| {
             let view = member.reader().view().for_random_reads();
             let response = features::usage::count_children(&view, request, scope);
-            let response = response.map_err(|error| member.status_of(error.into()))?;
+            let response = response.map_err(|error| member.status_of(error))?;
             Ok(pb::SpaceResponse { header: Some(member.header(view.revision())), ..response })
         });
     }
@@ -110,7 +110,7 @@ async fn space(member: &Member, request: pb::SpaceRequest, caller: &Caller) -> R
     let source = (member.reader(), member.metrics().front());
     member.reads.space().submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
     let result = result.await.map_err(|_| grpc::STOPPED)?;
-    let (revision, response) = result.map_err(|error| member.status_of(error.into()))?;
+    let (revision, response) = result.map_err(|error| member.status_of(error))?;
     encode_for(member, caller, &pb::SpaceResponse { header: Some(member.header(revision)), ..response })
 }
 

@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
+use net::front::grpc;
 use prost::Message;
-use state::apply::rejection;
 use state::compaction::Compactor;
 use state::kv::{Operation, Proposal};
 
 use crate::Member;
-use crate::apply::{InternalProposal, Ticket};
+use crate::apply::{InternalProposal, Ticket, rejection};
 use crate::config::AutoCompaction;
 
 /// How often to check whether a compaction in flight has finished.
@@ -36,7 +36,11 @@ impl AutoCompactor {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader().view().revision();
         if let Some(outcome) = member.compactions().take() {
-            compactor.ended(now, revision(), &outcome);
+            let outcome = match outcome {
+                Err(status) if status != grpc::COMPACTED => Err(status.message.into()),
+                _ => Ok(()),
+            };
+            compactor.ended(now, revision(), outcome);
         }
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
             && let Some(at) = compactor.check(now, revision(), member.status.is_leader())

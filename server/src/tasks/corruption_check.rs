@@ -105,10 +105,10 @@ fn hash_history(member: &Member, revision: i64) -> Result<HashKvBody, Status> {
     let made =
         hash_kv(member.reader(), member.hashes(), revision).map_err(|failure| member.status_of(failure))?;
     Ok(HashKvBody {
-        header: RevisionBody { revision: current.max(made.hash_revision) },
+        header: RevisionBody { revision: current.max(made.revision) },
         hash: made.hash,
         compact_revision: made.compact_revision,
-        hash_revision: made.hash_revision,
+        hash_revision: made.revision,
     })
 }
 
@@ -136,7 +136,7 @@ async fn newest_hashes(
     let started = member.now();
     let hash_both = |member: &Member| {
         let other = hash_after_compaction(&member.reader().view());
-        Ok((other.map_err(|error| member.status_of(error.into()))?, hash_history(member, 0)?))
+        Ok((other.map_err(|error| member.status_of(error))?, hash_history(member, 0)?))
     };
     let (other, own) = on_blocking_thread(member, hash_both).await?;
     let limit = member.elapsed(started) + timeout;

@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseRevokeRequest;
 use prost::Message;
-use state::apply::rejection;
 use state::kv::{Operation, Proposal};
 use state::lease::{ExpiredLease, RevocationPacer};
 
 use crate::Member;
-use crate::apply::{InternalProposal, Ticket};
+use crate::apply::{InternalProposal, Ticket, rejection};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -74,6 +73,6 @@ fn revoke(member: &Member, expired: ExpiredLease) {
     if let Err(rejected) =
         member.writes.proposer().propose_in_term(proposal, waiter, space_effect, expired.term)
     {
-        member.lessor().revocation_ended(Err(rejection(rejected.why)));
+        member.lessor().revocation_ended(Err(rejection(rejected.why).message.into()));
     }
 }

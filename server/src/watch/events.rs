@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 use engine::{Change, ChangeKind, ChangeRef, Contents, StoredRecord, View};
 use prost::Message;
-use state::wire;
 
 use super::watcher::Watcher;
+use crate::wire;
 
 const EVENTS_FIELD: u32 = 11; // WatchResponse.events
 const TYPE_FIELD: u32 = 1; // Event.type
@@ -174,7 +174,7 @@ impl<'v> StoredEvent<'v> {
     ) -> Result<Self, engine::Error> {
         let (delete, record) = (change.kind == ChangeKind::Delete, change.record);
         let previous_len = previous.as_ref().map(StoredRecord::plain_len).transpose()?;
-        let encoded_len = wire::bytes_len(event_length(delete, record.plain_len()?, previous_len));
+        let encoded_len = api::bytes_len(event_length(delete, record.plain_len()?, previous_len));
         Ok(StoredEvent { delete, record, previous, encoded_len })
     }
 
@@ -211,7 +211,7 @@ impl<'v> StoredEvent<'v> {
 
 fn event_length(delete: bool, record_len: usize, previous_len: Option<usize>) -> usize {
     let kind = if delete { 2 } else { 0 };
-    kind + wire::bytes_len(record_len) + previous_len.map_or(0, wire::bytes_len)
+    kind + api::bytes_len(record_len) + previous_len.map_or(0, api::bytes_len)
 }
 
 fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
@@ -222,7 +222,7 @@ fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
 
 fn append(delete: bool, record: &[u8], previous: Option<&[u8]>, out: &mut BytesMut) {
     let length = event_length(delete, record.len(), previous.map(<[u8]>::len));
-    out.reserve(wire::bytes_len(length));
+    out.reserve(api::bytes_len(length));
     wire::begin_bytes(out, EVENTS_FIELD, length);
     // The type of a deletion is 1, and that of a put 0.
     wire::bool(out, TYPE_FIELD, delete);

@@ -18,7 +18,6 @@ use std::task::Poll;
 use api::etcdserverpb::WatchResponse;
 use engine::{ChangeKind, ChangeRef, Contents, Revision, View};
 use net::front::grpc::{Claim, LARGE_RESPONSE_BYTES, Reservation, Status, StreamOut};
-use state::kv::max_message_bytes;
 use state::watch_index::Index;
 
 use super::candidates::{Candidates, StreamIndex};
@@ -29,6 +28,7 @@ use super::hub::Hub;
 use super::response;
 use super::stream_state::StreamState;
 use super::watcher::Watcher;
+use crate::wire::max_message_bytes;
 
 /// A revision with more records is large, and is read in slices of this many.
 pub(super) const MAX_RECORDS: i64 = if cfg!(test) { 64 } else { 4096 };

@@ -5,10 +5,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use engine::Change;
 use net::front::grpc::{Frame, FrameBuilder, StreamOut};
 use prost::Message;
-use state::kv::range::append_header;
-use state::wire;
 
 use super::events::append_change;
+use crate::wire::{self, append_header};
 
 /// Watch id of a response that belongs to no watcher.
 pub(super) const NO_WATCHER: i64 = -1;

@@ -72,8 +72,7 @@ impl Status {
 
     /// grpc-go's status for a request that is not valid protobuf. It does not include the reason.
     pub fn undecodable(_reason: &prost::DecodeError) -> Status {
-        let text = "grpc: error unmarshalling request: proto: cannot parse invalid wire-format data";
-        Status::new(Code::Internal, text)
+        api::Rejection::Malformed.into()
     }
 
     /// grpc-go's status for a request message of `length` bytes, when the limit is `max`.

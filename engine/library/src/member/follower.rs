@@ -123,7 +123,7 @@ impl Replica {
         store.set_process_memory((options.read_memory)());
         let machine_state = Arc::new(MemberState::new(paths.clone(), data_dir, &store));
         let (machine, _worker) =
-            Machine::new(store, identity, Arc::clone(lessor), Arc::clone(&machine_state), data_dir, options)?;
+            Machine::new(store, Arc::clone(lessor), Arc::clone(&machine_state), data_dir, options)?;
         let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };
         replica.apply(entries, source)?;
 

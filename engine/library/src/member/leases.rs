@@ -23,15 +23,14 @@ pub(crate) use expired::Expired;
 pub(super) use ids::LeaseIds;
 use prost::Message;
 pub(crate) use snapshots::restore_deadlines;
+use state::apply::Caller;
+use state::kv::Operation;
+use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
 use stored_deadlines::StoredClock;
 
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
 use super::{Error, Response, Settings};
-use state::apply::Caller;
-use state::kv::Operation;
-use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
-use state::status;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 pub(super) const MAX_CHECKPOINTS: usize = 1000;
@@ -257,9 +256,9 @@ impl Leases {
 }
 
 /// A lease that a caller has revoked meanwhile is no failure.
-fn revocation_outcome(result: Result<(), Error>) -> Result<(), status::Status> {
+fn revocation_outcome(result: Result<(), Error>) -> Result<(), String> {
     match result {
         Ok(()) | Err(Error::LeaseNotFound) => Ok(()),
-        Err(error) => Err(error.to_status()),
+        Err(error) => Err(error.to_string()),
     }
 }

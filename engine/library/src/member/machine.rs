@@ -3,29 +3,25 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use api::Rejection;
+use bytes::Bytes;
 use entries::{
-    Apply, Identity, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason,
-    Snapshot, Snapshots,
+    Apply, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason, Snapshot,
+    Snapshots,
 };
-use grpc::framing::PREFIX_BYTES;
-use state::apply::{self, ApplyResult, Caller, Overflow, StateMachine};
+use state::apply::{self, Caller, Overflow, StateMachine};
 use state::cluster;
 use state::data_dir::DataDir;
 use state::kv::{Failure, Operation, Proposal, StoreSizes};
 use state::lease::Lessor;
 use state::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
 use state::memory::MemoryFollower;
-use state::status::Status;
 
 use super::failures::io_error;
 use super::member_state::MemberState;
 use super::progress::Progress;
 use super::request::rejection;
 use super::{Error, Response, Settings, directory};
-
-/// Enough for the response to a put, or to a transaction of one put.
-const USUAL_RESPONSE_BYTES: usize = 80;
 
 /// Converts the errors of the state machine, and tells the callers and the watchers what it has done.
 pub(super) struct Machine {
@@ -39,7 +35,6 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(
         store: engine::Store,
-        identity: Identity,
         lessor: Arc<Lessor>,
         shared: Arc<MemberState>,
         data_dir: &DataDir,
@@ -50,8 +45,6 @@ impl Machine {
         let (maintainer, worker) = new_maintainer(&store, &sizes, &shared, options);
 
         let parts = apply::Parts {
-            cluster_id: identity.cluster_id,
-            member_id: identity.member_id,
             lessor,
             members: Default::default(),
             alarms: Default::default(),
@@ -96,40 +89,33 @@ impl Machine {
         self.state.store().durable_applied().index
     }
 
-    /// Applies an entry in memory. The inner error is the state machine's response.
+    /// Applies an entry in memory. The inner error is the state machine's.
     pub(super) fn apply(
         &mut self,
         at: Position,
         entry: &Bytes,
         caller: Caller,
-    ) -> Result<Result<Response, Status>, Error> {
+    ) -> Result<Result<Response, Rejection>, Error> {
         let paths = &self.shared.paths;
         self.state.maintainer_mut().count_entry(at.index, entry.len());
 
         // Most puts and small transactions take this faster path.
         let simple = self.state.apply_simple(at, entry, caller).map_err(|error| paths.of_engine(error))?;
-        if let Some(response) = simple {
-            let encoded = if caller == Caller::None {
-                Bytes::new()
-            } else {
-                let framed = response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES));
-                framed.slice(PREFIX_BYTES..)
-            };
-            return Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }));
+        if let Some((_, revision)) = simple {
+            return Ok(Ok(Response { revision, ..Response::default() }));
         }
 
         let unusable = |unknown: apply::ApplyError| Error::Unusable {
             path: paths.log.clone(),
             reason: unknown.to_string(),
         };
-        let (_, result) = self.state.apply(at, entry.clone(), caller).map_err(unusable)?;
-        let encoded = match result {
-            Ok(ApplyResult::Done(Some(framed))) => framed.slice(PREFIX_BYTES..),
-            Ok(ApplyResult::Done(None) | ApplyResult::AfterCompaction) => Bytes::new(),
-            Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => return Ok(Err(status)),
-            Err(Failure::Storage(error)) => return Err(paths.of_engine(error)),
-        };
-        Ok(Ok(Response { encoded, revision: self.state.store().revision(), expired_keys: 0 }))
+        let mut response = Response::default();
+        let (_, result) = self.state.apply(at, entry.clone(), caller, &mut response).map_err(unusable)?;
+        match result {
+            Ok(_) => Ok(Ok(Response { revision: self.state.store().revision(), ..response })),
+            Err(Failure::Rejected(why)) => Ok(Err(why)),
+            Err(Failure::Storage(error)) => Err(paths.of_engine(error)),
+        }
     }
 
     /// Makes the applied entries visible to readers, and then passes their changes to the watchers.
@@ -173,7 +159,7 @@ impl Machine {
 
     /// Fails if an active alarm forbids this operation.
     pub(super) fn check_alarms(&self, operation: Operation) -> Result<(), Error> {
-        self.state.check_alarms(operation).map_err(|status| rejection(&self.shared, &status))
+        self.state.check_alarms(operation).map_err(|why| rejection(&self.shared, why))
     }
 
     /// Fails if old views leave no address space for changes.

@@ -38,12 +38,10 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
         opener = storage::reject_foreign_database(&store, opener, &data_dir).map_err(failed)?;
     }
 
-    let identity = opener.identity();
     let has_state = store.applied().index > 0;
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
-    let (mut machine, _worker) =
-        Machine::new(store, identity, lessor, Arc::clone(&shared), &data_dir, &options)?;
+    let (mut machine, _worker) = Machine::new(store, lessor, Arc::clone(&shared), &data_dir, &options)?;
 
     let paths = &shared.paths;
     let failed = |error| paths.of_storage(StorageError::of_log(error, &data_dir));

@@ -126,7 +126,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
     let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
     let (mut machine, worker) =
-        Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
+        Machine::new(store, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
 
     let resume_leases = |term| {
         let resumed = leases::resume(&lessor, &shared.reader.view(), term, identity.member_id, options);

@@ -162,7 +162,7 @@ impl Proposals {
 fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
         Outcome::Applied(Ok(response)) => Ok(Some(response)),
-        Outcome::Applied(Err(status)) => Err(rejection(shared, &status)),
+        Outcome::Applied(Err(why)) => Err(rejection(shared, why)),
         Outcome::Skipped => Ok(None),
         Outcome::Rejected(error) => Err(error),
         Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),

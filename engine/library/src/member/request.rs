@@ -1,9 +1,9 @@
-//! Requests and responses, in the encoding of etcd's API.
+//! Requests in the encoding of etcd's API, and their results.
 
-use bytes::Bytes;
+use api::Rejection;
 use entries::SpaceEffect;
+use state::apply::Report;
 use state::kv::Operation;
-use state::status::{self, Status};
 
 use super::commit::Routes;
 use super::member_state::MemberState;
@@ -113,52 +113,40 @@ impl<'a> From<Request<'a>> for EncodedRequest<'a> {
     }
 }
 
-/// An encoded response of etcd's API, which starts with its header.
-#[derive(Clone, Debug, Default)]
+/// The result of a write.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Response {
-    pub(super) encoded: Bytes,
     /// The store's revision after the request.
     pub(super) revision: i64,
+    pub(super) deleted_keys: u64,
+    /// How many of the deleted keys had expired before.
     pub(super) expired_keys: u64,
 }
 
-/// The error for a request that the state machine has rejected.
-pub(super) fn rejection(shared: &MemberState, status: &Status) -> Error {
-    match status {
-        _ if *status == status::LEASE_NOT_FOUND => Error::LeaseNotFound,
-        _ if *status == status::COMPACTED => {
-            Error::Compacted { oldest: oldest_revision(&shared.reader.view()) }
-        }
-        _ if *status == status::FUTURE_REV => {
-            Error::FutureRevision { current: shared.reader.view().revision() }
-        }
-        _ if *status == status::NO_SPACE => Error::NoSpace { path: shared.paths.dir.clone() },
-        _ => Error::rejected(&status.message),
-    }
-}
-
-const SUCCEEDED_FIELD: u32 = 2;
-
 impl Response {
-    /// The revision in the header.
+    /// The store's revision after the request.
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// `TxnResponse::succeeded`, without decoding the responses of the operations.
-    pub fn succeeded(&self) -> bool {
-        // The field follows the header, and is left out if it is false.
-        let after_header = api::fields(&self.encoded).nth(1);
-        after_header.is_some_and(|(tag, ..)| tag == SUCCEEDED_FIELD)
+    /// The keys that a [`Request::DeleteRange`] has deleted, without those that had expired before.
+    pub fn live_deleted_keys(&self) -> u64 {
+        self.deleted_keys - self.expired_keys
     }
+}
 
-    /// How many of the keys that a [`Request::DeleteRange`] has deleted had expired before.
-    pub fn expired_keys(&self) -> u64 {
-        self.expired_keys
+impl Report for Response {
+    fn deleted(&mut self, _revision: i64, keys: u64) {
+        self.deleted_keys = keys;
     }
+}
 
-    /// The whole message.
-    pub fn into_bytes(self) -> Bytes {
-        self.encoded
+/// The error for a request that the state machine has rejected.
+pub(super) fn rejection(shared: &MemberState, why: Rejection) -> Error {
+    match why {
+        Rejection::Compacted => Error::Compacted { oldest: oldest_revision(&shared.reader.view()) },
+        Rejection::FutureRevision => Error::FutureRevision { current: shared.reader.view().revision() },
+        Rejection::NoSpace => Error::NoSpace { path: shared.paths.dir.clone() },
+        _ => Error::rejected(why),
     }
 }

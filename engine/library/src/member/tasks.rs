@@ -189,9 +189,9 @@ impl Tasks {
         let Some(at) = compactor.check(now, revision(), is_leader) else { return };
         let outcome = match compact(&self.proposals, at, Origin::Task) {
             Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
-            Err(error) => Err(error.to_status()),
+            Err(error) => Err(error.to_string()),
         };
-        compactor.ended(self.leases.lessor.now(), revision(), &outcome);
+        compactor.ended(self.leases.lessor.now(), revision(), outcome);
     }
 }
 

@@ -4,12 +4,12 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use state::status::Status;
+use api::Rejection;
 
 use super::{Error, Parker, Response};
 
 pub(super) enum Outcome {
-    Applied(Result<Response, Status>),
+    Applied(Result<Response, Rejection>),
     /// Nothing was written, because the request's check returned false.
     Skipped,
     /// Nothing was written, for this reason.

@@ -15,12 +15,9 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::member::{self, Member, Response};
-use api::etcdserverpb::DeleteRangeResponse;
 use base::files;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
-use prost::Message as _;
 pub use sharing::ReaderProcess;
 use state::data_dir::Ownership;
 use transaction::Phase;
@@ -28,6 +25,7 @@ pub(crate) use transaction::Sequencer;
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 use crate::file_modes::FileModes;
+use crate::member::{self, Member, Response};
 use crate::operation::Operation;
 use crate::request::ValidRequest;
 use crate::type_record::TypeRecord;
@@ -322,9 +320,7 @@ impl Store {
             Some(record) => self.write_one_with_record(deletion, record)?,
             None => self.write_one(deletion)?,
         };
-        let expired_keys = response.expired_keys();
-        let response = DeleteRangeResponse::decode(response.into_bytes());
-        Ok(response.expect("the state machine has just encoded it").deleted.cast_unsigned() - expired_keys)
+        Ok(response.live_deleted_keys())
     }
 
     /// Writes one put or delete, and then compacts if the retention asks for that.

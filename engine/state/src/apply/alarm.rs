@@ -4,13 +4,12 @@
 
 use std::sync::Arc;
 
+use api::Rejection;
 use api::etcdserverpb::alarm_request::AlarmAction;
-use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use engine::Store;
-use grpc::Status;
 
-use super::Host;
-use super::response_writer::{ApplyResult, ResponseWriter};
+use super::{ApplyResult, Host};
 use crate::alarm::{ActiveAlarms, Alarms, remove_alarm, store_alarm};
 use crate::kv::{Failure, Operation, Proposal, QuotaCost, Txn};
 
@@ -48,25 +47,24 @@ impl AlarmApplier {
     }
 
     /// Rejects a proposal that an active alarm forbids.
-    pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Status> {
+    pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Rejection> {
         if self.active.all().is_empty() {
             return Ok(());
         }
         if self.active.any(AlarmType::Corrupt) && touches_data(proposal.operation) {
-            return Err(grpc::CORRUPT);
+            return Err(Rejection::Corrupt);
         }
         if adds_data(proposal) && self.active.any(AlarmType::Nospace) {
-            return Err(grpc::NO_SPACE);
+            return Err(Rejection::NoSpace);
         }
         Ok(())
     }
 
-    /// Applies an `AlarmRequest` and responds with the affected alarms.
+    /// Applies an `AlarmRequest` and returns the affected alarms.
     pub(super) fn execute(
         &mut self,
         store: &mut Store,
         request: &AlarmRequest,
-        writer: &mut ResponseWriter<'_>,
     ) -> Result<ApplyResult, Failure> {
         let alarm_member = AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let is_active = self.active.has(&alarm_member);
@@ -93,8 +91,7 @@ impl AlarmApplier {
             _ => Vec::new(),
         };
 
-        let header = Some(writer.header(store.revision()));
-        Ok(writer.message(&AlarmResponse { header, alarms }))
+        Ok(ApplyResult::Alarms(alarms))
     }
 }
 

@@ -5,16 +5,15 @@
 
 use std::sync::Arc;
 
+use api::Rejection;
 use api::etcdserverpb::*;
 use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Contents, Store};
-use grpc::Status;
 
-use super::Host;
 use super::auth_log::AuthLog;
-use super::errors::{decode, undecodable};
-use super::response_writer::{ApplyResult, ResponseWriter};
+use super::errors::decode;
+use super::{ApplyResult, Host};
 use crate::auth::{self, Access, AuthPolicy, Change};
 use crate::kv::{Failure, Operation, Proposal};
 
@@ -86,7 +85,7 @@ impl AuthApplier {
         contents: Contents<'_>,
     ) -> Result<(), Failure> {
         let Some(raw_entry) = raw_entry else { return Ok(()) };
-        let header = Proposal::header(raw_entry).map_err(|_| undecodable())?;
+        let header = Proposal::header(raw_entry).map_err(|_| Rejection::UndecodableEntry)?;
         auth::authorize(&self.policy, header, access, contents)
     }
 
@@ -94,39 +93,35 @@ impl AuthApplier {
         &mut self,
         store: &mut Store,
         entry: AuthEntry<'_>,
-        writer: &mut ResponseWriter<'_>,
     ) -> Result<ApplyResult, Failure> {
         let AuthEntry { index, raw_entry, operation, body, password_id, is_new } = entry;
-        let header = Some(writer.header(store.revision()));
         match operation {
             Operation::Authenticate => {
                 let token = self.authenticate(index, &decode(body)?, password_id, is_new)?;
-                Ok(writer.message(&AuthenticateResponse { header, token }))
+                Ok(ApplyResult::Token(token))
             }
             Operation::AuthStatus => {
-                let enabled = self.policy.enabled;
-                let auth_revision = self.policy.revision;
-                Ok(writer.message(&AuthStatusResponse { header, enabled, auth_revision }))
+                Ok(ApplyResult::AuthStatus { enabled: self.policy.enabled, revision: self.policy.revision })
             }
             Operation::AuthUserGet => {
                 let AuthUserGetRequest { name } = decode(body)?;
                 self.authorize(raw_entry, Access::User(&name), store.contents())?;
-                let user = self.policy.user(&name).ok_or(grpc::USER_NOT_FOUND)?;
-                Ok(writer.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }))
+                let user = self.policy.user(&name).ok_or(Rejection::UserNotFound)?;
+                Ok(ApplyResult::Names(user.record.roles.clone()))
             }
             Operation::AuthRoleGet => {
                 let AuthRoleGetRequest { role } = decode(body)?;
                 self.authorize(raw_entry, Access::Role(&role), store.contents())?;
-                let perm = self.policy.permissions(&role).ok_or(grpc::ROLE_NOT_FOUND)?;
-                Ok(writer.message(&AuthRoleGetResponse { header, perm }))
+                let perm = self.policy.permissions(&role).ok_or(Rejection::RoleNotFound)?;
+                Ok(ApplyResult::Permissions(perm))
             }
             Operation::AuthUserList => {
                 self.authorize(raw_entry, Access::Admin, store.contents())?;
-                Ok(writer.message(&AuthUserListResponse { header, users: self.policy.user_names() }))
+                Ok(ApplyResult::Names(self.policy.user_names()))
             }
             Operation::AuthRoleList => {
                 self.authorize(raw_entry, Access::Admin, store.contents())?;
-                Ok(writer.message(&AuthRoleListResponse { header, roles: self.policy.role_names() }))
+                Ok(ApplyResult::Names(self.policy.role_names()))
             }
             _ => {
                 self.authorize(raw_entry, Access::Admin, store.contents())?;
@@ -137,9 +132,7 @@ impl AuthApplier {
                 if let Some(log) = log {
                     log.applied(&self.policy);
                 }
-
-                // The response to any change has only the header, so all have the same encoding.
-                Ok(writer.message(&AuthEnableResponse { header }))
+                Ok(ApplyResult::Done)
             }
         }
     }
@@ -186,7 +179,7 @@ impl AuthApplier {
             }
             Operation::AuthRoleGrantPermission => change.grant_permission(decode(body)?)?,
             Operation::AuthRoleRevokePermission => change.revoke_permission(&decode(body)?)?,
-            _ => return Err(undecodable().into()),
+            _ => return Err(Rejection::UndecodableEntry.into()),
         }
         Ok(())
     }
@@ -198,17 +191,17 @@ impl AuthApplier {
         request: &InternalAuthenticateRequest,
         password_id: Option<u64>,
         is_new: bool,
-    ) -> Result<String, Status> {
+    ) -> Result<String, Rejection> {
         if !self.policy.enabled {
-            return Err(grpc::AUTH_NOT_ENABLED);
+            return Err(Rejection::AuthNotEnabled);
         }
-        let user = self.policy.user(&request.name).ok_or(grpc::AUTH_FAILED)?;
+        let user = self.policy.user(&request.name).ok_or(Rejection::AuthFailed)?;
         if user.has_no_password() {
-            return Err(grpc::AUTH_FAILED);
+            return Err(Rejection::AuthFailed);
         }
         if password_id.is_some_and(|verified| verified != user.password_id()) {
             // The password has changed since it was verified.
-            return Err(grpc::AUTH_OLD_REVISION);
+            return Err(Rejection::AuthOldRevision);
         }
 
         if !is_new {

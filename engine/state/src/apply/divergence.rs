@@ -1,39 +1,23 @@
-//! Reports entries that this member rejects and an etcd member may have applied. `cluster/etcd_release.rs` lists the
+//! Finds entries that this member rejects and an etcd member may have applied. `cluster/etcd_release.rs` lists the
 //! releases. The result of the entry does not depend on anything here.
 
-use grpc::Status;
+use api::Rejection;
 
 use crate::alarm::ActiveAlarms;
 use crate::cluster::Members;
 use crate::kv::{Op, Operation, Proposal, Txn};
-
-/// Logs an error if an etcd member may have applied the entry at `index`.
-pub(super) fn report(
-    members: &Members,
-    alarms: &ActiveAlarms,
-    index: u64,
-    proposal: &Proposal,
-    why: &Status,
-) {
-    if may_have_diverged(members, alarms, proposal, why) {
-        tracing::error!(
-            index,
-            error = %why.message,
-            "an older etcd member may have applied a request that this member rejected; compare the members with `endpoint hashkv`, and replace those that differ"
-        );
-    }
-}
 
 /// Whether an etcd member may have applied a proposal that this member rejected.
 pub fn may_have_diverged(
     members: &Members,
     alarms: &ActiveAlarms,
     proposal: &Proposal,
-    why: &Status,
+    why: Rejection,
 ) -> bool {
-    let is_denied = [grpc::PERMISSION_DENIED, grpc::USER_EMPTY, grpc::AUTH_OLD_REVISION].contains(why);
-    let is_unreadable = *why == grpc::COMPACTED || *why == grpc::FUTURE_REV;
-    let is_out_of_space = *why == grpc::NO_SPACE;
+    let is_denied =
+        matches!(why, Rejection::PermissionDenied | Rejection::UserEmpty | Rejection::AuthOldRevision);
+    let is_unreadable = why == Rejection::Compacted || why == Rejection::FutureRevision;
+    let is_out_of_space = why == Rejection::NoSpace;
     if !is_denied && !is_unreadable && !is_out_of_space {
         return false;
     }

@@ -1,21 +1,15 @@
-//! Errors of apply: undecodable entries, snapshots that cannot be installed, and rejected proposals.
+//! Errors of apply: undecodable entries, and snapshots that cannot be installed.
 
 use std::fmt;
 
+use api::Rejection;
 use bytes::Bytes;
-use entries::RejectReason;
-use grpc::{Code, Status};
 use prost::Message;
 
 use crate::kv::{Failure, ProposalDecodeError};
 
 pub(super) fn decode<M: Message + Default>(body: Bytes) -> Result<M, Failure> {
-    M::decode(body).map_err(|_| undecodable().into())
-}
-
-/// The rejection of an entry whose operation is known, but whose request or header cannot be decoded.
-pub(super) fn undecodable() -> Status {
-    Status::fixed(Code::Internal, "etcdserver: the entry holds no proposal")
+    M::decode(body).map_err(|_| Rejection::UndecodableEntry.into())
 }
 
 /// A committed entry that this member cannot apply.
@@ -82,21 +76,5 @@ impl std::error::Error for InstallError {
 impl From<engine::Error> for InstallError {
     fn from(error: engine::Error) -> InstallError {
         InstallError::Damaged(error)
-    }
-}
-
-/// The error that a client gets for a rejected proposal.
-pub fn rejection(why: RejectReason) -> Status {
-    match why {
-        RejectReason::NoLeader | RejectReason::NotLeader => grpc::NO_LEADER,
-        RejectReason::Unknown => {
-            Status::fixed(Code::Internal, "etcdserver: the request is not known to every member")
-        }
-        RejectReason::TooLarge => grpc::REQUEST_TOO_LARGE,
-        RejectReason::TooMany => grpc::REQUEST_TOO_MANY_REQUESTS,
-        RejectReason::NoSpace => grpc::NO_SPACE,
-        RejectReason::LogDamaged => grpc::LOG_CORRUPT,
-        RejectReason::Overwritten | RejectReason::LeaderChanged => grpc::TIMEOUT_DUE_TO_LEADER_FAIL,
-        RejectReason::Stopped => grpc::STOPPED,
     }
 }

@@ -1,11 +1,89 @@
-//! What the state machine needs from the program that runs it.
+//! What the state machine tells the program that runs it, and what it needs from that program.
 
 use std::sync::Arc;
 
-use api::etcdserverpb::AlarmMember;
-use grpc::{Code, Status};
+use api::authpb::Permission;
+use api::etcdserverpb::{AlarmMember, RangeRequest};
+use engine::{Contents, Item};
 
 use crate::auth::AuthPolicy;
+
+/// Receives the results of a request's operations on keys, in their order and while they run. It borrows the stored
+/// records, so a server copies each only into its response. The defaults ignore all results.
+///
+/// If the request fails, the results so far are void.
+pub trait Reporter {
+    /// Asked before each operation. After false the remaining writes run as on every other member: without their
+    /// results, and without their ranges.
+    fn wants_results(&mut self) -> bool {
+        false
+    }
+
+    /// The request is a transaction, whose compares had this result. The operations of that branch follow.
+    fn txn(&mut self, _succeeded: bool) {}
+
+    /// Like [`Reporter::txn`], for a transaction within another.
+    fn begin_nested(&mut self, _succeeded: bool) {}
+
+    /// The innermost nested transaction has no further operation.
+    fn end_nested(&mut self) {}
+
+    /// A put at this revision, with the record that it replaces if the request asks for that.
+    fn put(&mut self, _revision: i64, _previous: Option<&Item<'_, '_>>) -> Result<(), engine::Error> {
+        Ok(())
+    }
+
+    /// The next record that a deletion removes, if the request asks for them.
+    fn deleting(&mut self, _previous: &Item<'_, '_>) -> Result<(), engine::Error> {
+        Ok(())
+    }
+
+    /// A deletion has removed this many keys, and leaves the store at this revision.
+    fn deleted(&mut self, _revision: i64, _keys: u64) {}
+
+    /// A range in a transaction, to be read from `contents`. Its revision is valid.
+    fn range(&mut self, _contents: Contents<'_>, _request: &RangeRequest) -> Result<(), engine::Error> {
+        Ok(())
+    }
+}
+
+/// For a request that no local caller waits for.
+impl Reporter for () {}
+
+/// The result of an applied request. Its revision is the store's.
+#[derive(Debug)]
+pub enum ApplyResult {
+    /// A member has proposed the entry for itself.
+    Internal,
+    /// A put, a deletion or a transaction, whose results went to the [`Reporter`].
+    Keys,
+    /// The request has no result but its success.
+    Done,
+    /// A compaction whose caller waits until the records are removed.
+    AfterCompaction,
+    /// A new lease.
+    Granted {
+        /// Its id.
+        id: i64,
+        /// In seconds.
+        ttl: i64,
+    },
+    /// The alarms that the request has listed or changed.
+    Alarms(Vec<AlarmMember>),
+    /// The token of a login.
+    Token(String),
+    /// The state of authentication.
+    AuthStatus {
+        /// Whether it is enabled.
+        enabled: bool,
+        /// The revision of the policy.
+        revision: u64,
+    },
+    /// The names of all users, of all roles, or of the roles of one user.
+    Names(Vec<String>),
+    /// The permissions of a role.
+    Permissions(Vec<Permission>),
+}
 
 /// Tokens, the memory for responses, and metrics. No stored state depends on these. The defaults suit a program without
 /// clients.
@@ -23,14 +101,9 @@ pub trait Host: Send + Sync {
     /// Invalidates the tokens of a user, or with `None` all tokens.
     fn invalidate_tokens(&self, _user: Option<&str>) {}
 
-    /// The maximum size of a transaction's response.
-    fn response_limit(&self) -> usize {
-        usize::MAX
-    }
-
-    /// The error for a response beyond [`Host::response_limit`].
-    fn response_too_large(&self) -> Status {
-        Status::fixed(Code::ResourceExhausted, "etcdserver: the response is too large")
+    /// Whether the results of this many puts of one transaction are within the limits of a response.
+    fn has_room_for_puts(&self, _puts: usize) -> bool {
+        true
     }
 
     /// An alarm is active, or no longer active.

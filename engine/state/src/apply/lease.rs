@@ -1,16 +1,15 @@
 //! Applies lease grants, checkpoints and revocations.
 
-use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantResponse};
-use api::leasepb;
+use api::etcdserverpb::LeaseCheckpointRequest;
+use api::{Rejection, leasepb};
 use bytes::Bytes;
 use engine::{SortedLeaseKeys, Store, SystemBucket};
 use prost::Message;
 
-use super::Host;
 use super::errors::decode;
 use super::put::lease_exists;
-use super::response_writer::{ApplyResult, ResponseWriter};
 use super::spills::Spiller;
+use super::{ApplyResult, Host};
 use crate::kv::Failure;
 use crate::lease::{
     CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS, seconds_rounded_up,
@@ -23,18 +22,17 @@ pub(super) fn grant(
     lessor: &Lessor,
     host: &dyn Host,
     request: &Grant,
-    writer: &mut ResponseWriter<'_>,
 ) -> Result<ApplyResult, Failure> {
     let id = request.id;
     let ttl = request.ttl.max(lessor.min_ttl());
     if id == 0 {
-        return Err(grpc::LEASE_NOT_FOUND.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
     if ttl > MAX_TTL_SECONDS {
-        return Err(grpc::LEASE_TTL_TOO_LARGE.into());
+        return Err(Rejection::LeaseTtlTooLarge.into());
     }
     if lease_exists(store.contents(), id)? {
-        return Err(grpc::LEASE_EXIST.into());
+        return Err(Rejection::LeaseExists.into());
     }
 
     // A TTL that the proposer has raised is stored as it is, so the record does not depend on this member's minimum.
@@ -44,8 +42,7 @@ pub(super) fn grant(
     lessor.granted(id, ttl);
     host.lease_granted(ttl);
 
-    let header = Some(writer.header(store.revision()));
-    Ok(writer.message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
+    Ok(ApplyResult::Granted { id, ttl })
 }
 
 /// Removes a lease and deletes its keys in one revision, in key order.
@@ -57,7 +54,7 @@ pub(super) fn revoke(
     spiller: &mut Spiller<'_>,
 ) -> Result<(), Failure> {
     if !lease_exists(store.contents(), id)? {
-        return Err(grpc::LEASE_NOT_FOUND.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
 
     let mut keys = SortedLeaseKeys::new(store.contents(), id)?;

@@ -10,21 +10,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use api::etcdserverpb::{CompactionResponse, PutRequest, ResponseHeader};
+use api::Rejection;
+use api::etcdserverpb::PutRequest;
 use base::mutants::fault;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use engine::{Applied, Change, DeferredChanges, Store, View, WriteHints};
 use entries::{Leadership, MembershipChange, Position};
-use grpc::{Code, Status, framing};
 
 use super::alarm::AlarmApplier;
 use super::auth::AuthApplier;
-use super::errors::{ApplyError, undecodable};
+use super::errors::ApplyError;
 use super::membership::MembershipApplier;
-use super::response_writer::ApplyResult;
 use super::simple_write::{CheckedWrite, changed_keys};
 use super::spills::{MustStop, Overflow, Spills};
-use super::{Host, SimpleResponse, divergence, lease};
+use super::{ApplyResult, Host, Reporter, SimpleResult, lease};
 use crate::alarm::Alarms;
 use crate::auth::Access;
 use crate::cluster::Members;
@@ -35,17 +34,8 @@ use crate::lease::Lessor;
 use crate::maintenance::{Maintainer, Report};
 use crate::metrics::Executed;
 
-/// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
-/// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
-/// chunk alive.
-const ARENA_CHUNK_BYTES: usize = 4 << 10;
-
 /// The components of a [`StateMachine`], apart from its store.
 pub struct Parts {
-    /// The cluster id, for response headers.
-    pub cluster_id: u64,
-    /// This member's id.
-    pub member_id: u64,
     /// Tracks lease expiry.
     pub lessor: Arc<Lessor>,
     /// Publishes the membership.
@@ -65,7 +55,7 @@ pub struct Parts {
 /// The local caller that waits for the response to a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// There is none, so no response is built.
+    /// There is none, so no result is reported.
     None,
     /// A caller of any request but a login.
     Request,
@@ -93,8 +83,6 @@ impl Caller {
 /// A member's replicated state. After a storage error, call none of its methods again.
 pub struct StateMachine {
     store: Store,
-    /// The ids and the term for every response. Its revision is not used.
-    header: ResponseHeader,
     lessor: Arc<Lessor>,
     membership: MembershipApplier,
     /// A policy that may revoke a permission was already published during this batch.
@@ -110,8 +98,6 @@ pub struct StateMachine {
     spills: Spills,
     /// The last published batch has spilled, until the caller asks.
     has_changes_in_history: bool,
-    /// Responses are encoded here and then split off, so that several share one allocation.
-    response_arena: BytesMut,
     leadership: Leadership,
     /// False while the member replays its log at startup, before it has known a leader.
     had_leader: bool,
@@ -133,13 +119,12 @@ pub struct Published {
 impl StateMachine {
     /// Takes ownership of a store. Loads leases and members, but no keys.
     pub fn new(mut store: Store, parts: Parts) -> Result<StateMachine, engine::Error> {
-        let Parts { cluster_id, member_id, lessor, members, alarms, hashes, sizes, maintainer, host } = parts;
+        let Parts { lessor, members, alarms, hashes, sizes, maintainer, host } = parts;
         lessor.replace(lease::stored(&store, &lessor)?);
         sizes.set(&store);
         store.defer_changes();
 
         Ok(StateMachine {
-            header: ResponseHeader { cluster_id, member_id, revision: 0, raft_term: store.applied().term },
             membership: MembershipApplier::new(&store, members)?,
             alarms: AlarmApplier::new(&store, alarms, Arc::clone(&host))?,
             auth: AuthApplier::new(&store, Arc::clone(&host))?,
@@ -153,7 +138,6 @@ impl StateMachine {
             executed: Executed::default(),
             maintainer,
             has_changes_in_history: false,
-            response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
             leadership: Leadership::default(),
             had_leader: false,
             promotion_term: None,
@@ -238,6 +222,7 @@ impl StateMachine {
         at: Position,
         entry: Bytes,
         caller: Caller,
+        report: &mut dyn Reporter,
     ) -> Result<(Proposal, Result<ApplyResult, Failure>), ApplyError> {
         // The index advances first, because a rejected request counts as applied too. No checkpoint starts within an
         // entry, so the index never becomes durable without the entry's effects.
@@ -254,22 +239,26 @@ impl StateMachine {
             Err(why) => return Err(ApplyError { index: at.index, why }),
         };
 
-        let mut result = self.execute(at, raw_entry.as_deref(), request.clone(), caller);
+        let report: &mut dyn Reporter = if caller.is_waiting() { report } else { &mut () };
+        let mut result = self.execute(at, raw_entry.as_deref(), request.clone(), caller, report);
         // etcd accepts some encodings that prost rejects. A rejected request has changed nothing, so it can run again.
-        let is_undecodable = matches!(&result, Err(Failure::Rejected(why)) if *why == undecodable());
-        if is_undecodable && let Some(readable) = request.with_known_fields() {
-            result = self.execute(at, raw_entry.as_deref(), readable, caller);
+        let is_undecodable =
+            |result: &_| matches!(result, Err(Failure::Rejected(Rejection::UndecodableEntry)));
+        if is_undecodable(&result)
+            && let Some(readable) = request.with_known_fields()
+        {
+            result = self.execute(at, raw_entry.as_deref(), readable, caller, report);
         }
 
-        if let Err(Failure::Rejected(why)) = &result {
-            self.log_rejection(at, &request, why);
+        if is_undecodable(&result) {
+            tracing::error!(index = at.index, term = at.term, "entry was not understood");
         }
         fault!(Mutant::RefusalKeepsIndex, result.iter().for_each(|_| self.advance(at)));
         Ok((request, result))
     }
 
-    /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that succeeds.
-    /// With `None` nothing has changed, and `apply` must be called.
+    /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that succeeds. Returns
+    /// the revision too. With `None` nothing has changed, and `apply` must be called.
     // A result that is returned through memory makes its reader wait for all stores of the put.
     #[inline(always)]
     pub fn apply_simple(
@@ -277,7 +266,7 @@ impl StateMachine {
         at: Position,
         entry: &Bytes,
         caller: Caller,
-    ) -> Result<Option<SimpleResponse>, engine::Error> {
+    ) -> Result<Option<(SimpleResult, i64)>, engine::Error> {
         // The checks only read. The general path handles active alarms and reports all rejections.
         if !self.alarms.active().all().is_empty() {
             return Ok(None);
@@ -292,13 +281,10 @@ impl StateMachine {
         // From here on, only a storage error can stop the write.
         self.advance(at);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
-        let kind = write.response_kind();
+        let result = write.result();
         let spiller = self.spills.with(&mut self.maintainer);
         let revision = write.execute(&mut self.store, &mut self.executed, spiller)?;
-
-        let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
-        let header = grpc::header::Header { cluster_id, member_id, revision, raft_term };
-        Ok(Some(SimpleResponse { header, kind }))
+        Ok(Some((result, revision)))
     }
 
     /// Moves the applied index. An empty entry needs nothing else.
@@ -346,8 +332,6 @@ impl StateMachine {
 
     /// The leader or the term has changed.
     pub fn leadership_changed(&mut self, leadership: Leadership) {
-        self.header.raft_term = leadership.term;
-
         // The lessor is also demoted between two terms of this member: another leader may have renewed leases in
         // between.
         let continues_as_leader = leadership.is_leader && leadership == self.leadership;
@@ -395,10 +379,6 @@ impl StateMachine {
     ) -> Result<Report, engine::Error> {
         self.sizes.set(&self.store);
         let wants_checkpoint = wants_checkpoint(&self.store);
-        if self.store.is_checkpointed() {
-            // The arena may still hold the allocation of a large response.
-            self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
-        }
         let report = self.maintainer.step(&mut self.store, &self.sizes, wants_checkpoint);
         self.spills.begin_batch(&self.store, &self.maintainer);
         report
@@ -417,12 +397,6 @@ impl StateMachine {
     /// Whether a compaction still has records to remove.
     pub fn is_compacting(&self) -> bool {
         self.store.compaction_pending() || self.maintainer.is_hashing()
-    }
-
-    /// The response to a compaction, with gRPC's prefix.
-    pub fn compaction_response(&mut self) -> Bytes {
-        let header = ResponseHeader { revision: self.store.revision(), ..self.header };
-        framing::encode(&CompactionResponse { header: Some(header) }, &mut self.response_arena)
     }
 
     /// The published state.
@@ -457,7 +431,7 @@ impl StateMachine {
     }
 
     /// Rejects a write without an entry if an active alarm forbids its operation.
-    pub fn check_alarms(&self, operation: Operation) -> Result<(), Status> {
+    pub fn check_alarms(&self, operation: Operation) -> Result<(), Rejection> {
         self.alarms.admit(&Proposal { operation, body: Bytes::new() })
     }
 
@@ -475,14 +449,6 @@ impl StateMachine {
             tracing::warn!(index, "skipping writes of the v2 API; their keys remain only on etcd members");
         }
         Proposal { operation: Operation::Range, body: Bytes::new() }
-    }
-
-    /// Logs an error if other members may have applied a request that this member has rejected.
-    fn log_rejection(&self, at: Position, request: &Proposal, why: &Status) {
-        divergence::report(self.membership.members(), self.alarms.active(), at.index, request, why);
-        if why.code == Code::Internal {
-            tracing::error!(index = at.index, term = at.term, error = %why.message, "entry was not understood");
-        }
     }
 
     /// False for a transaction, whose permissions only the general path checks.

@@ -1,13 +1,13 @@
 //! Applies changes of the members, the cluster version and the downgrade.
 
+use api::Rejection;
 use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use bytes::Bytes;
 use engine::Store;
 use entries::MembershipChange;
 use entries::witness::{FORCED_REMOVAL, is_witness};
-use grpc::Status;
 
-use super::errors::{decode, undecodable};
+use super::errors::decode;
 use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
 use crate::events;
 use crate::kv::{Failure, Operation};
@@ -30,10 +30,6 @@ impl MembershipApplier {
         members.set(Membership::load(store.contents())?);
         let learner_limits = LearnerLimits::new(members.options().max_learners);
         Ok(MembershipApplier { members, learner_limits, changed: false })
-    }
-
-    pub(super) fn members(&self) -> &Members {
-        &self.members
     }
 
     /// Applies a version, attribute or downgrade request.
@@ -59,7 +55,7 @@ impl MembershipApplier {
                 let target = request.enabled.then_some(request.ver);
                 cluster::store_downgrade(store, target)?;
             }
-            _ => return Err(undecodable().into()),
+            _ => return Err(Rejection::UndecodableEntry.into()),
         }
         Ok(())
     }
@@ -74,7 +70,7 @@ impl MembershipApplier {
         &self,
         store: &Store,
         change: &MembershipChange,
-    ) -> Result<Result<Effect, Status>, engine::Error> {
+    ) -> Result<Result<Effect, Rejection>, engine::Error> {
         let membership = Membership::load(store.contents())?;
         let witness = Witness::load(store.contents())?;
         let max_learners = self.learner_limits.of(change);

@@ -1,15 +1,15 @@
-//! The deterministic part of a member: turns a log entry into a change of the store, a response and watch events.
+//! The deterministic part of a member: turns a log entry into a change of the store, typed results and watch events.
 //!
-//! Given the same entries, two members end with the same bytes and the same responses. Apply reads the entry, the store
+//! Given the same entries, two members end with the same bytes and the same results. Apply reads the entry, the store
 //! and the following local inputs, and no other flag:
 //!
 //! | input | affects |
 //! |---|---|
-//! | the caller, which only the member whose client waits has | whether a response is built |
+//! | the caller, which only the member whose client waits has | whether results are reported |
 //! | `--max-learners` | only etcd's entries, and only the first time (`cluster/learner_limits.rs`) |
 //! | `--election-timeout` | when a lease expires; the stored TTL only of etcd's entries (`lease/mod.rs`) |
 //! | `--auth-token`, and whether the member has had a leader | tokens, which are not stored |
-//! | the leadership | lease expiry and response headers |
+//! | the leadership | lease expiry |
 //! | the clock, the quota, the releases of etcd members | metrics, logs and later proposals |
 //!
 //! Apply waits only to record `--max-learners` for an entry of etcd that adds a learner, and to move the changes of a
@@ -18,7 +18,7 @@
 //! # A batch
 //!
 //! ```text
-//!   apply(put a)          ─┐ for each entry: decode, check, write, add the response and the changes
+//!   apply(put a)          ─┐ for each entry: decode, check, write, report the results, add the changes
 //!   apply(txn b)          ─┤ to the batch, advance the applied index
 //!   ...                   ─┘
 //!   publish_batch   ── 1. publish the store        reads now see the batch
@@ -28,10 +28,10 @@
 //!   run_maintenance ── one slice between batches (`crate::maintenance`)
 //! ```
 //!
-//! Most entries are simple writes (`kv/simple_write.rs`). They are applied from slices of the entry, and their
-//! responses are encoded in step 3. Another thread may have looked up their keys before (`prepare_writes`); the engine
-//! validates these cached positions, so no result depends on them. All other entries take the general path, which
-//! starts in `machine/execute.rs`.
+//! Most entries are simple writes (`kv/simple_write.rs`). They are applied from slices of the entry, and their result is
+//! a [`SimpleResult`]. Another thread may have looked up their keys before (`prepare_writes`); the engine validates
+//! these cached positions, so no result depends on them. All other entries take the general path, which starts in
+//! `machine/execute.rs`. It passes the results for keys to a [`Reporter`], and returns an [`ApplyResult`] or a rejection.
 //!
 //! # Crash safety
 //!
@@ -55,22 +55,17 @@ mod machine;
 mod membership;
 mod put;
 mod received_snapshot;
-mod response_writer;
-mod simple_response;
 mod simple_write;
 mod spills;
 mod txn;
-mod txn_responses;
 
 pub use auth::AuthApplier;
 pub use divergence::may_have_diverged;
-pub use errors::{ApplyError, InstallError, rejection};
-pub use host::Host;
+pub use errors::{ApplyError, InstallError};
+pub use host::{ApplyResult, Host, Reporter};
 pub use inspect::ProposalInspector;
 pub use lease::stored as stored_leases;
 pub use machine::{Caller, Parts, Published, StateMachine};
 pub use received_snapshot::Received;
-pub use response_writer::{ApplyResult, corruption_status};
-pub use simple_response::SimpleResponse;
-pub use simple_write::prepare_writes;
+pub use simple_write::{SimpleResult, prepare_writes};
 pub use spills::{MustStop, Overflow};

@@ -1,16 +1,12 @@
 //! Applies a put on the general path, alone or within a transaction.
 
-use api::etcdserverpb::{PutRequest, ResponseHeader};
-use bytes::BytesMut;
+use api::Rejection;
+use api::etcdserverpb::PutRequest;
 use engine::{Contents, SystemBucket, Write};
 
-use crate::kv::{Failure, append_record};
+use super::Reporter;
+use crate::kv::Failure;
 use crate::metrics::Operations;
-use crate::wire;
-
-// Fields of PutResponse.
-const HEADER: u32 = 1;
-const PREV_KV: u32 = 2;
 
 /// Validates a put before any write: the lease must exist, and so must the key if its value or lease is to be kept.
 pub(super) fn check(
@@ -19,13 +15,13 @@ pub(super) fn check(
     counted: &mut Operations,
 ) -> Result<(), Failure> {
     if request.lease != 0 && !lease_exists(contents, request.lease)? {
-        return Err(grpc::LEASE_NOT_FOUND.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
     if needs_previous(request) {
         counted.ranges += 1;
     }
     if keeps_previous(request) && contents.get(&request.key, 0)?.is_none() {
-        return Err(grpc::KEY_NOT_FOUND.into());
+        return Err(Rejection::KeyNotFound.into());
     }
     Ok(())
 }
@@ -44,42 +40,31 @@ pub(super) fn lease_exists(contents: Contents<'_>, id: i64) -> Result<bool, engi
     Ok(contents.system_get(SystemBucket::Lease, &id.to_be_bytes())?.is_some())
 }
 
-/// Writes, and appends the `PutResponse`. `check` has passed.
+/// Writes, and reports that. `check` has passed.
 pub(super) fn execute(
     write: &mut Write<'_>,
     request: &PutRequest,
-    header: ResponseHeader,
     counted: &mut Operations,
-    mut out: Option<&mut BytesMut>,
+    report: &mut dyn Reporter,
 ) -> Result<(), Failure> {
-    // All changes of one request get the same revision, so the header is known before the write.
-    let header = ResponseHeader { revision: write.start_revision() + 1, ..header };
-    if let Some(out) = out.as_deref_mut() {
-        wire::message(out, HEADER, &header);
-    }
-
+    let previous = if needs_previous(request) { write.view_current().get(&request.key, 0)? } else { None };
     let mut kept_value = None;
     let mut lease = request.lease;
-    if needs_previous(request) {
-        match write.view_current().get(&request.key, 0)? {
-            Some(previous) => {
-                if request.ignore_value {
-                    kept_value = Some(previous.copy_value()?);
-                }
-                if request.ignore_lease {
-                    lease = previous.head.lease;
-                }
-                if request.prev_kv
-                    && let Some(out) = out
-                {
-                    append_record(out, PREV_KV, previous.read_record(&mut Vec::new())?);
-                }
+    match &previous {
+        Some(previous) => {
+            if request.ignore_value {
+                kept_value = Some(previous.copy_value()?);
             }
-            // Only reached when an earlier operation of the same transaction deleted the key.
-            None if keeps_previous(request) => return Err(grpc::KEY_NOT_FOUND.into()),
-            None => {}
+            if request.ignore_lease {
+                lease = previous.head.lease;
+            }
         }
+        // Only reached when an earlier operation of the same transaction deleted the key.
+        None if keeps_previous(request) => return Err(Rejection::KeyNotFound.into()),
+        None => {}
     }
+    // All changes of one request get the same revision, so it is known before the write.
+    report.put(write.start_revision() + 1, previous.as_ref().filter(|_| request.prev_kv))?;
 
     let value = kept_value.as_deref().unwrap_or(&request.value);
     counted.puts += 1;

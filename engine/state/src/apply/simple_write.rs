@@ -9,9 +9,8 @@ use engine::{Error, FoundKey, Reader, Store, Write, WriteHints};
 
 use super::Host;
 use super::put::lease_exists;
-use super::simple_response::{MAX_PUT_RESPONSE_BYTES, ResponseKind};
 use super::spills::Spiller;
-use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite, max_message_bytes};
+use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite};
 use crate::metrics::{Executed, Operations};
 
 /// Looks up the keys of the simple writes among `entries`, for [`super::StateMachine::offer_hints`]. It runs on any
@@ -22,6 +21,20 @@ pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8
 
 pub(super) fn changed_keys<'e>(entries: impl Iterator<Item = &'e [u8]>) -> impl Iterator<Item = &'e [u8]> {
     entries.filter_map(SimpleWrite::decode).flat_map(SimpleWrite::changed_keys)
+}
+
+/// The result of a simple write. With the store's revision, it is all that a response has.
+#[derive(Clone, Copy, Debug)]
+pub enum SimpleResult {
+    /// A put.
+    Put,
+    /// A transaction.
+    Txn {
+        /// Whether its compares succeeded.
+        succeeded: bool,
+        /// The puts of that branch. If a caller waits, the branch has no other operation.
+        puts: usize,
+    },
 }
 
 /// A simple write whose checks have passed.
@@ -96,8 +109,8 @@ impl<'e> CheckedWrite<'e> {
         Ok(Some(CheckedWrite::Txn { branch, succeeded, compared }))
     }
 
-    /// Writes, and returns the revision for the response. As in `txn.rs`, the metrics count the compares as a store
-    /// transaction of their own.
+    /// Writes, and returns the revision. As in `txn.rs`, the metrics count the compares as a store transaction of their
+    /// own.
     #[inline]
     pub(super) fn execute(
         self,
@@ -136,11 +149,11 @@ impl<'e> CheckedWrite<'e> {
     }
 
     #[inline]
-    pub(super) fn response_kind(&self) -> ResponseKind {
+    pub(super) fn result(&self) -> SimpleResult {
         match *self {
-            CheckedWrite::Put(_) => ResponseKind::Put,
-            CheckedWrite::Update(..) => ResponseKind::Txn { succeeded: true, puts: 1 },
-            CheckedWrite::Txn { branch, succeeded, .. } => ResponseKind::Txn { succeeded, puts: branch.puts },
+            CheckedWrite::Put(_) => SimpleResult::Put,
+            CheckedWrite::Update(..) => SimpleResult::Txn { succeeded: true, puts: 1 },
+            CheckedWrite::Txn { branch, succeeded, .. } => SimpleResult::Txn { succeeded, puts: branch.puts },
         }
     }
 }
@@ -183,11 +196,7 @@ fn has_simple_response(branch: &Branch<'_>, host: &dyn Host) -> bool {
         return false;
     }
     // The general path checks the size before each operation, so a single one is never too large.
-    if branch.puts <= 1 {
-        return true;
-    }
-    let limit = host.response_limit().min(max_message_bytes());
-    branch.puts * MAX_PUT_RESPONSE_BYTES <= limit
+    branch.puts <= 1 || host.has_room_for_puts(branch.puts)
 }
 
 /// Only a planted fault calls this.

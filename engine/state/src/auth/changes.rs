@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use api::Rejection;
 use api::authpb::{self, Permission, UserAddOptions};
 use api::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
@@ -14,16 +15,11 @@ use base64::alphabet::STANDARD;
 use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
-use grpc::{Code, Status};
 use prost::Message;
 
 use super::policy::{AuthPolicy, ENABLED, REVISION, ROOT, User};
 use crate::kv::{Failure, go_sort};
 use crate::snapshot::name_key;
-
-/// The error for logging in as a user without a password, and for setting a hash that is not base64.
-pub const NO_PASSWORD_USER: Status =
-    Status::fixed(Code::Unknown, "auth: authentication failed, password was given for no password user");
 
 /// The maximum length of a user or role name. bbolt accepts no longer key, and an etcd member crashes on one.
 const MAX_NAME_BYTES: usize = 32 << 10;
@@ -37,12 +33,12 @@ const _: () = assert!(MAX_RECORD_BYTES < engine::MAX_PUT_BYTES);
 const GO_BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// Keeps a name that is too long for etcd out of the log.
-pub fn check_name(name: &str) -> Result<(), Status> {
-    if name.len() > MAX_NAME_BYTES { Err(grpc::REQUEST_TOO_LARGE) } else { Ok(()) }
+pub fn check_name(name: &str) -> Result<(), Rejection> {
+    if name.len() > MAX_NAME_BYTES { Err(Rejection::RequestTooLarge) } else { Ok(()) }
 }
 
 /// Validates a new role before it is proposed.
-pub fn check_role_add(request: &AuthRoleAddRequest) -> Result<(), Status> {
+pub fn check_role_add(request: &AuthRoleAddRequest) -> Result<(), Rejection> {
     check_name(&request.name)
 }
 
@@ -57,9 +53,9 @@ impl Change<'_> {
         if self.policy.enabled {
             return Ok(());
         }
-        let root = self.policy.user(ROOT).ok_or(grpc::ROOT_USER_NOT_EXIST)?;
+        let root = self.policy.user(ROOT).ok_or(Rejection::NoRootUser)?;
         if !root.has_role(ROOT) {
-            return Err(grpc::ROOT_ROLE_NOT_EXIST.into());
+            return Err(Rejection::NoRootRole.into());
         }
         self.store.system_put(SystemBucket::Auth, ENABLED, &[1])?;
         self.policy.enabled = true;
@@ -81,10 +77,10 @@ impl Change<'_> {
     pub(crate) fn add_user(&mut self, request: AuthUserAddRequest) -> Result<(), Failure> {
         let AuthUserAddRequest { name, options, hashed_password, .. } = request;
         if name.is_empty() {
-            return Err(grpc::USER_EMPTY.into());
+            return Err(Rejection::UserEmpty.into());
         }
         if self.policy.user(&name).is_some() {
-            return Err(grpc::USER_ALREADY_EXIST.into());
+            return Err(Rejection::UserExists.into());
         }
         let options = options.unwrap_or_default();
         let password = stored_password(options, &hashed_password)?;
@@ -95,17 +91,17 @@ impl Change<'_> {
 
     pub(crate) fn delete_user(&mut self, name: &str) -> Result<(), Failure> {
         if self.policy.enabled && name == ROOT {
-            return Err(grpc::INVALID_AUTH_MGMT.into());
+            return Err(Rejection::InvalidAuthChange.into());
         }
         if self.policy.users.remove(name).is_none() {
-            return Err(grpc::USER_NOT_FOUND.into());
+            return Err(Rejection::UserNotFound.into());
         }
         self.store.system_delete(SystemBucket::AuthUsers, &name_key(name.as_bytes()))?;
         self.bump_revision_and_revocations()
     }
 
     pub(crate) fn change_password(&mut self, request: &AuthUserChangePasswordRequest) -> Result<(), Failure> {
-        let user = self.policy.user(&request.name).ok_or(grpc::USER_NOT_FOUND)?;
+        let user = self.policy.user(&request.name).ok_or(Rejection::UserNotFound)?;
         let options = user.record.options.unwrap_or_default();
         let password = stored_password(options, &request.hashed_password)?;
         let record = authpb::User { password, ..user.record.clone() };
@@ -115,9 +111,9 @@ impl Change<'_> {
 
     /// The role `root` need not exist.
     pub(crate) fn grant_role(&mut self, name: &str, role: &str) -> Result<(), Failure> {
-        let user = self.policy.user(name).ok_or(grpc::USER_NOT_FOUND)?;
+        let user = self.policy.user(name).ok_or(Rejection::UserNotFound)?;
         if role != ROOT && !self.policy.roles.contains_key(role) {
-            return Err(grpc::ROLE_NOT_FOUND.into());
+            return Err(Rejection::RoleNotFound.into());
         }
         if user.has_role(role) {
             return Ok(());
@@ -132,11 +128,11 @@ impl Change<'_> {
 
     pub(crate) fn revoke_role(&mut self, name: &str, role: &str) -> Result<(), Failure> {
         if self.policy.enabled && name == ROOT && role == ROOT {
-            return Err(grpc::INVALID_AUTH_MGMT.into());
+            return Err(Rejection::InvalidAuthChange.into());
         }
-        let user = self.policy.user(name).ok_or(grpc::USER_NOT_FOUND)?;
+        let user = self.policy.user(name).ok_or(Rejection::UserNotFound)?;
         if !user.has_role(role) {
-            return Err(grpc::ROLE_NOT_GRANTED.into());
+            return Err(Rejection::RoleNotGranted.into());
         }
         let user = without_role(user, role);
         self.put_user(user)?;
@@ -145,10 +141,10 @@ impl Change<'_> {
 
     pub(crate) fn add_role(&mut self, name: &str) -> Result<(), Failure> {
         if name.is_empty() {
-            return Err(grpc::ROLE_EMPTY.into());
+            return Err(Rejection::RoleEmpty.into());
         }
         if self.policy.roles.contains_key(name) {
-            return Err(grpc::ROLE_ALREADY_EXIST.into());
+            return Err(Rejection::RoleExists.into());
         }
         let role = authpb::Role { name: Bytes::copy_from_slice(name.as_bytes()), key_permission: Vec::new() };
         self.put_role(role)?;
@@ -158,10 +154,10 @@ impl Change<'_> {
     /// Also revokes the role from all users.
     pub(crate) fn delete_role(&mut self, name: &str) -> Result<(), Failure> {
         if self.policy.enabled && name == ROOT {
-            return Err(grpc::INVALID_AUTH_MGMT.into());
+            return Err(Rejection::InvalidAuthChange.into());
         }
         if self.policy.roles.remove(name).is_none() {
-            return Err(grpc::ROLE_NOT_FOUND.into());
+            return Err(Rejection::RoleNotFound.into());
         }
         self.store.system_delete(SystemBucket::AuthRoles, &name_key(name.as_bytes()))?;
 
@@ -177,9 +173,9 @@ impl Change<'_> {
         &mut self,
         request: AuthRoleGrantPermissionRequest,
     ) -> Result<(), Failure> {
-        let granted = request.perm.ok_or(grpc::PERMISSION_NOT_GIVEN)?;
+        let granted = request.perm.ok_or(Rejection::PermissionNotGiven)?;
         if !names_keys(&granted) {
-            return Err(grpc::INVALID_AUTH_MGMT.into());
+            return Err(Rejection::InvalidAuthChange.into());
         }
         let mut role = self.role(&request.name)?;
         // etcd checks only the first permission with this key, so a range can appear twice. All members must do the
@@ -202,14 +198,14 @@ impl Change<'_> {
         let before = role.key_permission.len();
         role.key_permission.retain(|held| held.key != request.key || held.range_end != request.range_end);
         if role.key_permission.len() == before {
-            return Err(grpc::PERMISSION_NOT_GRANTED.into());
+            return Err(Rejection::PermissionNotGranted.into());
         }
         self.change_role(role)
     }
 
     /// A copy of the role, so that a rejected change leaves the policy as it is.
-    fn role(&self, name: &str) -> Result<authpb::Role, Status> {
-        let role = self.policy.roles.get(name).ok_or(grpc::ROLE_NOT_FOUND)?;
+    fn role(&self, name: &str) -> Result<authpb::Role, Rejection> {
+        let role = self.policy.roles.get(name).ok_or(Rejection::RoleNotFound)?;
         Ok(authpb::Role::clone(role))
     }
 
@@ -238,7 +234,7 @@ impl Change<'_> {
 
     fn put(&mut self, bucket: SystemBucket, name: &[u8], record: &impl Message) -> Result<(), Failure> {
         if name.len() > MAX_NAME_BYTES || record.encoded_len() > MAX_RECORD_BYTES {
-            return Err(grpc::REQUEST_TOO_LARGE.into());
+            return Err(Rejection::RequestTooLarge.into());
         }
         Ok(self.store.system_put(bucket, &name_key(name), &record.encode_to_vec())?)
     }
@@ -263,13 +259,13 @@ fn without_role(user: &User, role: &str) -> User {
 }
 
 /// The stored hash; empty for a user without a password.
-fn stored_password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Status> {
+fn stored_password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Rejection> {
     if options.no_password {
         return Ok(Bytes::new());
     }
     // A client may send the hash itself. Go ignores line breaks in it.
     let encoded = hashed.replace(['\r', '\n'], "");
-    let hash = GO_BASE64.decode(encoded).map_err(|_| NO_PASSWORD_USER)?;
+    let hash = GO_BASE64.decode(encoded).map_err(|_| Rejection::NoPasswordUser)?;
     Ok(Bytes::from(hash))
 }
 

@@ -14,11 +14,10 @@ mod policy;
 #[cfg(test)]
 mod policy_tests;
 
-use engine::Contents;
-
 pub use access::Access;
 pub(crate) use changes::Change;
-pub use changes::{NO_PASSWORD_USER, check_name, check_role_add};
+pub use changes::{check_name, check_role_add};
+use engine::Contents;
 pub use login_attempt::LoginAttempt;
 pub use password_cache::PasswordCache;
 pub use policy::{AuthPolicy, Principal, ROOT, User};

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, OnceLock};
 
+use api::Rejection;
 use api::authpb::{self, permission};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Contents, KeyRange, SystemBucket};
-use grpc::Status;
 use prost::Message;
 
 use super::access::Access;
@@ -236,7 +236,7 @@ impl AuthPolicy {
     }
 
     /// The keys that the caller may read. `None` for root, and while authentication is disabled.
-    pub fn readable(&self, principal: Principal<'_>) -> Result<Option<Vec<KeyRange>>, Status> {
+    pub fn readable(&self, principal: Principal<'_>) -> Result<Option<Vec<KeyRange>>, Rejection> {
         if !self.enabled {
             return Ok(None);
         }
@@ -274,7 +274,7 @@ impl AuthPolicy {
         &'r self,
         cached: &mut Option<UserAccess<'r>>,
         principal: Principal<'_>,
-    ) -> Result<UserAccess<'r>, Status> {
+    ) -> Result<UserAccess<'r>, Rejection> {
         if let Some(access) = *cached {
             return Ok(access);
         }
@@ -298,26 +298,26 @@ impl AuthPolicy {
     }
 
     /// Checks the root role against the current policy, at any auth revision.
-    fn require_root(&self, principal: Principal<'_>) -> Result<(), Status> {
+    fn require_root(&self, principal: Principal<'_>) -> Result<(), Rejection> {
         if principal.name.is_empty() {
-            return Err(grpc::USER_EMPTY);
+            return Err(Rejection::UserEmpty);
         }
         match self.user(principal.name) {
-            None => Err(grpc::USER_NOT_FOUND),
+            None => Err(Rejection::UserNotFound),
             Some(user) if user.has_role(ROOT) => Ok(()),
-            Some(_) => Err(grpc::PERMISSION_DENIED),
+            Some(_) => Err(Rejection::PermissionDenied),
         }
     }
 
     /// The caller's key permissions, if the auth revision is current.
-    fn access_of(&self, principal: Principal<'_>) -> Result<UserAccess<'_>, Status> {
+    fn access_of(&self, principal: Principal<'_>) -> Result<UserAccess<'_>, Rejection> {
         if principal.revision == 0 {
-            return Err(grpc::USER_EMPTY);
+            return Err(Rejection::UserEmpty);
         }
         if principal.revision < self.revision {
-            return Err(grpc::AUTH_OLD_REVISION);
+            return Err(Rejection::AuthOldRevision);
         }
-        let user = self.user(principal.name).ok_or(grpc::PERMISSION_DENIED)?;
+        let user = self.user(principal.name).ok_or(Rejection::PermissionDenied)?;
         if user.has_role(ROOT) {
             return Ok(UserAccess { merged_permissions: None });
         }
@@ -343,7 +343,7 @@ impl AuthPolicy {
 fn check_lease_keys(
     contents: Contents<'_>,
     lease: i64,
-    check: impl Fn(&[u8]) -> Result<(), Status>,
+    check: impl Fn(&[u8]) -> Result<(), Rejection>,
 ) -> Result<(), Failure> {
     let mut result = Ok(());
     contents.visit_lease_keys(lease, |key| {
@@ -353,8 +353,8 @@ fn check_lease_keys(
     Ok(result?)
 }
 
-fn require_user(principal: Principal<'_>) -> Result<(), Status> {
-    if principal == Principal::default() { Err(grpc::USER_EMPTY) } else { Ok(()) }
+fn require_user(principal: Principal<'_>) -> Result<(), Rejection> {
+    if principal == Principal::default() { Err(Rejection::UserEmpty) } else { Ok(()) }
 }
 
 #[derive(Clone, Copy)]
@@ -371,20 +371,20 @@ struct UserAccess<'r> {
 }
 
 impl UserAccess<'_> {
-    fn check(self, kind: PermissionKind, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+    fn check(self, kind: PermissionKind, key: &[u8], range_end: &[u8]) -> Result<(), Rejection> {
         let Some(merged_permissions) = self.merged_permissions else { return Ok(()) };
         let ranges = match kind {
             PermissionKind::Read => &merged_permissions.read,
             PermissionKind::Write => &merged_permissions.write,
         };
-        if ranges.cover(key, range_end) { Ok(()) } else { Err(grpc::PERMISSION_DENIED) }
+        if ranges.cover(key, range_end) { Ok(()) } else { Err(Rejection::PermissionDenied) }
     }
 
-    fn check_read(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+    fn check_read(self, key: &[u8], range_end: &[u8]) -> Result<(), Rejection> {
         self.check(PermissionKind::Read, key, range_end)
     }
 
-    fn check_write(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+    fn check_write(self, key: &[u8], range_end: &[u8]) -> Result<(), Rejection> {
         self.check(PermissionKind::Write, key, range_end)
     }
 
@@ -402,7 +402,7 @@ impl UserAccess<'_> {
         Ok(())
     }
 
-    fn check_delete(self, delete: &DeleteRangeRequest) -> Result<(), Status> {
+    fn check_delete(self, delete: &DeleteRangeRequest) -> Result<(), Rejection> {
         self.check_write(&delete.key, &delete.range_end)?;
         if delete.prev_kv {
             self.check_read(&delete.key, &delete.range_end)?;

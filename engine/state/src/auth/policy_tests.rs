@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::Rejection;
 use api::authpb::{self, Permission};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::{OsFile, Store};
-use grpc::{AUTH_OLD_REVISION, PERMISSION_DENIED, Status, USER_EMPTY};
 use harness::test_size::sized;
 use prost::Message;
 use rand::seq::IndexedRandom;
@@ -175,12 +175,12 @@ fn s05_authorization_matches_a_key_by_key_check() {
             let txn = Txn::decode_request(request.encode_to_vec().into()).expect("a transaction");
             let name = USERS.choose(&mut rng).unwrap();
             let revision = *[0, 6, 7, 7, 7, 7, 7, 8].choose(&mut rng).unwrap();
-            let expected: Result<(), Status> = match revision {
+            let expected: Result<(), Rejection> = match revision {
                 _ if is_empty(&request) => Ok(()),
-                0 => Err(USER_EMPTY),
-                6 => Err(AUTH_OLD_REVISION),
+                0 => Err(Rejection::UserEmpty),
+                6 => Err(Rejection::AuthOldRevision),
                 _ if world.txn(name, &request) && *name != "nobody" => Ok(()),
-                _ => Err(PERMISSION_DENIED),
+                _ => Err(Rejection::PermissionDenied),
             };
             let decided =
                 world.policy.authorize(Principal { name, revision }, Access::Txn(&txn), &|| store.contents());

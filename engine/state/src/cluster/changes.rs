@@ -1,12 +1,12 @@
 //! Validates and stores membership changes. Every member validates a committed change itself, so the checks are etcd's,
 //! in etcd's order.
 
+use api::Rejection;
 use api::graven::MemberRecord;
 use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use entries::{MembershipChange, MembershipKind};
-use grpc::Status;
 
 use super::members::{Membership, store_member};
 use crate::snapshot::decode_member;
@@ -34,45 +34,45 @@ pub fn validate(
     membership: &Membership,
     change: &MembershipChange,
     max_learners: usize,
-) -> Result<Effect, Status> {
+) -> Result<Effect, Rejection> {
     let id = change.member_id;
     if id == 0 || membership.removed.contains(&id) {
-        return Err(grpc::MEMBER_NOT_FOUND);
+        return Err(Rejection::MemberNotFound);
     }
 
     let existing = membership.member(id).cloned();
     match change.kind {
         MembershipKind::AddVoter if is_promotion(&change.context) => {
-            let member = existing.ok_or(grpc::MEMBER_NOT_FOUND)?;
+            let member = existing.ok_or(Rejection::MemberNotFound)?;
             if !member.is_learner {
-                return Err(grpc::MEMBER_NOT_LEARNER);
+                return Err(Rejection::MemberNotLearner);
             }
             fault!(Mutant::PromotionNotStored, return Ok(Effect::Upsert(member)));
             Ok(Effect::Upsert(MemberRecord { is_learner: false, ..member }))
         }
         MembershipKind::AddVoter | MembershipKind::AddLearner => {
             if existing.is_some() {
-                return Err(grpc::MEMBER_EXIST);
+                return Err(Rejection::MemberExists);
             }
             let proposed = proposed_record(membership, change)?;
             let is_learner = change.kind == MembershipKind::AddLearner;
             let learners = membership.members.len() - membership.voters().count();
             if is_learner && learners >= max_learners {
-                return Err(grpc::TOO_MANY_LEARNERS);
+                return Err(Rejection::TooManyLearners);
             }
             Ok(Effect::Upsert(MemberRecord { id, is_learner, ..proposed }))
         }
         MembershipKind::Remove => {
-            let member = existing.ok_or(grpc::MEMBER_NOT_FOUND)?;
+            let member = existing.ok_or(Rejection::MemberNotFound)?;
             // etcd's members panic when the last voter is removed.
             let is_last_voter = !member.is_learner && membership.voters().count() <= 1;
             if is_last_voter {
-                return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
+                return Err(Rejection::TooFewStarted);
             }
             Ok(Effect::Remove(id))
         }
         MembershipKind::Update => {
-            let member = existing.ok_or(grpc::MEMBER_NOT_FOUND)?;
+            let member = existing.ok_or(Rejection::MemberNotFound)?;
             fault!(Mutant::UpdatePromotes, let member = MemberRecord { is_learner: false, ..member });
             let proposed = proposed_record(membership, change)?;
             Ok(Effect::Upsert(MemberRecord { peer_urls: proposed.peer_urls, ..member }))
@@ -81,11 +81,11 @@ pub fn validate(
 }
 
 /// The record in a change's context. No other member may have one of its peer URLs.
-fn proposed_record(membership: &Membership, change: &MembershipChange) -> Result<MemberRecord, Status> {
-    let proposed = decode_member(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
+fn proposed_record(membership: &Membership, change: &MembershipChange) -> Result<MemberRecord, Rejection> {
+    let proposed = decode_member(&change.context).ok_or(Rejection::InvalidMemberUrls)?;
     let mut taken_urls = membership.others(change.member_id).flat_map(|other| &other.peer_urls);
     if taken_urls.any(|url| proposed.peer_urls.contains(url)) {
-        return Err(grpc::PEER_URL_EXIST);
+        return Err(Rejection::PeerUrlExists);
     }
     Ok(proposed)
 }
@@ -114,7 +114,7 @@ mod tests {
         })
     }
 
-    fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {
+    fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Rejection> {
         let membership = Membership { removed: vec![9], ..Membership::from_letters("VL") };
         validate(&membership, &MembershipChange { id: 0, kind, member_id, context }, 1)
     }
@@ -122,21 +122,21 @@ mod tests {
     #[test]
     fn errors_match_etcd() {
         for (kind, id, context, rejection) in [
-            (AddVoter, 9, at("new"), grpc::MEMBER_NOT_FOUND),
-            (AddVoter, 1, at("new"), grpc::MEMBER_EXIST),
-            (AddVoter, 2, at("new"), grpc::MEMBER_EXIST),
-            (AddVoter, 3, "{".into(), grpc::MEMBER_BAD_URLS),
-            (AddLearner, 3, at("peer-2"), grpc::PEER_URL_EXIST),
-            (AddLearner, 3, at("new"), grpc::TOO_MANY_LEARNERS),
-            (AddVoter, 1, promotion_context(1), grpc::MEMBER_NOT_LEARNER),
-            (AddVoter, 3, promotion_context(3), grpc::MEMBER_NOT_FOUND),
-            (Remove, 3, Bytes::new(), grpc::MEMBER_NOT_FOUND),
-            (Remove, 0, Bytes::new(), grpc::MEMBER_NOT_FOUND),
-            (Update, 0, at("new"), grpc::MEMBER_NOT_FOUND),
-            (AddVoter, 0, at("new"), grpc::MEMBER_NOT_FOUND),
-            (Remove, 1, Bytes::new(), grpc::MEMBER_NOT_ENOUGH_STARTED),
-            (Update, 3, at("peer-1"), grpc::MEMBER_NOT_FOUND),
-            (Update, 2, at("peer-1"), grpc::PEER_URL_EXIST),
+            (AddVoter, 9, at("new"), Rejection::MemberNotFound),
+            (AddVoter, 1, at("new"), Rejection::MemberExists),
+            (AddVoter, 2, at("new"), Rejection::MemberExists),
+            (AddVoter, 3, "{".into(), Rejection::InvalidMemberUrls),
+            (AddLearner, 3, at("peer-2"), Rejection::PeerUrlExists),
+            (AddLearner, 3, at("new"), Rejection::TooManyLearners),
+            (AddVoter, 1, promotion_context(1), Rejection::MemberNotLearner),
+            (AddVoter, 3, promotion_context(3), Rejection::MemberNotFound),
+            (Remove, 3, Bytes::new(), Rejection::MemberNotFound),
+            (Remove, 0, Bytes::new(), Rejection::MemberNotFound),
+            (Update, 0, at("new"), Rejection::MemberNotFound),
+            (AddVoter, 0, at("new"), Rejection::MemberNotFound),
+            (Remove, 1, Bytes::new(), Rejection::TooFewStarted),
+            (Update, 3, at("peer-1"), Rejection::MemberNotFound),
+            (Update, 2, at("peer-1"), Rejection::PeerUrlExists),
         ] {
             assert_eq!(result(kind, id, context), Err(rejection), "{kind:?} {id}");
         }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use api::Rejection;
 use api::graven::MemberRecord;
-use grpc::Status;
 
 use super::Membership;
 
@@ -25,40 +25,40 @@ pub fn is_caught_up(learner_index: u64, leader_index: u64) -> bool {
 
 impl Membership {
     /// Checks that the quorum survives this new member.
-    pub fn may_add(&self, new: &MemberRecord, connections: &Connections) -> Result<(), Status> {
+    pub fn may_add(&self, new: &MemberRecord, connections: &Connections) -> Result<(), Rejection> {
         let voters = self.voters().count();
         // Otherwise a single-member cluster could never grow.
         let needed = if voters == 1 { 1 } else { quorum(voters + 1) };
         if !new.is_learner && self.started().count() < needed {
-            return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
+            return Err(Rejection::TooFewStarted);
         }
-        if self.count_healthy(connections) < needed { Err(grpc::UNHEALTHY) } else { Ok(()) }
+        if self.count_healthy(connections) < needed { Err(Rejection::Unhealthy) } else { Ok(()) }
     }
 
     /// Checks that the quorum survives the removal of this member.
-    pub fn may_remove(&self, id: u64, connections: &Connections) -> Result<(), Status> {
+    pub fn may_remove(&self, id: u64, connections: &Connections) -> Result<(), Rejection> {
         if self.member(id).is_some_and(|member| member.is_learner) {
             return Ok(());
         }
         let stays = |member: &&MemberRecord| member.id != id;
         let needed = quorum(self.voters().filter(stays).count());
         if self.started().filter(stays).count() < needed {
-            return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
+            return Err(Rejection::TooFewStarted);
         }
         // Removing a member that is down cannot cost the quorum.
         let is_connected = connections.contains_key(&id);
         if is_connected && self.count_healthy(connections) <= needed {
-            return Err(grpc::UNHEALTHY);
+            return Err(Rejection::Unhealthy);
         }
         Ok(())
     }
 
     /// Checks that the quorum survives one more voter.
-    pub fn may_promote(&self) -> Result<(), Status> {
+    pub fn may_promote(&self) -> Result<(), Rejection> {
         let voters_after = self.voters().count() + 1;
         let started_after = self.started().count() + 1;
         if started_after < quorum(voters_after) {
-            return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
+            return Err(Rejection::TooFewStarted);
         }
         Ok(())
     }
@@ -79,8 +79,8 @@ impl Membership {
 mod tests {
     use super::*;
 
-    const FEW: Result<(), Status> = Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
-    const UNHEALTHY: Result<(), Status> = Err(grpc::UNHEALTHY);
+    const FEW: Result<(), Rejection> = Err(Rejection::TooFewStarted);
+    const UNHEALTHY: Result<(), Rejection> = Err(Rejection::Unhealthy);
 
     /// The first members have been connected for these seconds; the others are down.
     fn connected(seconds: &[u64]) -> Connections {

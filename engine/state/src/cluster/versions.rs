@@ -3,9 +3,9 @@
 
 use std::fmt;
 
+use api::Rejection;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
-use grpc::{Code, Status};
 
 use super::Membership;
 
@@ -91,23 +91,22 @@ impl Membership {
     }
 
     /// etcd 3.5 exits when it activates an alarm of an unknown type.
-    pub fn may_propose_alarm(&self, request: &AlarmRequest) -> Result<(), Status> {
+    pub fn may_propose_alarm(&self, request: &AlarmRequest) -> Result<(), Rejection> {
         let is_unknown =
             request.action == AlarmAction::Activate as i32 && AlarmType::try_from(request.alarm).is_err();
         if is_unknown && self.version() <= Some(Version::OLDEST) {
-            let text = format!("etcdserver: cluster version 3.5 has no alarm type {}", request.alarm);
-            return Err(Status::new(Code::InvalidArgument, text));
+            return Err(Rejection::UnknownAlarmType(request.alarm));
         }
         Ok(())
     }
 
     /// Checks that a downgrade to this version may begin.
-    pub fn may_downgrade(&self, target: Version) -> Result<(), Status> {
-        let current = self.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?;
+    pub fn may_downgrade(&self, target: Version) -> Result<(), Rejection> {
+        let current = self.version().ok_or(Rejection::NoClusterVersion)?;
         if current.previous() != Some(target) || target < Version::OLDEST {
-            return Err(grpc::INVALID_DOWNGRADE_TARGET_VERSION);
+            return Err(Rejection::InvalidDowngradeTarget);
         }
-        if self.downgrade.is_some() { Err(grpc::DOWNGRADE_IN_PROCESS) } else { Ok(()) }
+        if self.downgrade.is_some() { Err(Rejection::DowngradeInProgress) } else { Ok(()) }
     }
 }
 
@@ -152,11 +151,11 @@ mod tests {
 
     #[test]
     fn a_downgrade_is_one_step_and_ends_with_the_last_member() {
-        let invalid = Err(grpc::INVALID_DOWNGRADE_TARGET_VERSION);
+        let invalid = Err(Rejection::InvalidDowngradeTarget);
         assert_eq!(cluster("3.7", "").may_downgrade(Version(3, 6)), Ok(()));
         assert_eq!(cluster("3.7", "").may_downgrade(Version(3, 5)), invalid);
         assert_eq!(cluster("3.5", "").may_downgrade(Version(3, 4)), invalid);
-        assert_eq!(cluster("3.6", "3.6").may_downgrade(Version(3, 5)), Err(grpc::DOWNGRADE_IN_PROCESS));
+        assert_eq!(cluster("3.6", "3.6").may_downgrade(Version(3, 5)), Err(Rejection::DowngradeInProgress));
         let is_over = |last| cluster("3.6", "3.6").is_downgraded(&["3.6.1", last].map(Version::parse));
         assert_eq!(["3.6.17", "3.7.1", ""].map(is_over), [true, false, false]);
     }

@@ -4,12 +4,12 @@
 //! can apply a log that adds and removes a witness, and reach the same state. They dial the record's peer URL
 //! meanwhile, so that is a placeholder, and the witness's own URL is in the name.
 
+use api::Rejection;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::{Contents, SystemBucket};
 use entries::witness::{is_witness, witness_id};
 use entries::{MembershipChange, MembershipKind};
-use grpc::{Code, Status};
 use prost::Message as _;
 
 use super::changes::{Effect, is_promotion, validate};
@@ -20,22 +20,6 @@ const PLACEHOLDER_URL: &str = "unix://graven-witness:0";
 
 /// A witness is added to exactly this many voters, and the cluster cannot grow beyond them while it has one.
 const MEMBERS_WITH_WITNESS: usize = 2;
-
-const EXISTS: Status = failed_precondition("etcdserver: the cluster has a witness already; remove it first");
-const NEEDS_TWO_VOTERS: Status = failed_precondition(
-    "etcdserver: a witness needs two voting members; add and promote the second one first",
-);
-const TOO_MANY_MEMBERS: Status = failed_precondition(
-    "etcdserver: a witness is for exactly two members, and this cluster has more than two",
-);
-const NO_THIRD_MEMBER: Status = failed_precondition(
-    "etcdserver: a cluster with a witness has at most two members; remove the witness first (gravenctl witness \
-     remove), or the member that you replace",
-);
-
-const fn failed_precondition(message: &'static str) -> Status {
-    Status::fixed(Code::FailedPrecondition, message)
-}
 
 /// A cluster's witness.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,9 +88,9 @@ impl Witness {
 }
 
 /// Fails if the cluster's witness forbids one more member.
-pub fn check_room(membership: &Membership, witness: Option<&Witness>) -> Result<(), Status> {
+pub fn check_room(membership: &Membership, witness: Option<&Witness>) -> Result<(), Rejection> {
     if witness.is_some() && membership.members.len() >= MEMBERS_WITH_WITNESS {
-        return Err(NO_THIRD_MEMBER);
+        return Err(Rejection::ThirdMemberBesideWitness);
     }
     Ok(())
 }
@@ -117,7 +101,7 @@ pub fn validate_with_witness(
     witness: Option<&Witness>,
     change: &MembershipChange,
     max_learners: usize,
-) -> Result<Effect, Status> {
+) -> Result<Effect, Rejection> {
     let id = change.member_id;
     if !is_witness(id) {
         let effect = validate(membership, change, max_learners)?;
@@ -132,7 +116,7 @@ pub fn validate_with_witness(
         MembershipKind::AddVoter if !membership.removed.contains(&id) && !is_promotion(&change.context) => {
             validate_addition(membership, witness, change)
         }
-        _ => Err(grpc::MEMBER_NOT_FOUND),
+        _ => Err(Rejection::MemberNotFound),
     }
 }
 
@@ -141,19 +125,19 @@ fn validate_addition(
     membership: &Membership,
     witness: Option<&Witness>,
     change: &MembershipChange,
-) -> Result<Effect, Status> {
+) -> Result<Effect, Rejection> {
     if witness.is_some() {
-        return Err(EXISTS);
+        return Err(Rejection::WitnessExists);
     }
     if membership.members.len() > MEMBERS_WITH_WITNESS {
-        return Err(TOO_MANY_MEMBERS);
+        return Err(Rejection::TooManyMembersForWitness);
     }
     if membership.voters().count() < MEMBERS_WITH_WITNESS {
-        return Err(NEEDS_TWO_VOTERS);
+        return Err(Rejection::WitnessNeedsTwoVoters);
     }
     match Witness::decode(&change.context) {
         Some(new) if new.id == change.member_id => Ok(Effect::Upsert(new.record())),
-        _ => Err(grpc::MEMBER_BAD_URLS),
+        _ => Err(Rejection::InvalidMemberUrls),
     }
 }
 
@@ -168,7 +152,11 @@ mod tests {
         Witness::next(&Membership::default(), 7, "s3://bucket/shop 17".into()).unwrap()
     }
 
-    fn result(letters: &str, witness: Option<&Witness>, change: &MembershipChange) -> Result<Effect, Status> {
+    fn result(
+        letters: &str,
+        witness: Option<&Witness>,
+        change: &MembershipChange,
+    ) -> Result<Effect, Rejection> {
         validate_with_witness(&Membership::from_letters(letters), witness, change, 1)
     }
 
@@ -177,18 +165,18 @@ mod tests {
         let witness = first();
         let addition = first().addition();
         assert_eq!(result("VV", None, &addition), Ok(Effect::Upsert(witness.record())));
-        assert_eq!(result("VV", Some(&witness), &addition), Err(EXISTS));
+        assert_eq!(result("VV", Some(&witness), &addition), Err(Rejection::WitnessExists));
         for (letters, refusal) in [
-            ("V", NEEDS_TWO_VOTERS),
-            ("VL", NEEDS_TWO_VOTERS),
-            ("VVL", TOO_MANY_MEMBERS),
-            ("VVV", TOO_MANY_MEMBERS),
+            ("V", Rejection::WitnessNeedsTwoVoters),
+            ("VL", Rejection::WitnessNeedsTwoVoters),
+            ("VVL", Rejection::TooManyMembersForWitness),
+            ("VVV", Rejection::TooManyMembersForWitness),
         ] {
             assert_eq!(result(letters, None, &addition), Err(refusal), "{letters}");
         }
         for context in ["", "{", r#"{"name":"witness 7 s3://b/k"}"#] {
             let change = MembershipChange { context: context.into(), ..first().addition() };
-            assert_eq!(result("VV", None, &change), Err(grpc::MEMBER_BAD_URLS), "{context}");
+            assert_eq!(result("VV", None, &change), Err(Rejection::InvalidMemberUrls), "{context}");
         }
     }
 
@@ -200,19 +188,19 @@ mod tests {
             |kind, member_id| MembershipChange { id: 0, kind, member_id, context: encode_member(&record) };
         let rejection = |letters, change: MembershipChange| result(letters, Some(&witness), &change).err();
         for kind in [AddVoter, AddLearner] {
-            assert_eq!(rejection("VV", change(kind, 3)), Some(NO_THIRD_MEMBER));
+            assert_eq!(rejection("VV", change(kind, 3)), Some(Rejection::ThirdMemberBesideWitness));
             assert_eq!(rejection("V", change(kind, 3)), None);
         }
-        assert_eq!(rejection("VL", change(AddVoter, 3)), Some(NO_THIRD_MEMBER));
+        assert_eq!(rejection("VL", change(AddVoter, 3)), Some(Rejection::ThirdMemberBesideWitness));
         assert_eq!(
             rejection("VL", MembershipChange { context: promotion_context(2), ..change(AddVoter, 2) }),
             None
         );
         assert_eq!([Remove, Update].map(|kind| rejection("VV", change(kind, 2))), [None, None]);
-        assert_eq!(rejection("V", change(Remove, 1)), Some(grpc::MEMBER_NOT_ENOUGH_STARTED));
+        assert_eq!(rejection("V", change(Remove, 1)), Some(Rejection::TooFewStarted));
         assert_eq!(rejection("V", witness.removal()), None);
         for (kind, id) in [(Update, witness.id), (AddLearner, witness.id), (Remove, witness.id + 1)] {
-            assert_eq!(rejection("VV", change(kind, id)), Some(grpc::MEMBER_NOT_FOUND));
+            assert_eq!(rejection("VV", change(kind, id)), Some(Rejection::MemberNotFound));
         }
     }
 
@@ -221,7 +209,7 @@ mod tests {
         let membership = Membership { removed: vec![9, first().id], ..Membership::from_letters("VV") };
         assert_eq!(
             validate_with_witness(&membership, None, &first().addition(), 1),
-            Err(grpc::MEMBER_NOT_FOUND)
+            Err(Rejection::MemberNotFound)
         );
         assert_eq!(Witness::next(&membership, 7, String::new()).unwrap().id, witness_id(2));
     }

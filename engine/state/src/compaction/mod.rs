@@ -15,11 +15,9 @@
 mod periodic;
 mod revision;
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use base::text::format_duration;
-use grpc::Status;
 use periodic::Periodic;
 use revision::ByRevision;
 
@@ -32,22 +30,6 @@ pub enum AutoCompaction {
     Periodic(Duration),
     /// This many revisions.
     Revisions(i64),
-}
-
-/// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
-#[derive(Debug, Default)]
-pub struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
-
-impl AutoCompactionResult {
-    /// Records the result.
-    pub fn set(&self, outcome: Result<(), Status>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
-    }
-
-    /// The result, once.
-    pub fn take(&self) -> Option<Result<(), Status>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
 }
 
 #[derive(Debug)]
@@ -101,12 +83,12 @@ impl Compactor {
         due
     }
 
-    /// Records the result of the compaction in flight. "Already compacted" counts as success.
-    pub fn ended(&mut self, now: Instant, revision: i64, outcome: &Result<(), Status>) {
+    /// Records the result of the compaction in flight. The caller counts "already compacted" as success.
+    pub fn ended(&mut self, now: Instant, revision: i64, outcome: Result<(), String>) {
         let Some((at, since)) = self.in_flight.take() else { return };
         match outcome {
-            Err(status) if *status != grpc::COMPACTED => self.log_failure(at, status),
-            _ => {
+            Err(error) => self.log_failure(at, &error),
+            Ok(()) => {
                 self.last_compacted = at;
                 if let Rule::Periodic(periodic) = &mut self.rule {
                     periodic.compacted(now);
@@ -145,14 +127,14 @@ impl Compactor {
         );
     }
 
-    fn log_failure(&self, revision: i64, status: &Status) {
+    fn log_failure(&self, revision: i64, error: &str) {
         let LogFields { name, period, retention } = self.rule.log_fields();
         tracing::warn!(
             revision,
             "compact-period" = period,
             "revision-compaction-retention" = retention,
             "retry-interval" = go_duration(self.rule.check_interval()),
-            error = &*status.message,
+            error,
             "failed auto {name} compaction"
         );
     }

@@ -11,7 +11,7 @@ struct Member {
     begin: Instant,
     now: Instant,
     is_leader: bool,
-    outcome: Result<(), Status>,
+    outcome: Result<(), String>,
 }
 
 impl Member {
@@ -38,7 +38,7 @@ impl Member {
                 assert_eq!(self.compactor.time_to_next_check(self.now), None);
                 assert_eq!(self.compactor.check(self.now + HOUR, revision, true), None, "one at a time");
                 seen.push((self.now - self.begin, Duration::from_secs(at.unsigned_abs() - 1)));
-                self.compactor.ended(self.now, revision, &self.outcome);
+                self.compactor.ended(self.now, revision, self.outcome.clone());
             }
         }
     }
@@ -76,15 +76,14 @@ fn a_number_of_revisions_is_kept() {
 #[test]
 fn a_failed_compaction_is_retried_at_the_next_check() {
     let mut member = Member::new(AutoCompaction::Periodic(HOUR));
-    member.outcome = Err(grpc::TIMEOUT);
+    member.outcome = Err("timeout".into());
     let retries = member.pass(HOUR + 13 * MINUTE);
     assert_eq!(retries, [(60, 0), (66, 0), (72, 6)].map(|(when, at)| (when * MINUTE, at * MINUTE)));
-    // "Already compacted" counts as success.
-    member.outcome = Err(grpc::COMPACTED);
+    member.outcome = Ok(());
     assert_eq!(member.pass(HOUR), [(78 * MINUTE, 12 * MINUTE)]);
 
     let mut member = Member::new(AutoCompaction::Revisions(10));
-    member.outcome = Err(grpc::CORRUPT);
+    member.outcome = Err("corrupt".into());
     assert_eq!(member.pass(11 * MINUTE).len(), 2);
 }
 
@@ -106,7 +105,7 @@ fn skips_compaction_without_new_revisions() {
         let at = now + check * 6 * MINUTE;
         if let Some(revision) = compactor.check(at, 7, true) {
             found.push((check, revision));
-            compactor.ended(at, 7, &Ok(()));
+            compactor.ended(at, 7, Ok(()));
         }
     }
     assert_eq!(found, [(10, 7)]);

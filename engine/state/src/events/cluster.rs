@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use grpc::Status;
 use tracing::{info, warn};
 
 use super::{cluster_id, hex, list, local_member_id};
@@ -75,34 +74,6 @@ pub fn change_applied(kind: entries::MembershipKind, member: u64) {
         raft_conf_change,
         raft_conf_change_node_id = hex(member),
         "applied a configuration change through raft"
-    );
-}
-
-/// `--strict-reconfig-check` rejected a change. `what` is `add`, `remove` or `promote`.
-pub fn change_rejected(what: &str, member: u64, status: &Status) {
-    let is_addition = what == "add";
-    let is_unhealthy = *status == grpc::UNHEALTHY;
-    let reason = if !is_unhealthy {
-        "not enough healthy members"
-    } else if is_addition {
-        "local member has not been connected to majority peers, reconfigure breaks active quorum"
-    } else {
-        "local member has not been connected to all peers, reconfigure breaks active quorum"
-    };
-
-    // The member's id is in one of three fields. A field with `None` is not logged.
-    let id_if = |is_used: bool| is_used.then(|| hex(member));
-    let requested_member_add = id_if(is_addition);
-    let requested_member_remove = id_if(!is_addition && is_unhealthy);
-    let requested_member_remove_id = id_if(!is_addition && !is_unhealthy);
-    warn!(
-        name: "starting",
-        local_member_id = local_member_id(),
-        requested_member_add,
-        requested_member_remove,
-        requested_member_remove_id,
-        error = %status.message,
-        "rejecting member {what} request; {reason}"
     );
 }
 
@@ -191,7 +162,7 @@ pub fn transfer_skipped(status: &entries::Status, voters: usize) {
     } else if voters == 1 {
         " for single voting member cluster"
     } else {
-        return transfer_failed(&grpc::UNHEALTHY.message);
+        return transfer_failed("etcdserver: unhealthy cluster");
     };
     info!(
         local_member_id = local_member_id(),

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use base::text::{LogRateLimiter, byte_size};
 use engine::{DefragmentFinished, DefragmentStarted, HashKv};
-use grpc::Status;
 use tracing::{info, warn};
 
 use super::{database_path, hex, local_member_id};
@@ -122,12 +121,12 @@ pub fn hash_request_failed(peer: u64, revision: i64, error: &str) {
 }
 
 /// The revocations of these expired leases failed.
-pub fn revocations_failed(leases: impl IntoIterator<Item = i64>, status: &Status) {
+pub fn revocations_failed(leases: impl IntoIterator<Item = i64>, error: &str) {
     static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
     let now = Instant::now();
     for id in leases {
         if LIMIT.allow_line(now).is_some() {
-            warn!(lease_id = format!("{id:016x}"), error = %status.message, "failed to revoke lease");
+            warn!(lease_id = format!("{id:016x}"), error, "failed to revoke lease");
         }
     }
 }

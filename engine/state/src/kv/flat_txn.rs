@@ -12,9 +12,8 @@
 use std::collections::VecDeque;
 
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest};
-use api::{DecodeFlat, Fields};
+use api::{DecodeFlat, Fields, Rejection};
 use bytes::{Buf, Bytes};
-use grpc::{Code, Status};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
 
@@ -72,44 +71,17 @@ impl Op {
     }
 }
 
-/// Why a transaction cannot be decoded.
-#[derive(Debug)]
-pub enum Undecodable {
-    Malformed(DecodeError),
-    TooDeep,
-}
-
-impl From<DecodeError> for Undecodable {
-    fn from(error: DecodeError) -> Undecodable {
-        Undecodable::Malformed(error)
-    }
-}
-
-impl From<Undecodable> for Status {
-    fn from(error: Undecodable) -> Status {
-        match error {
-            Undecodable::Malformed(error) => Status::undecodable(&error),
-            Undecodable::TooDeep => TOO_DEEP,
-        }
-    }
-}
-
-pub(super) const TOO_DEEP: Status = Status::fixed(
-    Code::Internal,
-    "grpc: error unmarshalling request: proto: exceeded maximum recursion depth",
-);
-
 /// The maximum nesting of messages, including the request itself, as in Go's decoder.
 pub(super) const MAX_LEVELS: usize = 10_000;
 
 impl Txn {
     /// Decodes a client's request.
-    pub fn decode_request(bytes: Bytes) -> Result<Txn, Undecodable> {
+    pub fn decode_request(bytes: Bytes) -> Result<Txn, Rejection> {
         Decoder::run(bytes, MAX_LEVELS)
     }
 
     /// Decodes a committed `TxnRequest`, which must be applied at any depth.
-    pub fn decode_committed(bytes: Bytes) -> Result<Txn, Undecodable> {
+    pub fn decode_committed(bytes: Bytes) -> Result<Txn, Rejection> {
         Decoder::run(bytes, usize::MAX)
     }
 
@@ -179,7 +151,7 @@ struct Decoder {
 }
 
 impl Decoder {
-    fn run(bytes: Bytes, max_levels: usize) -> Result<Txn, Undecodable> {
+    fn run(bytes: Bytes, max_levels: usize) -> Result<Txn, Rejection> {
         let mut decoder = Decoder {
             parts: vec![Part::default()],
             nested: VecDeque::new(),
@@ -208,7 +180,7 @@ impl Decoder {
     }
 
     /// Reads a `TxnRequest` into its part.
-    fn read_part(&mut self, part: usize, level: usize, mut bytes: Bytes) -> Result<(), Undecodable> {
+    fn read_part(&mut self, part: usize, level: usize, mut bytes: Bytes) -> Result<(), Rejection> {
         // The fast reader checks no levels, and goes two deeper: into a `RequestOp`, and into its request.
         if self.check_level(level + 2).is_ok() {
             let read = self.parts[part].read_usual_fields(&bytes);
@@ -237,7 +209,7 @@ impl Decoder {
     }
 
     /// Reads a `RequestOp`. As in protobuf, the last request wins, and repeated requests of one kind are merged.
-    fn read_operation(&mut self, level: usize, mut bytes: Bytes) -> Result<Op, Undecodable> {
+    fn read_operation(&mut self, level: usize, mut bytes: Bytes) -> Result<Op, Rejection> {
         self.check_level(level)?;
         let mut op = Op::Unknown;
         while bytes.has_remaining() {
@@ -290,13 +262,13 @@ impl Decoder {
         wire_type: WireType,
         into: &mut M,
         bytes: &mut Bytes,
-    ) -> Result<(), Undecodable> {
+    ) -> Result<(), Rejection> {
         self.check_level(level)?;
         Ok(message::merge(wire_type, into, bytes, DecodeContext::default())?)
     }
 
-    fn check_level(&self, level: usize) -> Result<(), Undecodable> {
-        if level > self.max_levels { Err(Undecodable::TooDeep) } else { Ok(()) }
+    fn check_level(&self, level: usize) -> Result<(), Rejection> {
+        if level > self.max_levels { Err(Rejection::TooDeep) } else { Ok(()) }
     }
 }
 

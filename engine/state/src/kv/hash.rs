@@ -1,10 +1,9 @@
-//! `Hash` and `HashKV`, which compare members with each other and with etcd.
+//! `HashKV`, which compares members with each other and with etcd.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use api::etcdserverpb::{HashKvResponse, HashResponse};
+use api::Rejection;
 use engine::{HashKv, HashProgress, HashWalk, KeyRange, Reader, RevisionError, View};
-use grpc::Status;
 
 use super::Failure;
 
@@ -224,7 +223,7 @@ pub fn hash_after_compaction(view: &View) -> Result<Option<HashKv>, engine::Erro
 fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
     for _ in 0..MAX_WALKS {
         let mut view = reader.view();
-        view.check(revision).map_err(to_status)?;
+        view.check(revision).map_err(rejection)?;
         let mut walk = view.hash_begin(revision)?;
         loop {
             match view.hash_slice(&mut walk, SLICE_RECORDS)? {
@@ -239,37 +238,26 @@ fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
     }
 
     let view = reader.view();
-    view.check(revision).map_err(to_status)?;
+    view.check(revision).map_err(rejection)?;
     Ok(view.hash_kv(revision)?)
 }
 
-/// The `HashKV` response without its header. Reads the whole history unless the hash is cached.
-pub fn hash_kv(reader: &Reader, hashes: &CompactionHashes, revision: i64) -> Result<HashKvResponse, Failure> {
-    let hash = match hashes.complete(reader, revision)? {
-        Some(hash) => hash,
+/// The hash for `HashKV`. Reads the whole history unless the hash is cached.
+pub fn hash_kv(reader: &Reader, hashes: &CompactionHashes, revision: i64) -> Result<HashKv, Failure> {
+    match hashes.complete(reader, revision)? {
+        Some(hash) => Ok(hash),
         // etcd uses a negative revision literally, so no record is included.
         None if revision < 0 => {
-            HashKv { hash: EMPTY_HASH, revision, compact_revision: reader.view().compact_revision() }
+            Ok(HashKv { hash: EMPTY_HASH, revision, compact_revision: reader.view().compact_revision() })
         }
-        None => walk(reader, revision)?,
-    };
-    Ok(HashKvResponse {
-        header: None,
-        hash: hash.hash,
-        compact_revision: hash.compact_revision,
-        hash_revision: hash.revision,
-    })
+        None => walk(reader, revision),
+    }
 }
 
-/// The `Hash` response without its header. Reads the whole store.
-pub fn hash_all(view: &View) -> Result<HashResponse, Failure> {
-    Ok(HashResponse { header: None, hash: view.hash_all()? })
-}
-
-fn to_status(error: RevisionError) -> Status {
+fn rejection(error: RevisionError) -> Rejection {
     match error {
-        RevisionError::Compacted { .. } => grpc::COMPACTED,
-        RevisionError::Future { .. } => grpc::FUTURE_REV,
+        RevisionError::Compacted { .. } => Rejection::Compacted,
+        RevisionError::Future { .. } => Rejection::FutureRevision,
     }
 }
 

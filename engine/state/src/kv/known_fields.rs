@@ -10,7 +10,6 @@ use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::{Operation, Proposal};
-use crate::wire;
 
 const VARINT: u64 = WireType::Varint as u64;
 const FIXED_64: u64 = WireType::SixtyFourBit as u64;
@@ -64,12 +63,12 @@ fn copy_known_fields(mut schema: &'static Message, mut rest: &[u8]) -> Option<By
         }
 
         let key = varint::take_lenient(&mut rest)?;
-        let number = wire::field_of_key(key);
+        let number = api::field_of_key(key);
         let Some(field) = schema.fields.iter().find(|field| u64::from(field.number) == number) else {
             skip(key, &mut rest)?;
             continue;
         };
-        match (&field.kind, wire::type_of_key(key)) {
+        match (&field.kind, api::type_of_key(key)) {
             (Kind::Message(nested), DELIMITED) => {
                 let contents = take_delimited(&mut rest)?;
                 encode_key(field.number, WireType::LengthDelimited, &mut out);
@@ -130,7 +129,7 @@ fn fill_length(out: &mut [u8], start: usize) {
 fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
     let mut depth = 0_usize;
     loop {
-        match wire::type_of_key(key) {
+        match api::type_of_key(key) {
             VARINT => {
                 varint::take_lenient(rest)?;
             }

@@ -12,13 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use api::Rejection;
 use api::etcdserverpb::DeleteRangeRequest;
-use grpc::{DUPLICATE_KEY, KEY_NOT_FOUND, Status};
 
 use super::flat_txn::{Op, Txn};
 
 /// Checks both branches and everything nested in them.
-pub(super) fn check(txn: &Txn) -> Result<(), Status> {
+pub(super) fn check(txn: &Txn) -> Result<(), Rejection> {
     // The outermost transaction has no entry, so that nothing is allocated without nesting.
     let parts = txn.parts();
     let mut nested: Vec<WriteSet<'_>> = parts.iter().skip(1).map(|_| WriteSet::default()).collect();
@@ -37,7 +37,7 @@ pub(super) fn check(txn: &Txn) -> Result<(), Status> {
 
 /// Rejects a put that keeps the value or lease of a key which an earlier delete without an upper end may remove. Every
 /// etcd member exits when it applies such a put, so the compares must not decide whether it does.
-pub fn check_kept_keys(txn: &Txn) -> Result<(), Status> {
+pub fn check_kept_keys(txn: &Txn) -> Result<(), Rejection> {
     if !txn.operations().any(keeps_key) {
         return Ok(());
     }
@@ -50,7 +50,7 @@ pub fn check_kept_keys(txn: &Txn) -> Result<(), Status> {
             for op in branch {
                 let bounds = KeptKeyBounds::of(op, &of_parts);
                 if earlier.deletes_key_kept_by(bounds) {
-                    return Err(KEY_NOT_FOUND);
+                    return Err(Rejection::KeyNotFound);
                 }
                 earlier.add(bounds);
             }
@@ -114,7 +114,7 @@ struct WriteSet<'r> {
 
 impl<'r> WriteSet<'r> {
     /// `nested` has the write sets of the transaction's parts, starting with the second.
-    fn of(branch: &'r [Op], nested: &mut [WriteSet<'r>]) -> Result<WriteSet<'r>, Status> {
+    fn of(branch: &'r [Op], nested: &mut [WriteSet<'r>]) -> Result<WriteSet<'r>, Rejection> {
         let mut written = WriteSet::default();
         // Nearly every branch has a single operation, which cannot conflict.
         if branch.len() < 2 && nested.is_empty() {
@@ -136,11 +136,11 @@ impl<'r> WriteSet<'r> {
         for op in branch {
             let Op::Put(put) = op else { continue };
             if written.deletes.contains(&put.key) {
-                return Err(DUPLICATE_KEY);
+                return Err(Rejection::DuplicateKey);
             }
             let is_new = written.puts.insert(&put.key);
             if !is_new {
-                return Err(DUPLICATE_KEY);
+                return Err(Rejection::DuplicateKey);
             }
         }
         Ok(written)
@@ -148,9 +148,9 @@ impl<'r> WriteSet<'r> {
 
     /// Adds the writes of a nested transaction. The smaller set is merged into the larger, so that deep nesting does
     /// not copy the same keys at each level.
-    fn add_nested(&mut self, mut later: WriteSet<'r>) -> Result<(), Status> {
+    fn add_nested(&mut self, mut later: WriteSet<'r>) -> Result<(), Rejection> {
         if self.deletes.intersects(&later.puts) {
-            return Err(DUPLICATE_KEY);
+            return Err(Rejection::DuplicateKey);
         }
         if later.puts.len() > self.puts.len() {
             std::mem::swap(&mut self.puts, &mut later.puts);
@@ -158,7 +158,7 @@ impl<'r> WriteSet<'r> {
         for key in later.puts {
             let is_new = self.puts.insert(key);
             if !is_new {
-                return Err(DUPLICATE_KEY);
+                return Err(Rejection::DuplicateKey);
             }
         }
         self.deletes.union_with(later.deletes);

@@ -1,9 +1,9 @@
-//! Tests of request validation and its error texts, and of the overlap rule against a brute-force oracle.
+//! Tests of request validation, and of the overlap rule against a brute-force oracle.
 
+use api::Rejection;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use bytes::Bytes;
-use grpc::{Code, Status};
 use harness::test_size::{sized, variable};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -49,25 +49,19 @@ fn success(success: Vec<RequestOp>) -> TxnRequest {
 }
 
 /// (name, actual result, expected error).
-type Case<'c> = (&'c str, Result<(), Status>, Option<(Code, &'c str)>);
-
-/// The code and text of the error, if any.
-fn reported(result: Result<(), Status>) -> Option<(Code, String)> {
-    result.err().map(|status| (status.code, status.message.into_owned()))
-}
+type Case<'c> = (&'c str, Result<(), Rejection>, Option<Rejection>);
 
 #[test]
-fn every_check_has_etcds_code_and_text() {
-    use Code::{InvalidArgument, Unimplemented};
-    let empty = Some((InvalidArgument, "etcdserver: key is not provided"));
-    let sort = Some((InvalidArgument, "etcdserver: invalid sort option"));
-    let order = Some((Unimplemented, "RangeStream does not support custom sort orders"));
-    let filters = Some((Unimplemented, "RangeStream does not support revision filters"));
-    let value = Some((InvalidArgument, "etcdserver: value is provided"));
-    let lease = Some((InvalidArgument, "etcdserver: lease is provided"));
-    let missing = Some((InvalidArgument, "etcdserver: key not found"));
-    let many = Some((InvalidArgument, "etcdserver: too many operations in txn request"));
-    let duplicate = Some((InvalidArgument, "etcdserver: duplicate key given in txn request"));
+fn every_check_rejects_as_etcd_does() {
+    let empty = Some(Rejection::EmptyKey);
+    let sort = Some(Rejection::InvalidSortOption);
+    let order = Some(Rejection::StreamSortOrder);
+    let filters = Some(Rejection::StreamFilters);
+    let value = Some(Rejection::ValueProvided);
+    let lease = Some(Rejection::LeaseProvided);
+    let missing = Some(Rejection::KeyNotFound);
+    let many = Some(Rejection::TooManyOps);
+    let duplicate = Some(Rejection::DuplicateKey);
     let ops = |count: usize| (0..count).map(|at| put_op(&at.to_string())).collect::<Vec<_>>();
     let no_key = || Compare::default();
     let nested = |outer: usize, inner: usize| {
@@ -225,7 +219,7 @@ fn every_check_has_etcds_code_and_text() {
         ),
     ];
     for (name, result, expected) in cases {
-        assert_eq!(reported(result), expected.map(|(code, text)| (code, text.to_string())), "{name}");
+        assert_eq!(result.err(), expected, "{name}");
     }
 }
 
@@ -391,17 +385,10 @@ fn nesting_is_limited_as_in_go_and_not_by_the_stack() {
             assert_eq!(txn.is_ok(), taken, "within {others} others");
             match txn {
                 Ok(txn) => {
-                    assert_eq!(reported(check_txn(&txn, usize::MAX)), None);
-                    let many = Some((
-                        Code::InvalidArgument,
-                        "etcdserver: too many operations in txn request".into(),
-                    ));
-                    assert_eq!(reported(check_txn(&txn, 128)), many);
+                    assert_eq!(check_txn(&txn, usize::MAX), Ok(()));
+                    assert_eq!(check_txn(&txn, 128), Err(Rejection::TooManyOps));
                 }
-                Err(error) => {
-                    let text = "grpc: error unmarshalling request: proto: exceeded maximum recursion depth";
-                    assert_eq!(reported(Err(error.into())), Some((Code::Internal, text.into())));
-                }
+                Err(why) => assert_eq!(why, Rejection::TooDeep),
             }
             // The log may contain a transaction that another member accepted.
             assert!(Txn::decode_committed(nest(others, &put_op("a"))).is_ok());
@@ -440,7 +427,7 @@ fn a_txn_that_would_be_too_deep_as_an_entry_is_rejected() {
         RequestOp { request: Some(Request::RequestTxn(TxnRequest { compare, ..Default::default() })) };
     let check = |others| check_txn(&Txn::decode_request(nest(others, &innermost)).unwrap(), usize::MAX);
     assert_eq!(check(4997), Ok(()));
-    assert_eq!(check(4998), Err(super::flat_txn::TOO_DEEP));
+    assert_eq!(check(4998), Err(Rejection::TooDeep));
 }
 
 #[test]
@@ -463,7 +450,7 @@ fn a_put_must_not_keep_what_an_open_ended_delete_may_remove() {
         (vec![keep("z"), delete()], true),
         (vec![nested(vec![delete()], vec![keep("z")])], true),
     ] {
-        let expected = if is_valid { Ok(()) } else { Err(grpc::KEY_NOT_FOUND) };
+        let expected = if is_valid { Ok(()) } else { Err(Rejection::KeyNotFound) };
         assert_eq!(super::check_kept_keys(&flat(&txn(vec![], branch.clone()))), expected, "{branch:?}");
     }
 }

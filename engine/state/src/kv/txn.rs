@@ -1,20 +1,10 @@
 //! Chooses the branches of a transaction.
 
+use api::Rejection;
 use engine::Contents;
-use grpc::Status;
 
 use super::compare::all_succeed;
 use super::flat_txn::{Op, Txn};
-
-// Fields of TxnResponse and ResponseOp.
-/// The field `header` of `TxnResponse`.
-pub const HEADER: u32 = 1;
-/// The field `succeeded` of `TxnResponse`.
-pub const SUCCEEDED: u32 = 2;
-/// The field `responses` of `TxnResponse`.
-pub const RESPONSES: u32 = 3;
-/// The field `response_range` of `ResponseOp`.
-pub const RESPONSE_RANGE: u32 = 1;
 
 /// The branches that a transaction and its nested transactions take. All compares see the state before the first
 /// operation.
@@ -149,13 +139,13 @@ impl Txn {
 
 /// Checks that a range can be read at its revision. Unlike a standalone range, it fails for a negative revision below
 /// the compact revision.
-pub fn check_revision(view: Contents<'_>, revision: i64) -> Result<(), Status> {
+pub fn check_revision(view: Contents<'_>, revision: i64) -> Result<(), Rejection> {
     if revision == 0 {
         Ok(())
     } else if revision > view.revision() {
-        Err(grpc::FUTURE_REV)
+        Err(Rejection::FutureRevision)
     } else if revision < view.compact_revision() {
-        Err(grpc::COMPACTED)
+        Err(Rejection::Compacted)
     } else {
         Ok(())
     }

@@ -51,7 +51,7 @@ impl<'a> Wrapped<'a> {
         let Header { id, username, auth_revision } = header;
         // The key of each field takes one byte.
         let id_bytes = 1 + encoded_len_varint(id);
-        let name_bytes = if username.is_empty() { 0 } else { crate::wire::bytes_len(username.len()) };
+        let name_bytes = if username.is_empty() { 0 } else { api::bytes_len(username.len()) };
         let revision_bytes = if auth_revision == 0 { 0 } else { 1 + encoded_len_varint(auth_revision) };
         let length = id_bytes + name_bytes + revision_bytes;
 

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
-use grpc::Status;
 use library::FirstDeadline;
 
 use super::CheckpointMode;
@@ -55,7 +54,7 @@ struct ExpiryState {
     /// The leases of those revocations, and of failed ones that are not logged yet.
     revoking: BTreeSet<i64>,
     /// Why the last of them failed.
-    failure: Option<Status>,
+    failure: Option<String>,
     /// The time at which the leases stop aging, if the running batch lasts that long.
     pause_at: Option<Instant>,
     closed: bool,
@@ -256,10 +255,10 @@ impl Lessor {
         self.state().in_flight
     }
 
-    /// One proposed revocation was applied or rejected.
-    pub fn revocation_ended(&self, outcome: Result<(), Status>) {
-        let Some((leases, status)) = self.state().end_revocation(outcome) else { return };
-        events::storage::revocations_failed(leases, &status);
+    /// One proposed revocation was applied or rejected. The error is for the log.
+    pub fn revocation_ended(&self, outcome: Result<(), String>) {
+        let Some((leases, error)) = self.state().end_revocation(outcome) else { return };
+        events::storage::revocations_failed(leases, &error);
     }
 
     /// Sleeps for `limit`. Returns false after `close`, at once.
@@ -279,10 +278,10 @@ impl Lessor {
 impl ExpiryState {
     /// Returns the leases whose revocation failed, with the last error. An outcome does not name its lease and may
     /// overtake earlier ones, so these leases are known only when no revocation is in flight.
-    fn end_revocation(&mut self, outcome: Result<(), Status>) -> Option<(BTreeSet<i64>, Status)> {
+    fn end_revocation(&mut self, outcome: Result<(), String>) -> Option<(BTreeSet<i64>, String)> {
         self.in_flight = self.in_flight.saturating_sub(1);
-        if let Err(status) = outcome {
-            self.failure = Some(status);
+        if let Err(error) = outcome {
+            self.failure = Some(error);
         }
         if self.in_flight > 0 {
             return None;
@@ -290,8 +289,8 @@ impl ExpiryState {
 
         // `revoked` has removed the leases whose revocation was applied.
         let failed = std::mem::take(&mut self.revoking);
-        let status = self.failure.take()?;
-        Some((failed, status))
+        let error = self.failure.take()?;
+        Some((failed, error))
     }
 }
 
@@ -366,11 +365,11 @@ mod tests {
         assert_eq!(lessor.scan().len(), 3);
         let end = |outcome| lessor.state().end_revocation(outcome);
         // The newest proposal is rejected before the older ones are applied.
-        assert_eq!(end(Err(grpc::NO_SPACE)), None);
+        assert_eq!(end(Err("no space".to_owned())), None);
         lessor.revoked(1);
         assert_eq!(end(Ok(())), None);
         lessor.revoked(2);
-        assert_eq!(end(Ok(())), Some(([3].into(), grpc::NO_SPACE)));
+        assert_eq!(end(Ok(())), Some(([3].into(), "no space".to_owned())));
     }
 
     #[test]

@@ -6,12 +6,12 @@
 
 use std::borrow::Borrow;
 
+use api::Rejection;
 use api::etcdserverpb::DeleteRangeRequest;
 use engine::{KeyRange, View};
 
 use super::write_cost::{WriteCost, merge_ranges};
 use crate::kv::{Failure, Op, Txn};
-use crate::status::{Code, Status};
 
 /// A deletion may take this fraction of the room. The rest is for the compaction and for the next deletion.
 pub(super) const ROOM_DIVISOR: u64 = 2;
@@ -70,8 +70,7 @@ fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
     if first.next.is_none() {
         return Ok(());
     }
-    let reason = too_many_keys(keys, first.count.max(MIN_KEYS));
-    Err(Status::new(Code::ResourceExhausted, format!("etcdserver: {reason}")).into())
+    Err(Rejection::TooManyDeletions { keys, fitting: first.count.max(MIN_KEYS) }.into())
 }
 
 /// The reason of a rejection.

@@ -213,7 +213,6 @@ mod tests {
     };
     use api::mvccpb::{Event, KeyValue};
     use api::schema::CALLS;
-    use bytes::BytesMut;
 
     use super::*;
 
@@ -263,11 +262,10 @@ mod tests {
         let levels = 3000;
         let mut bytes = Vec::new();
         for _ in 0..levels {
-            let mut op = BytesMut::new();
-            state::wire::bytes(&mut op, 4, &bytes);
-            let mut txn = BytesMut::new();
-            state::wire::bytes(&mut txn, 3, &op);
-            bytes = txn.to_vec();
+            let (mut op, mut txn) = (Vec::new(), Vec::new());
+            prost::encoding::bytes::encode(4, &bytes, &mut op);
+            prost::encoding::bytes::encode(3, &op, &mut txn);
+            bytes = txn;
         }
         let of = CALLS.iter().find(|call| call.path == "/etcdserverpb.KV/Txn").expect("it is there").response;
         let mut out = String::new();

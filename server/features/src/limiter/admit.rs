@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use engine::{Reader, View};
+use grpc::Status;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::kubernetes::deletion_timestamp;
-use state::kv::Failure;
 
 use crate::limiter::limiter::{ClientLimit, Limiter};
 use crate::limiter::lock::lock;
@@ -65,8 +65,8 @@ fn by_child<'c, 'r>(charges: &'c [Charge<'r>]) -> impl Iterator<Item = &'c [Char
 }
 
 impl Limiter {
-    /// Counts a write, or returns the error that names the limit.
-    pub fn admit_write(&self, write: &Write<'_>) -> Result<(), Failure> {
+    /// Counts a write, or returns the status that names the limit.
+    pub fn admit_write(&self, write: &Write<'_>) -> Result<Option<Status>, engine::Error> {
         let table = self.table.load();
         let mut charges = Vec::new();
         for &Put { key, value, keeps_value } in write.puts {
@@ -85,7 +85,7 @@ impl Limiter {
             && !rule.limit.bounds_size()
             && rule.spend_credit(&[(Measure::Writes, 1), (Measure::WriteBytes, written_bytes)])
         {
-            return Ok(());
+            return Ok(None);
         }
         if write.puts.len() > 1 {
             charges.sort_by(|one, other| one.counters().cmp(&other.counters()));
@@ -110,23 +110,26 @@ impl Limiter {
                 exhausted
             });
             match exhausted {
-                Some(_) if advances_deletion(write)? => return Ok(()),
-                Some(measure) => return Err(rule.reject(child, measure, "").into()),
-                None if is_counted => return Ok(()),
+                Some(_) if advances_deletion(write)? => return Ok(None),
+                Some(measure) => return Ok(Some(rule.reject(child, measure, ""))),
+                None if is_counted => return Ok(None),
                 None => {}
             }
         }
-        if !is_far_from_sizes && charges.iter().any(|charge| charge.rule.limit.bounds_size()) {
-            self.reserve(write, &charges)?;
+        if !is_far_from_sizes
+            && charges.iter().any(|charge| charge.rule.limit.bounds_size())
+            && let Some(exceeded) = self.reserve(write, &charges)?
+        {
+            return Ok(Some(exceeded));
         }
         for Charge { rule, child, written_bytes, .. } in charges.iter().filter(|_| !write.is_dry_run) {
             rule.with(child, |counters| rule.take_write(child, counters, *written_bytes));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Compares the growth of the keys with the free space, and reserves it.
-    fn reserve(&self, write: &Write<'_>, charges: &[Charge<'_>]) -> Result<(), Failure> {
+    fn reserve(&self, write: &Write<'_>, charges: &[Charge<'_>]) -> Result<Option<Status>, engine::Error> {
         let mut next_change = lock(&self.next_change);
         let view = write.reader.view();
         follow(&self.table.load(), &mut next_change, &view)?;
@@ -147,8 +150,8 @@ impl Limiter {
                         .map(|(measure, _)| measure),
                 };
                 match exceeded {
-                    Some(_) if growth.keys == 0 && deleted_object(write).is_some() => return Ok(()),
-                    Some(measure) => return Err(rule.reject(child, measure, "").into()),
+                    Some(_) if growth.keys == 0 && deleted_object(write).is_some() => return Ok(None),
+                    Some(measure) => return Ok(Some(rule.reject(child, measure, ""))),
                     None => {}
                 }
             }
@@ -157,7 +160,7 @@ impl Limiter {
             let now = rule.seconds(write.now);
             rule.with(child, |counters| counters.space.reserve(key, growth, view.revision(), now));
         }
-        Ok(())
+        Ok(None)
     }
 }
 

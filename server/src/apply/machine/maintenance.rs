@@ -5,11 +5,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use std::{io, mem};
 
+use api::etcdserverpb::{CompactionResponse, ResponseHeader};
+use bytes::BytesMut;
 use net::front::grpc::Frame;
 use replication::{Maintain, Maintenance};
 use state::maintenance::{Compacted, Maintainer, Options, Report};
 
-use super::Applier;
+use super::{ARENA_CHUNK_BYTES, Applier};
 use crate::apply::Handles;
 use crate::member::advance_counter;
 use crate::metrics::Metrics;
@@ -59,6 +61,10 @@ impl Maintain for Applier {
         if self.failed.get() {
             return Maintenance::default();
         }
+        if self.store().is_checkpointed() {
+            // The arena may still hold the allocation of a large response.
+            self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
+        }
         self.defragment_calls.poll(self.machine.maintainer_mut());
         let Handles { quota, witness, metrics, .. } = &self.handles;
         let report = self.machine.run_maintenance(|store| {
@@ -74,7 +80,9 @@ impl Maintain for Applier {
         }
         if !self.compacting.is_empty() && !self.machine.is_compacting() {
             for id in mem::take(&mut self.compacting) {
-                let frame = Frame::with_prefix(self.machine.compaction_response());
+                let header =
+                    Some(ResponseHeader { revision: self.machine.store().revision(), ..self.header });
+                let frame = Frame::encode(&CompactionResponse { header }, &mut self.response_arena);
                 self.handles.completions.complete(id, self.handles.budget.hand_over(id, Ok(frame)));
             }
         }

@@ -13,11 +13,12 @@ use bytes::Bytes;
 use net::front::grpc::Status;
 use peers::{Request, Response};
 use prost::Message;
-use state::kv::{Failure, Operation, Proposal};
+use state::kv::{Operation, Proposal};
 use state::lease::Renewal;
 use tokio::time::{sleep, timeout};
 
 use crate::Member;
+use crate::kv::Failure;
 use crate::member::task_queue::RETRY_INTERVAL;
 
 /// With this header a follower offers to wait for a revocation locally. An etcd follower would keep retrying.

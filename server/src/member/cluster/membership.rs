@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use api::Rejection;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use net::front::grpc::{self, Cancellation, Code, Status};
@@ -72,7 +73,7 @@ impl Member {
             MembershipChange { id: 0, kind, member_id: new.id, context: learner_context(new, max_learners) };
         // A learner beyond the limit stays out of the log, because etcd members would apply their own limit to it.
         let is_over_limit =
-            || validate(&self.members().get(), &change, max_learners) == Err(grpc::TOO_MANY_LEARNERS);
+            || validate(&self.members().get(), &change, max_learners) == Err(Rejection::TooManyLearners);
         if is_over_limit() {
             self.catch_up().await?;
             if is_over_limit() {
@@ -206,11 +207,16 @@ impl Member {
     }
 
     /// Returns the result of a check if `--strict-reconfig-check` is on.
-    fn check_strict_reconfig(&self, what: &str, id: u64, result: Result<(), Status>) -> Result<(), Status> {
+    fn check_strict_reconfig(
+        &self,
+        what: &str,
+        id: u64,
+        result: Result<(), impl Into<Status>>,
+    ) -> Result<(), Status> {
         if !self.members().options().strict_reconfig_check {
             return Ok(());
         }
-        result.inspect_err(|status| events::cluster::change_rejected(what, id, status))
+        result.map_err(Into::into).inspect_err(|status| events::change_rejected(what, id, status))
     }
 
     pub(crate) fn connections(&self) -> Connections {

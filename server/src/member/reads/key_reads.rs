@@ -17,14 +17,13 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use net::front::grpc::{Call, CallTimer, Cancellation, Frame, Outcome, Reservation, Status};
-use state::kv::{Allowance, Failure};
 
 use super::limited_reads::ReadLimits;
 use super::read_index::ReadCaller;
 use super::read_threads::Start;
 use crate::Member;
 use crate::auth::Caller;
-use crate::kv::{KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
+use crate::kv::{Allowance, Failure, KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
 use crate::limits::UNREAD_RESPONSE_TIMEOUT;
 use crate::metrics::{Operations, ReadTimes, Request};
 

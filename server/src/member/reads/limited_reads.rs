@@ -131,7 +131,7 @@ impl Member {
     ) -> Result<(), Status> {
         let Some(call) = limits else { return Ok(()) };
         let turn = call.read().admit_response(bytes, revision, self.now());
-        require_turn(turn.map_err(|error| self.status_of(error.into()))?)
+        require_turn(turn.map_err(|error| self.status_of(error))?)
     }
 
     /// Call it before a read does more work than a small one. Pass an error through [`Member::postpone`].

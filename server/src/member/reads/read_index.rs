@@ -13,10 +13,10 @@ use bytes::BytesMut;
 use net::front::grpc::{self, Call, CallId, CallTimer, Frame, Outcome, Status, Timeout};
 use net::front::loops::LoopId;
 use replication::{ReadGate, RejectReason};
-use state::apply::rejection;
 use tokio::sync::oneshot;
 
 use crate::Member;
+use crate::apply::rejection;
 use crate::kv::request_log::{self, Measure, Phases, RequestStats};
 use crate::logging::events;
 use crate::member::NOT_PROPOSED;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use net::front::grpc::{Call, CallTimer, MemoryBudget, Outcome, Reservation, Status};
 use replication::SpaceEffect;
-use state::kv::{Failure, Operation, WriteReads, effective_revision};
+use state::kv::Operation;
 
 use crate::Member;
 use crate::auth::Caller;
-use crate::kv::{Layout, LongResponse};
+use crate::kv::{Failure, Layout, LongResponse, WriteReads, effective_revision};
 use crate::member::Start;
 
 /// Apply collects the keys, and then copies them into the message.

@@ -113,7 +113,7 @@ impl Member {
         let is_dry_run = check == Check::DryRun;
         let write =
             Write { puts: puts.as_ref(), client, reader: self.reader(), members, now: call.now, is_dry_run };
-        self.limiter.admit_write(&write).map_err(|failure| self.status_of(failure))
+        self.limiter.admit_write(&write).map_err(|error| self.status_of(error))?.map_or(Ok(()), Err)
     }
 
     /// The cost of a request for the quota, with the values that `ignore_value` stores again.

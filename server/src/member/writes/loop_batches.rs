@@ -15,12 +15,11 @@ use features::diagnosis::Overload;
 use net::front::grpc::CallId;
 use net::front::loops::LoopId;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
-use state::apply::rejection;
 use state::kv::RequestIds;
 
 use super::write_bounds::Class;
 use crate::Member;
-use crate::apply::Waiter;
+use crate::apply::{Waiter, rejection};
 use crate::member::continuation::ParkedRead;
 
 /// No limit counts the collected bytes, so they are handed over at this size.

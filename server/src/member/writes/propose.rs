@@ -20,11 +20,10 @@ use net::front::grpc::{self, Call, CallId, Metadata, Outcome, Status, Timeout};
 use net::spans::Span;
 use prost::Message;
 use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
-use state::apply::rejection;
 use state::kv::{Operation, Proposal};
 
 use super::write_bounds::Class;
-use crate::apply::{InternalProposal, Ticket, Waiter};
+use crate::apply::{InternalProposal, Ticket, Waiter, rejection};
 use crate::auth::Caller;
 use crate::member::NOT_PROPOSED;
 use crate::{Member, metrics};

@@ -186,7 +186,7 @@ impl Member {
     ) -> Result<T, Status> {
         let (sender, result) = oneshot::channel();
         self.environment.run_io(Box::new(move || _ = sender.send(read(&view))));
-        result.await.map_err(|_| grpc::STOPPED)?.map_err(|error| self.status_of(error.into()))
+        result.await.map_err(|_| grpc::STOPPED)?.map_err(|error| self.status_of(error))
     }
 }
 

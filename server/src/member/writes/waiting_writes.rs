@@ -12,12 +12,11 @@ use base::threads::lock;
 use features::diagnosis::Overload;
 use net::front::grpc::{self, CallId, Status};
 use replication::RejectReason;
-use state::apply::rejection;
 use tokio::sync::Notify;
 
 use super::write_bounds::{CALL_BYTES, Class, max_wait, memory_overload};
 use crate::Member;
-use crate::apply::Waiter;
+use crate::apply::{Waiter, rejection};
 use crate::member::NOT_PROPOSED;
 
 /// The task polls while writes wait, so that the stages that make room need not know of it.

@@ -9,11 +9,11 @@ use bytes::BytesMut;
 use engine::Contents;
 use net::front;
 use net::front::grpc::{Call, CallTimer, Metadata, Method, Outcome};
-use state::kv::{Allowance, Describe, Failure};
+use state::kv::Describe;
 
 use crate::auth::Caller;
 use crate::kv::request_log::{Measure, Sizes};
-use crate::kv::{KeyRead, Layout};
+use crate::kv::{Allowance, Failure, KeyRead, Layout};
 use crate::member::{AdmittedRead, Consistency};
 use crate::metrics::{Operations, Request};
 use crate::simulation::scenario::cluster;

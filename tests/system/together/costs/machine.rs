@@ -9,9 +9,12 @@ use anyhow::{Result, bail};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Buf, BytesMut};
 use engine::{OsFile, Store, View};
+use net::front::grpc::MemoryBudget;
 use prost::Message;
+use server::apply::ResponseWriter;
+use server::kv::{Failure, append_range};
 use state::apply::{Caller, Parts, StateMachine};
-use state::kv::{Failure, Op, Operation, Path, Proposal, Step, append_range};
+use state::kv::{Op, Operation, Path, Proposal, Step};
 use state::lease::{Clock, Lessor};
 use state::maintenance::{CheckpointPolicy, LONG_VIEW_THRESHOLD, Maintainer, Options};
 use state::testing::flat;
@@ -36,8 +39,6 @@ impl Machine {
         let mut maintainer = Maintainer::spawn(options, Arc::clone(&clock), Arc::default())?;
         maintainer.run_inline(0);
         let parts = Parts {
-            cluster_id: 1,
-            member_id: 1,
             lessor: Arc::new(Lessor::new(clock, Duration::from_secs(1))),
             members: Default::default(),
             alarms: Default::default(),
@@ -88,9 +89,12 @@ impl Machine {
         let (mut at, body) = (self.state.last_applied(), request.encode_to_vec());
         at.index += 1;
         let mut entry = Proposal::wrap(at.index, operation, &body);
-        let (_, result) = self.state.apply(at, entry.copy_to_bytes(entry.remaining()), Caller::Request)?;
+        let (mut arena, budget) = (BytesMut::new(), MemoryBudget::default());
+        let mut writer = ResponseWriter::new(&mut arena, ResponseHeader::default(), &budget);
+        let (_, result) =
+            self.state.apply(at, entry.copy_to_bytes(entry.remaining()), Caller::Request, &mut writer)?;
         self.state.publish_batch(|_| ())?;
-        allow_rejection(result.map(drop))
+        allow_rejection(result.map(drop).map_err(Failure::from))
     }
 
     /// Runs until no work is left and no write is in progress.

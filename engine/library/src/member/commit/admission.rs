@@ -3,10 +3,7 @@
 
 use std::time::Instant;
 
-use api::etcdserverpb::DeleteRangeResponse;
-use bytes::Bytes;
 use entries::SpaceEffect;
-use prost::Message as _;
 use state::kv::{Operation, Proposal};
 use state::space::write_cost::WriteCost;
 
@@ -74,7 +71,10 @@ impl Committer {
     fn find_place(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
         let cost = match self.route_entry(entry)? {
             Route::Log(cost) => cost,
-            Route::Exclusive(written) => return Ok(Some(Outcome::Applied(Ok(response_to(entry, written))))),
+            Route::Exclusive(Written { revision, deleted_keys }) => {
+                let response = Response { revision, deleted_keys, expired_keys: entry.expired_keys };
+                return Ok(Some(Outcome::Applied(Ok(response))));
+            }
             Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
         };
         if entry.has_leases
@@ -151,15 +151,4 @@ impl Committer {
         }
         Ok(())
     }
-}
-
-/// It has only what the callers of a request that may bypass the log read.
-fn response_to(entry: &NewEntry, written: Written) -> Response {
-    let encoded = if entry.operation == Operation::DeleteRange {
-        let deleted = written.deleted_keys.cast_signed();
-        DeleteRangeResponse { deleted, ..DeleteRangeResponse::default() }.encode_to_vec().into()
-    } else {
-        Bytes::new()
-    };
-    Response { encoded, revision: written.revision, expired_keys: entry.expired_keys }
 }

@@ -6,8 +6,8 @@ use std::thread;
 
 use api::etcdserverpb::request_op::Request::RequestPut;
 use api::etcdserverpb::{
-    AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, Compare, InternalRaftRequest,
-    RequestOp, TxnRequest,
+    AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, Compare, DeleteRangeRequest,
+    InternalRaftRequest, RequestOp, TxnRequest,
 };
 use harness::fake_disk::{Hooked, Operation as IoOperation};
 use state::kv::Operation;
@@ -65,17 +65,16 @@ fn entries_are_etcds_and_name_root_if_authentication_is_on() {
 }
 
 #[test]
-fn a_response_tells_whether_a_transaction_succeeded() {
+fn a_response_has_the_revision_and_the_number_of_deleted_keys() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
-    // The default compares the version with 0.
-    let compare = vec![Compare { key: "key".into(), ..Compare::default() }];
-    let operations = || vec![RequestOp { request: Some(RequestPut(put_request("key", b"value", 0))) }];
-    let request = TxnRequest { compare, success: operations(), failure: operations() }.encode_to_vec();
-    let responses = [(); 2].map(|()| member.propose(Request::Txn(&request)).unwrap());
+    assert_eq!(["a", "b"].map(|key| put(&member, key, b"value").unwrap()), [2, 3]);
+    let request =
+        DeleteRangeRequest { key: "a".into(), range_end: "c".into(), prev_kv: false }.encode_to_vec();
+    let responses = [(); 2].map(|()| member.propose(Request::DeleteRange(&request)).unwrap());
     assert_eq!(
-        responses.map(|response| (response.succeeded(), response.revision())),
-        [(true, 2), (false, 3)]
+        responses.map(|response| (response.live_deleted_keys(), response.revision())),
+        [(2, 4), (0, 4)]
     );
 }
 
@@ -266,13 +265,13 @@ fn the_keys_of_a_group_are_looked_up_before_it_is_applied() {
         let compare = vec![Compare { key: name(0).into(), ..Compare::default() }];
         let success = (0..4_000).step_by(step).map(put).collect();
         let request = TxnRequest { compare, success, failure: Vec::new() }.encode_to_vec();
-        member.propose(Request::Txn(&request)).unwrap().succeeded()
+        member.propose(Request::Txn(&request)).unwrap().revision()
     };
-    assert!(put_if_empty(1));
+    assert_eq!(put_if_empty(1), 2);
     member.checkpoint().unwrap();
     let read_pages = |step: usize| {
         member.reader().expire_verifications();
-        engine::count_pages(|| assert!(!put_if_empty(step))).index
+        engine::count_pages(|| assert_eq!(put_if_empty(step), 2)).index
     };
     assert!(read_pages(4_000) < 10, "the compare alone reads few pages");
     // The thread of the tasks may take a round.

@@ -1,7 +1,8 @@
 //! The general path of apply: decodes, authorizes, validates and executes a request of any kind.
 
+use api::Rejection;
 use api::etcdserverpb::{
-    AlarmRequest, CompactionRequest, DeleteRangeRequest, LeaseRevokeRequest, LeaseRevokeResponse, PutRequest,
+    AlarmRequest, CompactionRequest, DeleteRangeRequest, LeaseRevokeRequest, PutRequest,
 };
 use bytes::Bytes;
 use engine::CompactError;
@@ -9,12 +10,11 @@ use entries::Position;
 
 use super::{Caller, StateMachine};
 use crate::apply::auth::{AuthEntry, is_auth_operation};
-use crate::apply::errors::{decode, undecodable};
-use crate::apply::response_writer::{ApplyResult, ResponseWriter};
-use crate::apply::{delete, lease, put, txn};
+use crate::apply::errors::decode;
+use crate::apply::{ApplyResult, Reporter, delete, lease, put, txn};
 use crate::auth::Access;
 use crate::kv::{Failure, Operation, Proposal, Txn};
-use crate::lease::{ExpiredLease, Grant};
+use crate::lease::ExpiredLease;
 use crate::metrics::Operations;
 
 impl StateMachine {
@@ -28,28 +28,28 @@ impl StateMachine {
         raw_entry: Option<&[u8]>,
         proposal: Proposal,
         caller: Caller,
+        report: &mut dyn Reporter,
     ) -> Result<ApplyResult, Failure> {
         self.alarms.admit(&proposal)?;
 
         let Proposal { operation, body } = proposal;
         match operation {
-            Operation::Put => self.put(raw_entry, body, caller),
-            Operation::DeleteRange => self.delete_range(raw_entry, body, caller),
-            Operation::Txn => self.txn(raw_entry, body, caller),
+            Operation::Put => self.put(raw_entry, body, report),
+            Operation::DeleteRange => self.delete_range(raw_entry, body, report),
+            Operation::Txn => self.txn(raw_entry, body, report),
             Operation::Compaction => self.compact(body, caller),
-            Operation::LeaseGrant => self.grant_lease(body, caller),
-            Operation::LeaseRevoke => self.revoke_lease(raw_entry, body, caller),
+            Operation::LeaseGrant => lease::grant(&mut self.store, &self.lessor, &*self.host, &decode(body)?),
+            Operation::LeaseRevoke => self.revoke_lease(raw_entry, body),
             Operation::LeaseExpire => self.expire_lease(at, body),
             Operation::LeaseCheckpoint => {
                 lease::checkpoint(&mut self.store, &self.lessor, body)?;
-                Ok(ApplyResult::Done(None))
+                Ok(ApplyResult::Internal)
             }
             Operation::Alarm => {
                 let request = decode::<AlarmRequest>(body)?;
-                let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, caller);
-                self.alarms.execute(&mut self.store, &request, &mut writer)
+                self.alarms.execute(&mut self.store, &request)
             }
-            Operation::Range | Operation::DowngradeVersionTest => Ok(ApplyResult::Done(None)),
+            Operation::Range | Operation::DowngradeVersionTest => Ok(ApplyResult::Internal),
             _ if is_auth_operation(operation) => {
                 let entry = AuthEntry {
                     index: at.index,
@@ -59,20 +59,24 @@ impl StateMachine {
                     password_id: caller.password_id(),
                     is_new: self.had_leader,
                 };
-                let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, caller);
-                self.auth.execute(&mut self.store, entry, &mut writer)
+                self.auth.execute(&mut self.store, entry)
             }
             _ => {
                 self.membership.execute(&mut self.store, operation, body)?;
                 if operation == Operation::ClusterMemberAttrSet {
                     lease::remove_clock(&mut self.store, &self.lessor)?;
                 }
-                Ok(ApplyResult::Done(None))
+                Ok(ApplyResult::Internal)
             }
         }
     }
 
-    fn put(&mut self, raw_entry: Option<&[u8]>, body: Bytes, caller: Caller) -> Result<ApplyResult, Failure> {
+    fn put(
+        &mut self,
+        raw_entry: Option<&[u8]>,
+        body: Bytes,
+        report: &mut dyn Reporter,
+    ) -> Result<ApplyResult, Failure> {
         let request = decode::<PutRequest>(body)?;
         self.auth.authorize(raw_entry, Access::Put(&request), self.store.contents())?;
 
@@ -83,51 +87,46 @@ impl StateMachine {
             return Err(failure);
         }
 
-        let header = self.header;
-        let mut writer = ResponseWriter::new(&mut self.response_arena, header, caller);
         let mut write = self.store.begin();
-        let response = writer.build(|out| put::execute(&mut write, &request, header, &mut counted, out))?;
+        put::execute(&mut write, &request, &mut counted, report)?;
         write.finish()?;
 
         self.executed.add(counted);
-        Ok(response)
+        Ok(ApplyResult::Keys)
     }
 
     fn delete_range(
         &mut self,
         raw_entry: Option<&[u8]>,
         body: Bytes,
-        caller: Caller,
+        report: &mut dyn Reporter,
     ) -> Result<ApplyResult, Failure> {
         let request = decode::<DeleteRangeRequest>(body)?;
         self.auth.authorize(raw_entry, Access::DeleteRange(&request), self.store.contents())?;
 
-        let header = self.header;
-        let mut writer = ResponseWriter::new(&mut self.response_arena, header, caller);
         let mut counted = Operations::default();
         let mut spiller = self.spills.with(&mut self.maintainer);
         let mut write = self.store.begin();
-        let mut too_large = None;
-        let response = writer.build(|out| {
-            let host = &*self.host;
-            too_large = delete::execute(&mut write, &request, header, &mut counted, out, host, &mut spiller)?;
-            Ok(())
-        })?;
+        delete::execute(&mut write, &request, &mut counted, report, &mut spiller)?;
         write.finish()?;
 
         self.executed.add(counted);
-        let response = too_large.map_or(response, ApplyResult::TooLarge);
-        Ok(response)
+        Ok(ApplyResult::Keys)
     }
 
-    fn txn(&mut self, raw_entry: Option<&[u8]>, body: Bytes, caller: Caller) -> Result<ApplyResult, Failure> {
-        let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
+    fn txn(
+        &mut self,
+        raw_entry: Option<&[u8]>,
+        body: Bytes,
+        report: &mut dyn Reporter,
+    ) -> Result<ApplyResult, Failure> {
+        let request = Txn::decode_committed(body).map_err(|_| Rejection::UndecodableEntry)?;
         self.auth.authorize(raw_entry, Access::Txn(&request), self.store.contents())?;
 
-        let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, caller);
         let write = self.store.begin();
         let mut spiller = self.spills.with(&mut self.maintainer);
-        txn::execute(write, &request, &mut writer, &*self.host, &mut self.executed, &mut spiller)
+        txn::execute(write, &request, report, &mut self.executed, &mut spiller)?;
+        Ok(ApplyResult::Keys)
     }
 
     /// Moves the compact revision. Maintenance removes the records later.
@@ -147,38 +146,20 @@ impl StateMachine {
         }
 
         self.store.compact(revision).map_err(|error| match error {
-            CompactError::Compacted => grpc::COMPACTED,
-            CompactError::Future => grpc::FUTURE_REV,
+            CompactError::Compacted => Rejection::Compacted,
+            CompactError::Future => Rejection::FutureRevision,
         })?;
         // etcd reads an arbitrary key to learn the revision.
         self.executed.add(Operations { ranges: 1, ..Operations::default() });
 
-        if waits_for_removal {
-            return Ok(ApplyResult::AfterCompaction);
-        }
-        let response = caller.is_waiting().then(|| self.compaction_response());
-        Ok(ApplyResult::Done(response))
+        Ok(if waits_for_removal { ApplyResult::AfterCompaction } else { ApplyResult::Done })
     }
 
-    fn grant_lease(&mut self, body: Bytes, caller: Caller) -> Result<ApplyResult, Failure> {
-        let request = decode::<Grant>(body)?;
-        let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, caller);
-        lease::grant(&mut self.store, &self.lessor, &*self.host, &request, &mut writer)
-    }
-
-    fn revoke_lease(
-        &mut self,
-        raw_entry: Option<&[u8]>,
-        body: Bytes,
-        caller: Caller,
-    ) -> Result<ApplyResult, Failure> {
+    fn revoke_lease(&mut self, raw_entry: Option<&[u8]>, body: Bytes) -> Result<ApplyResult, Failure> {
         let request = decode::<LeaseRevokeRequest>(body)?;
         self.auth.authorize(raw_entry, Access::Attached(request.id), self.store.contents())?;
         self.remove_lease(request.id)?;
-
-        let mut writer = ResponseWriter::new(&mut self.response_arena, self.header, caller);
-        let header = Some(writer.header(self.store.revision()));
-        Ok(writer.message(&LeaseRevokeResponse { header }))
+        Ok(ApplyResult::Done)
     }
 
     fn expire_lease(&mut self, at: Position, body: Bytes) -> Result<ApplyResult, Failure> {
@@ -187,7 +168,7 @@ impl StateMachine {
         if expired.term == at.term {
             self.remove_lease(expired.id)?;
         }
-        Ok(ApplyResult::Done(None))
+        Ok(ApplyResult::Internal)
     }
 
     /// Removes a lease with its keys, and reports that to the metrics.

@@ -53,7 +53,6 @@ impl StateMachine {
             hashes.forget();
         }
         self.sizes.set(&self.store);
-        self.header.raft_term = self.header.raft_term.max(at.term);
         Ok(())
     }
 }

@@ -18,7 +18,6 @@ use rand_chacha::ChaCha8Rng;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use state::auth::AuthPolicy;
-use state::kv::Failure;
 
 use crate::limiter::{Limit, Limiter, Put, StoredLimit, Turn, Write, limit_roles};
 
@@ -76,12 +75,10 @@ impl Cluster {
     fn admit_puts(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
         let (limiter, reader) = (&self.members[member], &self.store.reader());
         let (client, members) = (&limiter.client("app"), &|| self.members.len());
-        match limiter.admit_write(&Write { puts, client, reader, members, now: self.now, is_dry_run: false })
-        {
-            Ok(()) => Ok(()),
-            Err(Failure::Rejected(status)) => Err(status.message.into()),
-            Err(Failure::Storage(error)) => panic!("{error}"),
-        }
+        let exceeded = limiter
+            .admit_write(&Write { puts, client, reader, members, now: self.now, is_dry_run: false })
+            .unwrap();
+        exceeded.map_or(Ok(()), |status| Err(status.message.into()))
     }
 
     fn put(&mut self, key: &str, value: impl AsRef<[u8]>) -> Result<(), String> {
@@ -281,7 +278,8 @@ fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
                                 now: *now,
                                 is_dry_run: false
                             })
-                            .is_err()
+                            .unwrap()
+                            .is_some()
                     );
                 }
                 _ => {}

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Wake, Waker};
 
 use api::etcdserverpb::range_request::SortOrder;
+use server_base::grpc;
 
 use super::*;
 use crate::limiter::{LimitedRead, Read};

@@ -263,6 +263,6 @@ fn a_transaction_without_changes_has_no_revision() {
     changed.delete(b"key").unwrap();
     assert!(matches!(changed.commit_logged(Request::Put(&request)), Err(Error::Rejected { .. })));
     let response = delete_nothing().commit_logged(Request::Put(&request)).unwrap();
-    assert_eq!((response.revision(), response.into_bytes().len()), (revision + 1, 0));
+    assert_eq!(response.revision(), revision + 1);
     assert_eq!(count(&member), 2);
 }

@@ -7,26 +7,23 @@ use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use base::threads;
 use bytes::BytesMut;
 use engine::{Contents, Head};
-use grpc::Status;
-use grpc::header::Header;
+use net::front::grpc::{self, Status};
+use state::kv::has_revision_filters;
 
+use super::Failure;
 use super::allowance::Allowance;
-use super::failure::Failure;
 use super::record::Projection;
 use super::sorted::{Collector, Sorted, is_in_key_order, keys_of, limit_of, passes_filters, range_of};
-use super::validate::has_revision_filters;
-use crate::wire;
+use crate::wire::{self, append_header};
 
 // Fields of RangeResponse.
-/// The field `header` of `RangeResponse`.
-pub const HEADER: u32 = 1;
-/// The field `kvs` of `RangeResponse`.
-pub const KVS: u32 = 2;
+pub(crate) const HEADER: u32 = 1;
+pub(crate) const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
 /// Appends a `RangeResponse` of any size that gRPC allows.
-pub fn append_response(
+pub fn append_range(
     view: Contents<'_>,
     request: &RangeRequest,
     header: &ResponseHeader,
@@ -36,7 +33,7 @@ pub fn append_response(
 }
 
 /// Appends a `RangeResponse`. The bytes that `out` already has count against the allowance.
-pub fn append_within(
+pub(crate) fn append_within(
     view: Contents<'_>,
     request: &RangeRequest,
     header: &ResponseHeader,
@@ -63,15 +60,8 @@ pub fn append_within(
     Ok(())
 }
 
-/// Appends the first field of any response.
-#[inline]
-pub fn append_header(header: &ResponseHeader, out: &mut BytesMut) {
-    let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;
-    out.extend_from_slice(&Header { cluster_id, member_id, revision, raft_term }.encode());
-}
-
 /// The revision to read at. 0 and below mean the current revision.
-pub fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status> {
+pub(crate) fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status> {
     let current = view.revision();
     if wanted > current {
         return Err(grpc::FUTURE_REV);
@@ -82,17 +72,17 @@ pub fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status
 
 /// The fields that follow the keys.
 #[derive(Clone, Copy)]
-pub struct RangeSummary {
+pub(crate) struct RangeSummary {
     /// The limit has cut off some keys.
-    pub more: bool,
+    pub(crate) more: bool,
     /// The keys in the range, regardless of the limit.
-    pub count: i64,
+    pub(crate) count: i64,
 }
 
 impl RangeSummary {
     /// Appends these fields to a `RangeResponse`.
     #[inline]
-    pub fn append(self, out: &mut BytesMut) {
+    pub(crate) fn append(self, out: &mut BytesMut) {
         wire::bool(out, MORE, self.more);
         wire::int64(out, COUNT, self.count);
     }
@@ -194,7 +184,7 @@ fn append_key(
 }
 
 /// Appends one key as the request wants it, if it exists.
-pub fn append_one(
+pub(crate) fn append_one(
     view: Contents<'_>,
     request: &RangeRequest,
     key: &[u8],
@@ -232,7 +222,7 @@ mod tests {
         let sorted = RangeRequest { sort_target: 3, sort_order: 2, ..all.clone() };
         for (request, sites) in [(all, 2), (sorted, 1)] {
             let calls = threads::PaceCalls::during(|| {
-                append_response(store.contents(), &request, &ResponseHeader::default(), &mut BytesMut::new())
+                append_range(store.contents(), &request, &ResponseHeader::default(), &mut BytesMut::new())
                     .unwrap();
             });
             assert_eq!(calls.sites_in(file!()), sites);

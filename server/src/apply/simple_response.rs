@@ -4,9 +4,11 @@ use bytes::{Bytes, BytesMut};
 use grpc::framing;
 use grpc::header::Header;
 use prost::encoding::WireType;
+use state::apply::SimpleResult;
+use state::kv::Operation;
 
-use super::txn::RESPONSE_PUT;
-use crate::kv::{Operation, RESPONSES, SUCCEEDED};
+use super::responses::RESPONSE_PUT;
+use crate::kv::{RESPONSES, SUCCEEDED};
 use crate::wire;
 
 /// A field's key and the length of a short message take one byte each.
@@ -18,43 +20,37 @@ const MAX_REVISION_BYTES: usize = 1 + 10;
 /// and a `ResponseOp`.
 pub(super) const MAX_PUT_RESPONSE_BYTES: usize = 3 * KEY_AND_LENGTH_BYTES as usize + MAX_REVISION_BYTES;
 
-/// The result of [`StateMachine::apply_simple`](super::StateMachine::apply_simple).
+/// The result of [`StateMachine::apply_simple`](state::apply::StateMachine::apply_simple).
 #[derive(Clone, Copy, Debug)]
-pub struct SimpleResponse {
+pub(super) struct SimpleResponse {
     pub(super) header: Header,
-    pub(super) kind: ResponseKind,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum ResponseKind {
-    Put,
-    Txn { succeeded: bool, puts: usize },
+    pub(super) result: SimpleResult,
 }
 
 impl SimpleResponse {
     /// The kind of the request.
     #[inline]
-    pub fn operation(&self) -> Operation {
-        match self.kind {
-            ResponseKind::Put => Operation::Put,
-            ResponseKind::Txn { .. } => Operation::Txn,
+    pub(super) fn operation(&self) -> Operation {
+        match self.result {
+            SimpleResult::Put => Operation::Put,
+            SimpleResult::Txn { .. } => Operation::Txn,
         }
     }
 
     /// The header, if the message has no other field.
     #[inline]
-    pub fn only_header(&self) -> Option<Header> {
-        match self.kind {
-            ResponseKind::Put => Some(self.header),
-            ResponseKind::Txn { .. } => None,
+    pub(super) fn only_header(&self) -> Option<Header> {
+        match self.result {
+            SimpleResult::Put => Some(self.header),
+            SimpleResult::Txn { .. } => None,
         }
     }
 
     /// The message with gRPC's prefix.
-    pub fn encode(&self, arena: &mut BytesMut) -> Bytes {
+    pub(super) fn encode(&self, arena: &mut BytesMut) -> Bytes {
         framing::begin(arena);
         arena.extend_from_slice(&self.header.encode());
-        if let ResponseKind::Txn { succeeded, puts } = self.kind {
+        if let SimpleResult::Txn { succeeded, puts } = self.result {
             wire::bool(arena, SUCCEEDED, succeeded);
             append_put_responses(arena, self.header.revision, puts);
         }

@@ -22,7 +22,7 @@ const DELIMITED: u64 = WireType::LengthDelimited as u64;
 
 /// What a response contains for each key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Projection {
+pub(crate) enum Projection {
     /// The whole stored record.
     Record,
     /// Everything but the value.
@@ -33,7 +33,7 @@ pub enum Projection {
 
 impl Projection {
     /// The projection that a request asks for.
-    pub fn of(request: &RangeRequest) -> Projection {
+    pub(crate) fn of(request: &RangeRequest) -> Projection {
         if !request.keys_only {
             Projection::Record
         } else if request.sort_target == SortTarget::Value as i32 {
@@ -44,20 +44,20 @@ impl Projection {
     }
 
     /// Iterates over a range. Records are not prefetched if the response needs none.
-    pub fn keys<'v>(self, view: Contents<'v>, range: &KeyRange, at: i64) -> engine::Range<'v> {
+    pub(crate) fn keys<'v>(self, view: Contents<'v>, range: &KeyRange, at: i64) -> engine::Range<'v> {
         let keys = view.range(range, at);
         if self == Projection::Key { keys.heads_only() } else { keys }
     }
 
     /// Empty if the response does not need the record.
     #[inline]
-    pub fn record_of<'v>(self, item: &Item<'_, 'v>) -> Result<&'v [u8], engine::Error> {
+    pub(crate) fn record_of<'v>(self, item: &Item<'_, 'v>) -> Result<&'v [u8], engine::Error> {
         if self == Projection::Key { Ok(&[]) } else { item.record() }
     }
 
     /// Like [`Projection::record_of`], but a compressed value is decompressed into `buffer` and not kept in the view.
     #[inline]
-    pub fn read_record<'b>(
+    pub(crate) fn read_record<'b>(
         self,
         item: &Item<'_, 'b>,
         buffer: &'b mut Vec<u8>,
@@ -67,7 +67,7 @@ impl Projection {
 
     /// Appends the beginning of a key's field, and returns the stored bytes that complete it.
     #[inline]
-    pub fn begin<'v>(
+    pub(crate) fn begin<'v>(
         self,
         out: &mut BytesMut,
         tag: u32,
@@ -96,11 +96,11 @@ fn split_at_value(record: &[u8]) -> Option<AroundValue<'_>> {
     while !rest.is_empty() {
         let before = &record[..record.len() - rest.len()];
         let key = varint::take_lenient(&mut rest)?;
-        match wire::type_of_key(key) {
+        match api::type_of_key(key) {
             DELIMITED => {
                 let length = usize::try_from(varint::take_lenient(&mut rest)?).ok()?;
                 rest = rest.get(length..)?;
-                if wire::field_of_key(key) == u64::from(VALUE) {
+                if api::field_of_key(key) == u64::from(VALUE) {
                     return Some(AroundValue { before, after: rest });
                 }
             }
@@ -114,12 +114,12 @@ fn split_at_value(record: &[u8]) -> Option<AroundValue<'_>> {
 }
 
 /// Appends a stored record as field `tag`.
-pub fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
+pub(crate) fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
     wire::bytes(out, tag, record);
 }
 
 /// Appends a stored record as field `tag`, without its value.
-pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
+pub(crate) fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     let Some(AroundValue { before, after }) = split_at_value(record) else {
         return append_record(out, tag, record);
     };
@@ -129,10 +129,10 @@ pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
 }
 
 /// Appends a key without its value as field `tag`. Unlike in etcd 3.7 it has its lease, on which clients rely.
-pub fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
+pub(crate) fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
     let numbers =
         [(CREATE, head.create), (MODIFIED, head.modified), (VERSION, head.version), (LEASE, head.lease)];
-    let mut length = wire::bytes_len(key.len());
+    let mut length = api::bytes_len(key.len());
     for (field, number) in numbers {
         length += wire::int64_len(field, number);
     }
@@ -146,9 +146,10 @@ pub fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use api::mvccpb::KeyValue;
     use prost::Message;
+
+    use super::*;
 
     fn record(value: &'static [u8], lease: i64) -> KeyValue {
         KeyValue {

@@ -3,17 +3,16 @@
 use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
+use state::kv::{Op, Path, Step, Txn};
 
 use super::allowance::Allowance;
-use super::flat_txn::{Op, Txn};
 use super::range::append_within;
-use super::txn::{Path, Step};
 
 /// A write that returns at most this many single keys is proposed without a look at their sizes.
 const MAX_UNCHECKED_KEYS: usize = 2;
 
 /// A write whose response may contain stored keys.
-pub trait WriteReads: Send + 'static {
+pub(crate) trait WriteReads: Send + 'static {
     /// The reads of all branches.
     fn possible_reads(&self) -> impl Iterator<Item = RangeRequest>;
 

@@ -1,4 +1,4 @@
-//! Encodes protobuf by hand, for responses that are assembled from stored bytes.
+//! Encodes protobuf by hand, for responses that are assembled from stored bytes, and limits their size.
 //!
 //! A length precedes its contents, but contents are written once and in place. One byte is reserved for the length, and
 //! only contents of 128 bytes or more are moved to fit a longer one.
@@ -6,7 +6,10 @@
 //! prost writes a varint byte by byte, and without link-time optimization each byte for a `BytesMut` costs two calls.
 //! So varints and headers are encoded on the stack, and appended at once.
 
+use api::etcdserverpb::ResponseHeader;
 use bytes::{BufMut, BytesMut};
+use grpc::header::Header;
+use net::front::grpc::{Code, Status};
 use prost::encoding::{WireType, encode_varint, encoded_len_varint};
 
 /// Enough for a response header with its key and length.
@@ -15,19 +18,43 @@ const STACK_BYTES: usize = 64;
 /// A field's key is its number, followed by this many bits for its wire type.
 const WIRE_TYPE_BITS: u32 = 3;
 
-/// The field number in a key.
-pub(crate) fn field_of_key(key: u64) -> u64 {
-    key >> WIRE_TYPE_BITS
+#[cfg(test)]
+thread_local! {
+    /// Lowers [`max_message_bytes`] on this thread.
+    pub(crate) static MESSAGE_LIMIT: std::cell::Cell<Option<usize>> = const { std::cell::Cell::new(None) };
 }
 
-/// The wire type in a key. It may be invalid.
-pub(crate) fn type_of_key(key: u64) -> u64 {
-    key & ((1 << WIRE_TYPE_BITS) - 1)
+/// grpc-go's maximum size of a sent message.
+#[inline]
+pub(crate) fn max_message_bytes() -> usize {
+    #[cfg(test)]
+    if let Some(bytes) = MESSAGE_LIMIT.get() {
+        return bytes;
+    }
+    i32::MAX as usize
+}
+
+/// Rejects a message that gRPC cannot send.
+#[inline]
+pub(crate) fn check_message_size(bytes: usize) -> Result<(), Status> {
+    if bytes > max_message_bytes() {
+        let text =
+            format!("grpc: trying to send message larger than max ({bytes} vs. {})", max_message_bytes());
+        return Err(Status::new(Code::ResourceExhausted, text));
+    }
+    Ok(())
+}
+
+/// Appends the first field of any response.
+#[inline]
+pub(crate) fn append_header(header: &ResponseHeader, out: &mut BytesMut) {
+    let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;
+    out.extend_from_slice(&Header { cluster_id, member_id, revision, raft_term }.encode());
 }
 
 /// A varint.
 #[inline]
-pub fn varint(out: &mut BytesMut, value: u64) {
+pub(crate) fn varint(out: &mut BytesMut, value: u64) {
     let fits_in_one_byte = value < 0x80;
     if fits_in_one_byte {
         out.extend_from_slice(&[value as u8]);
@@ -50,7 +77,7 @@ fn append_from_stack(out: &mut BytesMut, encode: impl FnOnce(&mut &mut [u8])) {
 }
 
 /// A length-delimited field whose contents `body` appends.
-pub fn nested<E>(
+pub(crate) fn nested<E>(
     out: &mut BytesMut,
     tag: u32,
     body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
@@ -76,25 +103,20 @@ pub fn nested<E>(
 
 /// A length-delimited field with these contents.
 #[inline]
-pub fn bytes(out: &mut BytesMut, tag: u32, contents: &[u8]) {
+pub(crate) fn bytes(out: &mut BytesMut, tag: u32, contents: &[u8]) {
     begin_bytes(out, tag, contents.len());
     out.extend_from_slice(contents);
 }
 
 /// What precedes the contents of a length-delimited field.
 #[inline]
-pub fn begin_bytes(out: &mut BytesMut, tag: u32, length: usize) {
+pub(crate) fn begin_bytes(out: &mut BytesMut, tag: u32, length: usize) {
     key(out, tag, WireType::LengthDelimited);
     varint(out, length as u64);
 }
 
-/// The size of a length-delimited field with a number below 16.
-pub fn bytes_len(contents: usize) -> usize {
-    1 + encoded_len_varint(contents as u64) + contents
-}
-
 /// A message field. An empty message is still written, as two bytes.
-pub fn message(out: &mut BytesMut, tag: u32, message: &impl prost::Message) {
+pub(crate) fn message(out: &mut BytesMut, tag: u32, message: &impl prost::Message) {
     if prost::encoding::message::encoded_len(tag, message) <= STACK_BYTES {
         append_from_stack(out, |stack| prost::encoding::message::encode(tag, message, stack));
     } else {
@@ -104,7 +126,7 @@ pub fn message(out: &mut BytesMut, tag: u32, message: &impl prost::Message) {
 
 /// An integer field. Zero is omitted, as in proto3.
 #[inline]
-pub fn int64(out: &mut BytesMut, tag: u32, value: i64) {
+pub(crate) fn int64(out: &mut BytesMut, tag: u32, value: i64) {
     if value != 0 {
         key(out, tag, WireType::Varint);
         // Negative numbers are encoded in two's complement.
@@ -113,19 +135,22 @@ pub fn int64(out: &mut BytesMut, tag: u32, value: i64) {
 }
 
 /// A boolean field. False is omitted.
-pub fn bool(out: &mut BytesMut, tag: u32, value: bool) {
+#[inline]
+pub(crate) fn bool(out: &mut BytesMut, tag: u32, value: bool) {
     int64(out, tag, i64::from(value));
 }
 
 /// How many bytes [`int64`] appends.
-pub fn int64_len(tag: u32, value: i64) -> usize {
+#[inline]
+pub(crate) fn int64_len(tag: u32, value: i64) -> usize {
     if value == 0 { 0 } else { prost::encoding::key_len(tag) + encoded_len_varint(value.cast_unsigned()) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use prost::Message;
+
+    use super::*;
 
     #[test]
     fn nested_lengths_of_every_size() {
@@ -163,7 +188,7 @@ mod tests {
             let mut out = BytesMut::new();
             int64(&mut out, 3, value);
             assert_eq!(out.len(), int64_len(3, value));
-            let header = api::etcdserverpb::ResponseHeader { revision: value, ..Default::default() };
+            let header = ResponseHeader { revision: value, ..Default::default() };
             assert_eq!(out[..], header.encode_to_vec()[..]);
         }
     }

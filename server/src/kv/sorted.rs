@@ -7,11 +7,10 @@ use std::ops::RangeInclusive;
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use engine::{Contents, Head, Item, KeyRange, StoredRecord};
+use state::kv::{go_sort, has_revision_filters, is_default_order};
 
-use super::go_sort;
 use super::range::RangeSummary;
 use super::record::Projection;
-use super::validate::{has_revision_filters, is_default_order};
 
 /// The allocator's overhead for a copied key.
 const KEY_OVERHEAD_BYTES: usize = 24;
@@ -19,13 +18,13 @@ const KEY_OVERHEAD_BYTES: usize = 24;
 const PARALLEL_ROWS: usize = 64;
 
 /// A key collected for sorting. Fields that the response does not need are empty.
-pub struct Row<'v> {
+pub(crate) struct Row<'v> {
     /// The key.
-    pub key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     /// Its revisions, version and lease.
-    pub head: Head,
+    pub(crate) head: Head,
     /// The stored record; empty if the response does not need it.
-    pub record: &'v [u8],
+    pub(crate) record: &'v [u8],
     value: &'v [u8],
     /// Stands for `record` after [`Collector::without_decompressing`].
     compressed: Option<Box<Compressed<'v>>>,
@@ -39,7 +38,7 @@ struct Compressed<'v> {
 
 impl<'v> Row<'v> {
     /// The record, which is decompressed into `buffer` if the collector has not done that.
-    pub fn read_record<'b>(
+    pub(crate) fn read_record<'b>(
         &'b self,
         view: Contents<'_>,
         buffer: &'b mut Vec<u8>,
@@ -91,7 +90,10 @@ impl<'v> Row<'v> {
 
 impl Row<'_> {
     /// The memory that a compressed value adds to its row. To sort by value, all values are decompressed at once.
-    pub fn compressed_bytes(request: &RangeRequest, item: &Item<'_, '_>) -> Result<usize, engine::Error> {
+    pub(crate) fn compressed_bytes(
+        request: &RangeRequest,
+        item: &Item<'_, '_>,
+    ) -> Result<usize, engine::Error> {
         if request.sort_target != SortTarget::Value as i32 {
             return Ok(0);
         }
@@ -100,7 +102,7 @@ impl Row<'_> {
     }
 
     /// The memory that the row of this key takes.
-    pub fn bytes(projection: Projection, key: &[u8]) -> usize {
+    pub(crate) fn bytes(projection: Projection, key: &[u8]) -> usize {
         // With any other projection the key is part of the record, and is not copied.
         let key_bytes = if projection == Projection::Key { key.len() + KEY_OVERHEAD_BYTES } else { 0 };
         size_of::<Row<'_>>() + key_bytes
@@ -108,17 +110,17 @@ impl Row<'_> {
 }
 
 /// The rows of a response, in its order.
-pub struct Sorted<'v> {
+pub(crate) struct Sorted<'v> {
     /// The keys to return, in order.
-    pub rows: Vec<Row<'v>>,
+    pub(crate) rows: Vec<Row<'v>>,
     /// The limit has cut off some keys.
-    pub more: bool,
+    pub(crate) more: bool,
     /// The keys in the range, regardless of the limit.
-    pub count: i64,
+    pub(crate) count: i64,
 }
 
 /// Reads and filters one key at a time, so that its caller can stop or pause.
-pub struct Collector<'r, 'v> {
+pub(crate) struct Collector<'r, 'v> {
     view: Contents<'v>,
     request: &'r RangeRequest,
     at: i64,
@@ -133,12 +135,17 @@ pub struct Collector<'r, 'v> {
     /// The rows at the start that [`Collector::read_next_record`] has completed.
     read_rows: usize,
     /// The memory of `rows`.
-    pub bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl<'r, 'v> Collector<'r, 'v> {
     /// Starts collecting the keys of a request at revision `at`.
-    pub fn new(view: Contents<'v>, request: &'r RangeRequest, at: i64, projection: Projection) -> Self {
+    pub(crate) fn new(
+        view: Contents<'v>,
+        request: &'r RangeRequest,
+        at: i64,
+        projection: Projection,
+    ) -> Self {
         Collector {
             view,
             request,
@@ -155,17 +162,17 @@ impl<'r, 'v> Collector<'r, 'v> {
     }
 
     /// Leaves [`Row::record`] empty for compressed values, so that they take no memory until [`Row::read_record`].
-    pub fn without_decompressing(self) -> Self {
+    pub(crate) fn without_decompressing(self) -> Self {
         Collector { decompresses: false, ..self }
     }
 
     /// Preallocates room for this many rows.
-    pub fn reserve(&mut self, rows: usize) {
+    pub(crate) fn reserve(&mut self, rows: usize) {
         self.rows.reserve_exact(rows);
     }
 
     /// Visits the next key. Returns false if there is none.
-    pub fn step(&mut self) -> Result<bool, engine::Error> {
+    pub(crate) fn step(&mut self) -> Result<bool, engine::Error> {
         if self.has_enough() {
             return Ok(false);
         }
@@ -200,7 +207,7 @@ impl<'r, 'v> Collector<'r, 'v> {
 
     /// Does a part of [`Collector::finish`], so that the caller can pause. Returns the bytes that it has read, or
     /// `None` if no work is left. Call it after the last step.
-    pub fn read_next_record(&mut self) -> Result<Option<usize>, engine::Error> {
+    pub(crate) fn read_next_record(&mut self) -> Result<Option<usize>, engine::Error> {
         self.sort_and_limit()?;
         if !self.reads_late() || self.read_rows == self.rows.len() {
             return Ok(None);
@@ -219,7 +226,7 @@ impl<'r, 'v> Collector<'r, 'v> {
     }
 
     /// Sorts, and applies the limit.
-    pub fn finish(mut self) -> Result<Sorted<'v>, engine::Error> {
+    pub(crate) fn finish(mut self) -> Result<Sorted<'v>, engine::Error> {
         let RangeSummary { more, count } = self.sort_and_limit()?;
         while self.read_next_record()?.is_some() {}
         Ok(Sorted { rows: self.rows, more, count })
@@ -262,7 +269,7 @@ impl<'r, 'v> Collector<'r, 'v> {
 
 /// The keys that a request visits: in descending key order if it asks for that, and otherwise in ascending order.
 /// Records are prefetched only if the response needs them.
-pub fn keys_of<'v>(
+pub(crate) fn keys_of<'v>(
     view: Contents<'v>,
     request: &RangeRequest,
     at: i64,
@@ -280,12 +287,12 @@ pub fn keys_of<'v>(
 }
 
 /// The keys that a request names.
-pub fn range_of(request: &RangeRequest) -> KeyRange {
+pub(crate) fn range_of(request: &RangeRequest) -> KeyRange {
     KeyRange::from_etcd(request.key.clone(), request.range_end.clone())
 }
 
 /// The maximum number of keys in the response.
-pub fn limit_of(request: &RangeRequest) -> usize {
+pub(crate) fn limit_of(request: &RangeRequest) -> usize {
     match usize::try_from(request.limit) {
         Ok(0) | Err(_) => usize::MAX,
         Ok(limit) => limit,
@@ -293,7 +300,7 @@ pub fn limit_of(request: &RangeRequest) -> usize {
 }
 
 /// With order NONE, etcd fetches limit + 1 keys in key order and sorts only those.
-pub fn keys_to_visit(request: &RangeRequest) -> usize {
+pub(crate) fn keys_to_visit(request: &RangeRequest) -> usize {
     if is_default_order(request) && !has_revision_filters(request) {
         limit_of(request).saturating_add(1)
     } else {
@@ -302,7 +309,7 @@ pub fn keys_to_visit(request: &RangeRequest) -> usize {
 }
 
 /// In descending key order only the last keys matter. Other orders need all rows, which decide the order of ties.
-pub fn rows_to_keep(request: &RangeRequest) -> usize {
+pub(crate) fn rows_to_keep(request: &RangeRequest) -> usize {
     if is_in_descending_key_order(request) { limit_of(request).saturating_add(1) } else { usize::MAX }
 }
 
@@ -311,13 +318,13 @@ fn is_in_descending_key_order(request: &RangeRequest) -> bool {
 }
 
 /// Whether the keys can be returned as they are read, without sorting.
-pub fn is_in_key_order(request: &RangeRequest) -> bool {
+pub(crate) fn is_in_key_order(request: &RangeRequest) -> bool {
     request.sort_target == SortTarget::Key as i32 && is_default_order(request)
 }
 
 /// All four bounds are inclusive; 0 is no bound.
 #[inline]
-pub fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
+pub(crate) fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
     bounds(request.min_mod_revision, request.max_mod_revision).contains(&head.modified)
         && bounds(request.min_create_revision, request.max_create_revision).contains(&head.create)
 }

@@ -7,7 +7,7 @@
 use bytes::{BufMut, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use crate::kv::{Failure, RESPONSES, SUCCEEDED, TXN_HEADER};
+use crate::kv::{RESPONSES, SUCCEEDED, TXN_HEADER};
 use crate::wire;
 
 // Field of ResponseOp.
@@ -54,11 +54,11 @@ impl Responses {
     }
 
     /// Wraps the message that `body` appends in a `ResponseOp`.
-    pub(super) fn response(
+    pub(super) fn response<E>(
         &mut self,
         field: u32,
-        body: impl FnOnce(&mut BytesMut) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+    ) -> Result<(), E> {
         wire::nested(&mut self.bytes, RESPONSES, |out| wire::nested(out, field, body))
     }
 
@@ -82,7 +82,7 @@ impl Responses {
             if let MarkKind::Begin { succeeded, length } = mark.kind {
                 // The `ResponseOp`, and the `TxnResponse` within it.
                 encode_key(RESPONSES, WireType::LengthDelimited, out);
-                encode_varint(wire::bytes_len(length) as u64, out);
+                encode_varint(api::bytes_len(length) as u64, out);
                 encode_key(RESPONSE_TXN, WireType::LengthDelimited, out);
                 encode_varint(length as u64, out);
                 // An empty header.
@@ -118,8 +118,8 @@ impl Responses {
                         *length = ended.length;
                     }
                     if let Some(parent) = open.last_mut() {
-                        let response_op_bytes = wire::bytes_len(ended.length);
-                        parent.length += wire::bytes_len(response_op_bytes);
+                        let response_op_bytes = api::bytes_len(ended.length);
+                        parent.length += api::bytes_len(response_op_bytes);
                     }
                 }
             }
