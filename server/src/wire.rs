@@ -8,9 +8,9 @@
 
 use api::etcdserverpb::ResponseHeader;
 use bytes::{BufMut, BytesMut};
-use grpc::header::Header;
 use net::front::grpc::{Code, Status};
 use prost::encoding::{WireType, encode_varint, encoded_len_varint};
+use server_base::grpc::header::Header;
 
 /// Enough for a response header with its key and length.
 const STACK_BYTES: usize = 64;

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ::grpc::header::Header;
 use api::etcdserverpb::ResponseHeader;
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Contents, Store, View, WriteHints};
@@ -17,6 +16,7 @@ use replication::{
     Apply, ConcurrentWork, Detached, Entry, Inspect, Leadership, MembershipChange, Position, Prepared,
     Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
+use server_base::grpc::header::Header;
 use state::apply::{Caller, ProposalInspector, Received, StateMachine, may_have_diverged};
 use state::cluster;
 use state::kv::Proposal;

@@ -8,9 +8,9 @@ use api::etcdserverpb::{
 };
 use bytes::{Bytes, BytesMut};
 use engine::{Contents, Item};
-use grpc::framing;
 use net::front::grpc::{Code, MemoryBudget, Status};
 use replication::RejectReason;
+use server_base::grpc::{self, framing};
 use state::apply::{ApplyResult, Reporter};
 
 use super::txn_responses::Responses;

@@ -1,9 +1,9 @@
 //! The response to a simple write: a few numbers, which any thread can encode after the write is applied.
 
 use bytes::{Bytes, BytesMut};
-use grpc::framing;
-use grpc::header::Header;
 use prost::encoding::WireType;
+use server_base::grpc::framing;
+use server_base::grpc::header::Header;
 use state::apply::SimpleResult;
 use state::kv::Operation;
 

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use engine::{Reader, View};
-use grpc::Status;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::grpc::Status;
 use server_base::kubernetes::deletion_timestamp;
 
 use crate::limiter::limiter::{ClientLimit, Limiter};

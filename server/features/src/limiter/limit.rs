@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use grpc::Status;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limit_target::Scope;
 use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
+use server_base::grpc::Status;
 
 use crate::limiter::target::{Target, invalid};
 

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{Error, Reader};
-use grpc::Status;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
+use server_base::grpc::Status;
 
 use crate::limiter::limiter::{ClientLimit, Limiter};
 use crate::limiter::lists::{NextPage, Origin, Page};

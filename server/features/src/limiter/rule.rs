@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use base::text::{byte_size, quote};
 use bytes::Bytes;
 use engine::Revision;
-use grpc::{Code, Status};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
+use server_base::grpc::{Code, Status};
 
 use crate::limiter::credits::Credits;
 use crate::limiter::limit::{Limit, MEASURES, RATES};

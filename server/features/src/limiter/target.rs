@@ -5,9 +5,9 @@ use std::fmt;
 use base::text::quote;
 use bytes::Bytes;
 use engine::KeyRange;
-use grpc::{Code, Status};
 use server_base::admin_api::gravenpb::LimitTarget;
 use server_base::admin_api::gravenpb::limit_target::Scope;
+use server_base::grpc::{Code, Status};
 
 const MAX_NAME_BYTES: usize = 512;
 const MAX_DEPTH: u32 = 16;

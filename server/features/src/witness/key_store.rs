@@ -12,6 +12,7 @@ use net::discovery::{Service, Session};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
+use server_base::grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -21,7 +21,7 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use base::threads::lock;
-use grpc::{Code, LARGE_RESPONSE_BYTES, Status};
+use server_base::grpc::{Code, LARGE_RESPONSE_BYTES, Status};
 
 use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::frame::Frame;

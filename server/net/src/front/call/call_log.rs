@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grpc::Status;
+use server_base::grpc::Status;
 
 use super::{EventLoop, Frame, LoopId, Metadata, Method};
 use crate::front::net::Origin;

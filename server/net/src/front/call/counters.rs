@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
-use grpc::{Code, Status};
+use server_base::grpc::{Code, Status};
 
 use self::durations::Durations;
 use super::budget::MemoryBudget;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::BytesMut;
+use server_base::grpc;
 use tokio::sync::Notify;
 
 use super::batch::Batch;

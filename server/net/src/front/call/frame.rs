@@ -4,10 +4,10 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use grpc::Status;
-use grpc::framing::{self, PREFIX_BYTES};
-use grpc::header::Header;
 use prost::Message;
+use server_base::grpc::Status;
+use server_base::grpc::framing::{self, PREFIX_BYTES};
+use server_base::grpc::header::Header;
 
 use super::budget::Reservation;
 use super::pieces::{PieceSource, Pieces};

@@ -10,8 +10,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use grpc::{Code, Status};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use server_base::grpc::{Code, Status};
 use tokio::time::{Sleep, sleep, sleep_until};
 
 use super::PREFIX_BYTES;

@@ -1,7 +1,7 @@
 //! The interface through which the services define the JSON gateway.
 
 use bytes::{Bytes, BytesMut};
-use grpc::{Code, Status};
+use server_base::grpc::{Code, Status};
 
 use super::frame::Frame;
 use super::http_message::HttpResponse;

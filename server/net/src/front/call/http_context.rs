@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
-use grpc::Status;
+use server_base::grpc::Status;
 use tokio::time::{Instant, timeout_at};
 
 use super::event_loop::{EventLoop, Mailbox};

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grpc::Status;
+use server_base::grpc::Status;
 
 use super::frame::Frame;
 use super::service::{CallId, Timeout};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use base::threads::{WakeBatch, lock};
-use grpc::Status;
+use server_base::grpc::Status;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 

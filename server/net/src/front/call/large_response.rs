@@ -3,7 +3,7 @@
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
-use grpc::Status;
+use server_base::grpc::Status;
 
 use super::PREFIX_BYTES;
 use super::frame::Frame;

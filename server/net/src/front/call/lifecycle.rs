@@ -16,9 +16,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use grpc::header::Header;
-use grpc::{Code, Status};
 use http::HeaderMap;
+use server_base::grpc::header::Header;
+use server_base::grpc::{Code, Status};
 
 use super::PREFIX_BYTES;
 use super::errors::TOO_MANY_UNSENT_BYTES;

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use grpc::{Code, Status};
 use http::HeaderValue;
+use server_base::grpc::{Code, Status};
 
 use super::errors::INVALID_CLIENT_API_VERSION;
 use super::http_message::HttpRequest;

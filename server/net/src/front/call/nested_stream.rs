@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use grpc::Status;
+use server_base::grpc::Status;
 
 use super::frame::Frame;
 use super::service::{Stream, StreamOut, StreamState};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use grpc::Code;
+use server_base::grpc::Code;
 
 use super::frame::Frame;
 use super::method::Method;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use grpc::{Code, Status};
+use server_base::grpc::{Code, Status};
 
 const WRONG_LENGTH: Status = Status::fixed(Code::Internal, "etcdserver: response has the wrong length");
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use grpc::Status;
+use server_base::grpc::Status;
 
 use super::frame::Frame;
 use super::gateway_codec::GatewayRpc;

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use prost::encoding::encoded_len_varint;
 
-use crate::framing::PREFIX_BYTES;
+use super::framing::PREFIX_BYTES;
 
 /// The key of field 1 with a length.
 const KEY: u8 = 0x0a;
