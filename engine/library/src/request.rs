@@ -1,4 +1,4 @@
-//! Encodes writes as etcd's requests, and validates them by the server's rules.
+//! Encodes writes as etcd's requests, and validates them by the server's rules. Their results are a few numbers.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -7,17 +7,22 @@ use api::Rejection;
 use api::etcdserverpb::Compare;
 use bytes::Bytes;
 use engine::Contents;
+use entries::SpaceEffect;
 use prost::encoding::message;
+use state::apply::Reporter;
 use state::kv::{self, Txn};
 
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
-use crate::member::{Check, Exclusive, Expired, Member, Pending, Request};
+use crate::member::{Exclusive, Expired, Member, Pending, Routes};
 use crate::operation::{COMPARE, Operation};
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 
 const VALID_ENCODING: &str = "the request was just encoded";
+
+/// Makes one variant of [`Request`].
+type Kind = fn(&[u8]) -> Request<'_>;
 
 /// An encoded request that a server would accept, apart from its size.
 pub(crate) struct ValidRequest<'b> {
@@ -30,34 +35,14 @@ pub(crate) struct ValidRequest<'b> {
     counts: Vec<(engine::KeyRange, u64)>,
 }
 
-/// The variants of [`Request`].
-#[derive(Clone, Copy)]
-enum Kind {
-    Put,
-    DeleteRange,
-    Txn,
-    TxnWithoutPuts,
-}
-
-impl Kind {
-    fn request(self, encoded: &[u8]) -> Request<'_> {
-        match self {
-            Kind::Put => Request::Put(encoded),
-            Kind::DeleteRange => Request::DeleteRange(encoded),
-            Kind::Txn => Request::Txn(encoded),
-            Kind::TxnWithoutPuts => Request::TxnWithoutPuts(encoded),
-        }
-    }
-}
-
 impl<'b> ValidRequest<'b> {
     /// One put or delete, without conditions.
     pub(crate) fn single(operation: Operation<'_>) -> Result<ValidRequest<'b>> {
         let bytes = operation.request_len();
         check_size(bytes, 1)?;
-        let (key, kind) = match operation {
-            Operation::Put { key, .. } => (key, Kind::Put),
-            Operation::Delete { key, .. } => (key, Kind::DeleteRange),
+        let (key, kind): (_, Kind) = match operation {
+            Operation::Put { key, .. } => (key, |body| Request::Put(body)),
+            Operation::Delete { key, .. } => (key, |body| Request::DeleteRange(body)),
         };
         // An `Operation` cannot break the server's other rules.
         if key.is_empty() {
@@ -120,13 +105,13 @@ impl<'b> ValidRequest<'b> {
         } else {
             Some(Box::new(move |contents, expired| are_true(contents, expired, &conditions, &counts)))
         };
-        let request = kind.request(&encoded);
+        let request = kind(&encoded);
         if has_lease { member.submit_with_leases(request, check) } else { member.submit(request, check) }
     }
 
     /// Ends an exclusive transaction with this request, which must have no conditions.
     pub(crate) fn commit_logged(self, writer: Exclusive) -> Result<Revision> {
-        let response = writer.commit_logged(self.kind.request(&self.encoded))?;
+        let response = writer.commit_logged((self.kind)(&self.encoded))?;
         Ok(response.revision())
     }
 
@@ -148,7 +133,8 @@ impl<'b> ValidRequest<'b> {
             ttl_seconds(batch.longest_ttl)?;
         }
         let conditions = conditions.iter().flat_map(Condition::compares).collect();
-        let kind = if batch.has_put { Kind::Txn } else { Kind::TxnWithoutPuts };
+        let kind: Kind =
+            if batch.has_put { |body| Request::Txn(body) } else { |body| Request::TxnWithoutPuts(body) };
         Ok(ValidRequest {
             encoded: Cow::Borrowed(&batch.encoded[..]),
             kind,
@@ -193,4 +179,137 @@ pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {
         return Err(Error::TooManyOperations { operations, limit: MAX_BATCH_OPERATIONS });
     }
     Ok(())
+}
+
+/// An encoded request of etcd's API. The caller has validated it.
+#[derive(Clone, Copy, Debug)]
+pub enum Request<'a> {
+    /// A `PutRequest`.
+    Put(&'a [u8]),
+    /// A `DeleteRangeRequest`.
+    DeleteRange(&'a [u8]),
+    /// A `TxnRequest` that may put.
+    Txn(&'a [u8]),
+    /// A `TxnRequest` without puts, which is accepted on a full disk.
+    TxnWithoutPuts(&'a [u8]),
+}
+
+/// Decides whether a request is written. It sees all earlier requests, also those of the same group. It must ignore
+/// the keys of the expired leases.
+pub type Check = Box<dyn FnOnce(engine::Contents<'_>, &Expired) -> Result<bool, engine::Error> + Send>;
+
+/// Who proposes a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The program. Its request waits while memory is full.
+    Caller,
+    /// The member itself. Its request never waits for maintenance, which may need the same thread.
+    Task,
+    /// Like a task, but accepted while the member is closing.
+    Close,
+}
+
+/// When an entry must be durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Durability {
+    /// Before it is published, if the member syncs its writes. No caller can see its effects until then.
+    BeforePublishing,
+    /// Before it is applied, if the member syncs its writes.
+    BeforeApply,
+    /// Before it is applied, in every member.
+    Always,
+}
+
+/// Any request that the member proposes.
+#[derive(Clone, Copy)]
+pub(crate) struct EncodedRequest<'a> {
+    pub(crate) operation: kv::Operation,
+    pub(crate) body: &'a [u8],
+    pub(crate) space_effect: SpaceEffect,
+    pub(crate) origin: Origin,
+    pub(crate) routes: Routes,
+    /// It is a request of the library whose puts may have leases, also provisional ones.
+    pub(crate) has_leases: bool,
+}
+
+impl<'a> EncodedRequest<'a> {
+    pub(crate) fn new(operation: kv::Operation, body: &'a [u8]) -> EncodedRequest<'a> {
+        let routes = if operation == kv::Operation::LeaseRevoke { Routes::Both } else { Routes::OnlyLog };
+        EncodedRequest {
+            operation,
+            body,
+            space_effect: operation.space_effect(),
+            origin: Origin::Caller,
+            routes,
+            has_leases: false,
+        }
+    }
+
+    /// For a request of the library, which may bypass the log: see [`Member::submit`](crate::member::Member::submit).
+    pub(crate) fn of_library(request: Request<'a>) -> EncodedRequest<'a> {
+        EncodedRequest { routes: Routes::Both, ..request.into() }
+    }
+
+    pub(crate) fn durability(&self) -> Durability {
+        match (self.operation, self.space_effect) {
+            // Once the lessor has no checkpoint, another renewal of that lease returns without an entry.
+            (kv::Operation::LeaseCheckpoint, SpaceEffect::Frees) => Durability::BeforeApply,
+            // No caller knows the id of a new lease yet, and `Leases` reports the end of one only once it is published.
+            (kv::Operation::LeaseGrant | kv::Operation::LeaseRevoke | kv::Operation::LeaseCheckpoint, _)
+            | (kv::Operation::Put | kv::Operation::DeleteRange | kv::Operation::Txn, _) => {
+                Durability::BeforePublishing
+            }
+            _ => Durability::Always,
+        }
+    }
+
+    pub(crate) fn with_leases(self) -> EncodedRequest<'a> {
+        EncodedRequest { has_leases: true, ..self }
+    }
+
+    pub(crate) fn with_origin(self, origin: Origin) -> EncodedRequest<'a> {
+        EncodedRequest { origin, ..self }
+    }
+}
+
+impl<'a> From<Request<'a>> for EncodedRequest<'a> {
+    fn from(request: Request<'a>) -> EncodedRequest<'a> {
+        match request {
+            Request::Put(body) => EncodedRequest::new(kv::Operation::Put, body),
+            Request::DeleteRange(body) => EncodedRequest::new(kv::Operation::DeleteRange, body),
+            Request::Txn(body) => EncodedRequest::new(kv::Operation::Txn, body),
+            Request::TxnWithoutPuts(body) => EncodedRequest {
+                space_effect: SpaceEffect::Frees,
+                ..EncodedRequest::new(kv::Operation::Txn, body)
+            },
+        }
+    }
+}
+
+/// The result of a write.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Response {
+    /// The store's revision after the request.
+    pub(crate) revision: i64,
+    pub(crate) deleted_keys: u64,
+    /// How many of the deleted keys had expired before.
+    pub(crate) expired_keys: u64,
+}
+
+impl Response {
+    /// The store's revision after the request.
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// The keys that a [`Request::DeleteRange`] has deleted, without those that had expired before.
+    pub fn live_deleted_keys(&self) -> u64 {
+        self.deleted_keys - self.expired_keys
+    }
+}
+
+impl Reporter for Response {
+    fn deleted(&mut self, _revision: i64, keys: u64) {
+        self.deleted_keys = keys;
+    }
 }

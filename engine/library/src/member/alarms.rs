@@ -9,7 +9,7 @@ use state::kv::Operation;
 use super::Error;
 use super::member_state::MemberState;
 use super::propose::Proposals;
-use super::request::{EncodedRequest, Origin};
+use crate::request::{EncodedRequest, Origin};
 
 fn active(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
     let active =

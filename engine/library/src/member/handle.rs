@@ -17,9 +17,9 @@ use super::follower::Sharing;
 use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
-use super::request::{EncodedRequest, Origin};
 use super::tasks::Tasks;
 use super::{Check, Error, MaintenanceStatus, Pending, Recovery, Request, Response, Settings, tasks};
+use crate::request::{EncodedRequest, Origin};
 use crate::retention::Compactor;
 use crate::store::Sequencer;
 

@@ -20,7 +20,6 @@ use state::memory::MemoryFollower;
 use super::failures::io_error;
 use super::member_state::MemberState;
 use super::progress::Progress;
-use super::request::rejection;
 use super::{Error, Response, Settings, directory};
 
 /// Converts the errors of the state machine, and tells the callers and the watchers what it has done.
@@ -159,7 +158,7 @@ impl Machine {
 
     /// Fails if an active alarm forbids this operation.
     pub(super) fn check_alarms(&self, operation: Operation) -> Result<(), Error> {
-        self.state.check_alarms(operation).map_err(|why| rejection(&self.shared, why))
+        self.state.check_alarms(operation).map_err(|why| self.shared.rejection(why))
     }
 
     /// Fails if old views leave no address space for changes.

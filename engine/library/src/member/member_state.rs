@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use api::Rejection;
 use engine::ForkDetector;
 use entries::SpaceEffect;
 use state::apply::StateMachine;
@@ -13,6 +14,7 @@ use super::Error;
 use super::expiry::Expiry;
 use super::failures::Paths;
 use super::timer::Timer;
+use crate::view::oldest_revision;
 use crate::watch::Hub;
 
 /// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
@@ -197,6 +199,16 @@ impl MemberState {
     #[cold]
     pub(crate) fn read_failed(&self, error: engine::Error) -> Error {
         self.check_process().err().unwrap_or_else(|| self.poison(self.paths.of_engine(error)))
+    }
+
+    /// The error for a request that the state machine has rejected.
+    pub(super) fn rejection(&self, why: Rejection) -> Error {
+        match why {
+            Rejection::Compacted => Error::Compacted { oldest: oldest_revision(&self.reader.view()) },
+            Rejection::FutureRevision => Error::FutureRevision { current: self.reader.view().revision() },
+            Rejection::NoSpace => Error::NoSpace { path: self.paths.dir.clone() },
+            _ => Error::rejected(why),
+        }
     }
 
     /// Rejects further calls.

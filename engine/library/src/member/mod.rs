@@ -61,7 +61,6 @@ mod progress;
 mod propose;
 mod queue;
 mod read_only;
-mod request;
 mod stack;
 mod tasks;
 #[cfg(test)]
@@ -69,11 +68,10 @@ mod tests;
 mod ticket;
 mod timer;
 
-pub(crate) use commit::KeyWriter;
+pub(crate) use commit::{KeyWriter, Routes};
 pub(crate) use exclusive_handle::Exclusive;
 pub(crate) use handle::Member;
-pub(crate) use leases::BOOT_ID;
-pub(crate) use leases::{Expired, restore_deadlines};
+pub(crate) use leases::{BOOT_ID, Expired, restore_deadlines};
 pub(crate) use member_state::{MaintenanceStatus, MemberState};
 pub use offline::erase_log;
 pub(crate) use open::{Recovery, open};
@@ -81,9 +79,9 @@ pub(crate) use parker::Parker;
 pub(crate) use platform::check_platform;
 pub(crate) use progress::MaintenanceStep;
 pub(crate) use propose::Pending;
-pub(crate) use request::Response;
-pub use request::{Check, Request};
 pub(crate) use stack::on_own_stack;
 
 use crate::Error;
 use crate::options::Settings;
+pub(crate) use crate::request::Response;
+pub use crate::request::{Check, Request};

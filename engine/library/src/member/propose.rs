@@ -8,9 +8,9 @@ use state::kv::{Header, Proposal, RequestIds};
 
 use super::member_state::MemberState;
 use super::queue::{NewEntry, Queue, Queued};
-use super::request::{EncodedRequest, Origin, rejection};
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Check, Error, Expired, Response};
+use crate::request::{EncodedRequest, Origin};
 
 /// Proposes for the callers and for the member's own tasks.
 pub(crate) struct Proposals {
@@ -162,7 +162,7 @@ impl Proposals {
 fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
         Outcome::Applied(Ok(response)) => Ok(Some(response)),
-        Outcome::Applied(Err(why)) => Err(rejection(shared, why)),
+        Outcome::Applied(Err(why)) => Err(shared.rejection(why)),
         Outcome::Skipped => Ok(None),
         Outcome::Rejected(error) => Err(error),
         Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),

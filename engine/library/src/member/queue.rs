@@ -23,10 +23,10 @@ use state::kv::Operation;
 use super::commit::{Committer, Routes};
 use super::key_changes::count_single_keys;
 use super::member_state::MemberState;
-use super::request::{Durability, EncodedRequest, Origin};
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Check, Error, Expired};
+use crate::request::{Durability, EncodedRequest, Origin};
 
 /// While callers run rounds, they also run maintenance, so `graven-store` need not compete with them at once.
 const MIN_DELAY_AFTER_CALLER: Duration = Duration::from_millis(1);

@@ -16,8 +16,8 @@ use state::maintenance::{Worked, Worker};
 use super::leases::Leases;
 use super::propose::Proposals;
 use super::queue::Queue;
-use super::request::{EncodedRequest, Origin};
 use super::{Error, Member, Settings};
+use crate::request::{EncodedRequest, Origin};
 use crate::retention::{Deletions, Retention};
 
 /// The interval between two groups of revocations while more leases wait.

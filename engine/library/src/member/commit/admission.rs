@@ -12,9 +12,9 @@ use super::{Committer, Route, Write};
 use crate::member::key_changes::KeyChanges;
 use crate::member::leases::CHECKPOINT_HEADER_BYTES;
 use crate::member::queue::{NewEntry, Queued};
-use crate::member::request::EncodedRequest;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Check, Error, Expired, Response};
+use crate::request::EncodedRequest;
 
 impl Committer {
     /// Returns `None` if the request's entry is to be written, and otherwise the request's outcome. An error is a

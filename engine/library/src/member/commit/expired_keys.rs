@@ -17,9 +17,9 @@ use state::space::write_cost::{KeyChange, key_range};
 use super::Committer;
 use crate::member::key_changes::KeyChanges;
 use crate::member::queue::NewEntry;
-use crate::member::request::EncodedRequest;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Expired, Request};
+use crate::request::EncodedRequest;
 
 /// One entry deletes at most this many keys, as a piece of a clearing does.
 const KEYS_PER_ENTRY: usize = 1000;

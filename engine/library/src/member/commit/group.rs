@@ -7,9 +7,9 @@ use state::space::write_cost::WriteCost;
 
 use crate::member::machine::Machine;
 use crate::member::queue::NewEntry;
-use crate::member::request::Durability;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Response};
+use crate::request::Durability;
 
 /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
 const LOOKUP_ENTRIES: usize = 128;

@@ -30,9 +30,9 @@ use crate::member::leases::{
     LeaseClock, LeaseIds, MAX_CHECKPOINTS, MAX_WAKE_DELAY, Resumed, encode_checkpoints,
 };
 use crate::member::queue::NewEntry;
-use crate::member::request::EncodedRequest;
 use crate::member::ticket::Ticket;
 use crate::member::{Error, Expired};
+use crate::request::EncodedRequest;
 
 /// A round examines this many leases, and one more for each that it has granted. That takes a few milliseconds.
 const LEASES_PER_ROUND: usize = 1000;

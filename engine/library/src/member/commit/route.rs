@@ -42,7 +42,7 @@ pub(in crate::member) struct Write<C> {
 
 /// The routes that a write can take.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::member) enum Routes {
+pub(crate) enum Routes {
     Both,
     /// Only the state machine can answer the request.
     OnlyLog,

@@ -15,8 +15,8 @@ use state::kv::Operation;
 use state::lease::{ClockReading, ExactCheckpoint, ExactTimes};
 
 use super::{LeaseClock, Leases, MAX_CHECKPOINTS};
-use crate::member::request::{EncodedRequest, Origin};
 use crate::member::{Error, Pending};
+use crate::request::{EncodedRequest, Origin};
 
 impl Leases {
     /// Writes the first entry of an opening that has found exact deadlines. That also commits the replayed entries.

@@ -15,7 +15,7 @@ use state::cluster::Membership;
 use state::kv::Operation;
 
 use super::*;
-use crate::member::request::EncodedRequest;
+use crate::request::EncodedRequest;
 
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();

@@ -5,7 +5,7 @@ use state::kv::Operation;
 use state::lease::{CLOCK_KEY, provisional_lease};
 
 use super::*;
-use crate::member::request::EncodedRequest;
+use crate::request::EncodedRequest;
 
 fn open_with_clock(dir: &Path) -> (Member, impl Fn(u64) + use<>) {
     let mut options = options();

@@ -13,7 +13,7 @@ use harness::fake_disk::{Hooked, Operation as IoOperation};
 use state::kv::Operation;
 
 use super::*;
-use crate::member::request::EncodedRequest;
+use crate::request::EncodedRequest;
 
 fn last_entry(dir: &Path) -> bytes::Bytes {
     let segments = wal::inspect(&base::files::wal(dir), Arc::new(wal::OsIo::new())).unwrap().segments;

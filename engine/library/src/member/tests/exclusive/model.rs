@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use state::kv::Operation;
 
 use super::*;
-use crate::member::request::EncodedRequest;
+use crate::request::EncodedRequest;
 
 fn random_key(rng: &mut ChaCha8Rng) -> String {
     format!("key/{:03}", rng.random_range(0..700))
