@@ -26,6 +26,21 @@ fn raft_rs_is_used_by_four_files() {
     assert_eq!(files, expected.map(|file| format!("replication/src/{file}")));
 }
 
+/// Only the code generated from etcd's API has them, because its packages also define the requests in the log.
+#[test]
+fn the_engine_names_no_grpc_response_status_or_frame() {
+    let generated = read("engine/api/generated/etcdserverpb.rs");
+    let messages = generated.lines().filter_map(|line| words(line.strip_prefix("pub struct ")?).next());
+    let mut forbidden: Vec<_> = messages.filter(|name| name.contains("Response")).collect();
+    assert!(forbidden.contains(&"PutResponse"), "the check does not find the responses");
+    forbidden.extend(["grpc", "tonic"]);
+
+    let mut sources = with_tests("engine");
+    let is_generator = |path: &str| path.starts_with("engine/api/") && !path.starts_with("engine/api/src/");
+    sources.retain(|(path, _)| !is_generator(&relative(path)) && !path.ends_with("engine/api/src/lib.rs"));
+    assert_eq!(files_with(&sources, |line| words(line).any(|word| forbidden.contains(&word))), NO_FILES);
+}
+
 #[test]
 fn the_client_port_does_not_use_what_it_must_not_know() {
     for (module, forbidden) in [("front", "h2 api"), ("http2", "tokio prost h2 tracing")] {
