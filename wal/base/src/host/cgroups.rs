@@ -67,7 +67,7 @@ impl Cgroups {
 
     /// Whether a missing limit means that there is none. After `chroot`, or without a free descriptor, it does not.
     pub fn are_readable(&self) -> bool {
-        !self.groups.is_empty() && File::open(&self.root.join(USUAL_MOUNT_POINT)).is_ok()
+        !self.groups.is_empty() && File::open(self.root.join(USUAL_MOUNT_POINT)).is_ok()
     }
 
     /// The lowest limit on memory, in bytes.
