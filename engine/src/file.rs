@@ -76,10 +76,3 @@ pub trait File: Send + Sync {
         "the database".into()
     }
 }
-
-/// The alignment that direct I/O needs, in bytes; 0 if the file does not support direct I/O.
-#[derive(Clone, Copy, Debug)]
-struct Alignment {
-    memory: u32,
-    offset: u32,
-}

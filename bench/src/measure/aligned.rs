@@ -13,7 +13,9 @@ pub struct AlignedBuffer {
 impl AlignedBuffer {
     /// Allocates `length` bytes.
     pub fn new(length: usize) -> AlignedBuffer {
-        let memory = vec![0; length + BLOCK].into_boxed_slice();
+        let mut memory = vec![0; length + BLOCK].into_boxed_slice();
+        // On btrfs, the page cache answers a direct read into pages that were never written.
+        std::hint::black_box(&mut memory).fill(0);
         let start = memory.as_ptr().align_offset(BLOCK);
         assert!(start < BLOCK, "bytes can be aligned to a block");
         AlignedBuffer { memory, start, length }

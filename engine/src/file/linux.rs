@@ -3,12 +3,10 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
-use std::sync::Mutex;
 
-use rustix::fs::{AtFlags, FallocateFlags, IFlags, Mode, OFlags, StatxFlags};
+use rustix::fs::{FallocateFlags, IFlags, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
-use super::Alignment;
 pub(super) use super::read_rings::ReadRings;
 use crate::mmap::sync_file_range;
 
@@ -51,13 +49,6 @@ pub(super) fn disable_copy_on_write(file: &File) -> io::Result<()> {
     Ok(rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW)?)
 }
 
-/// The alignment from statx. Kernels before 6.1, and some file systems, do not report it.
-pub(super) fn alignment(file: &File) -> Option<Alignment> {
-    let reported = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
-    let known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
-    known.then_some(Alignment { memory: reported.stx_dio_mem_align, offset: reported.stx_dio_offset_align })
-}
-
 /// Opens the same file without `O_DIRECT` if `file` is direct, and else with it. This needs `/proc`. The flags of `file`
 /// cannot tell which it is, because another thread may be in [`with_other_caching`].
 pub(super) fn reopen_with_other_caching(file: &File, is_direct: bool) -> io::Result<File> {
@@ -70,12 +61,8 @@ pub(super) fn reopen_with_other_caching(file: &File, is_direct: bool) -> io::Res
 }
 
 /// Runs `io` while a direct descriptor uses the page cache, or a buffered one bypasses it. That also holds for the I/O of
-/// other threads meanwhile, which is only slower.
+/// other threads meanwhile. Only one thread at a time may call it for a file.
 pub(super) fn with_other_caching(file: &File, io: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
-    /// Keeps another thread from restoring the flag too early.
-    static LOCK: Mutex<()> = Mutex::new(());
-
-    let _locked = base::threads::lock(&LOCK);
     let flags = rustix::fs::fcntl_getfl(file)?;
     rustix::fs::fcntl_setfl(file, flags ^ OFlags::DIRECT)?;
     let result = io(file);

@@ -22,7 +22,7 @@
 //!
 //! NFS, SMB, CephFS, FUSE and others manage the page cache in their own ways, and can keep a mapped page after a direct
 //! write. So writes are buffered on every file system that is not known to be coherent. Reads that must see the device
-//! are direct there too.
+//! are direct there too. The same holds where [`DirectAccess`] allows no direct writes, as on btrfs.
 //!
 //! If a page were stale anyway, its checksum would differ from the one in its parent, which is compared on every visit
 //! (`btree::pager`). The result is a fatal error, never a wrong response.
@@ -31,15 +31,17 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::files::DirectAccess;
 use rustix::io::Errno;
 
+use super::File;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 use super::linux as system;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 use super::unix as system;
-use super::{Alignment, File};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{CacheChecks, CacheSettings, Map, PageBuffer};
 
@@ -51,6 +53,9 @@ pub struct OsFile {
     is_file_direct: bool,
     /// `None` if the file does not support direct I/O.
     direct: Option<Direct>,
+    access: DirectAccess,
+    /// Held while `file` has the other kind of caching, and by a write that must not become direct in that way.
+    caching: Mutex<()>,
     /// Whether the map shows direct writes.
     is_coherent: bool,
     /// See [`OsFile::with_buffered_writes`].
@@ -83,6 +88,8 @@ impl OsFile {
             file,
             is_file_direct: false,
             direct: None,
+            access: DirectAccess::default(),
+            caching: Mutex::new(()),
             is_coherent: false,
             buffers_writes: false,
             name,
@@ -110,8 +117,14 @@ impl OsFile {
             // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
             let _ = system::disable_copy_on_write(&file);
         }
-        let direct = Direct::open(path, options.create(false), system::alignment(&file));
-        Ok(OsFile { direct, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) })
+        Ok(OsFile::with_direct(file, path, options.create(false)))
+    }
+
+    /// `options` open `path` a second time, for direct I/O.
+    fn with_direct(file: std::fs::File, path: &Path, options: &mut std::fs::OpenOptions) -> Self {
+        let access = DirectAccess::of(&file);
+        let direct = Direct::open(path, options, access);
+        OsFile { direct, access, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) }
     }
 
     /// Sets the path that errors show, for a file that will be renamed.
@@ -122,8 +135,7 @@ impl OsFile {
     /// Opens the file at `path` read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let file = std::fs::File::open(path)?;
-        let direct = Direct::open(path, std::fs::File::options().read(true), system::alignment(&file));
-        Ok(OsFile { direct, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) })
+        Ok(OsFile::with_direct(file, path, std::fs::File::options().read(true)))
     }
 
     /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
@@ -192,7 +204,11 @@ impl OsFile {
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
     /// first write.
     pub fn is_direct(&self) -> bool {
-        self.is_coherent && !self.buffers_writes && self.usable_direct().is_some()
+        self.allows_direct_writes() && !self.buffers_writes && self.usable_direct().is_some()
+    }
+
+    fn allows_direct_writes(&self) -> bool {
+        self.is_coherent && self.access.allows_writes()
     }
 
     /// Whether a file or directory is on one of the known local file systems, whose locks every process sees.
@@ -232,7 +248,7 @@ impl OsFile {
             return match system::reopen_with_other_caching(&self.file, self.is_file_direct) {
                 Ok(buffered) => io(&buffered),
                 // The process may have no free descriptor, or may have changed its root directory or its user.
-                Err(_) => system::with_other_caching(&self.file, io),
+                Err(_) => self.with_other_caching(io),
             };
         }
         io(&self.file)
@@ -250,27 +266,40 @@ impl OsFile {
             None => match system::reopen_with_other_caching(&self.file, self.is_file_direct) {
                 Ok(reopened) => io(&reopened),
                 // A write of another thread may be direct meanwhile, so the map must show such writes.
-                Err(_) if self.is_coherent => system::with_other_caching(&self.file, io),
+                Err(_) if self.is_coherent => self.with_other_caching(io),
                 Err(_) => return None,
             },
         };
         direct.accepts(result)
     }
+
+    fn with_other_caching(&self, io: impl FnOnce(&std::fs::File) -> io::Result<()>) -> io::Result<()> {
+        let _caching = base::threads::lock(&self.caching);
+        system::with_other_caching(&self.file, io)
+    }
+
+    fn write(&self, is_direct: bool, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if !self.access.allows_writes() {
+            let _caching = base::threads::lock(&self.caching);
+            return self.file.write_all_at(bytes, offset);
+        }
+        let direct = self.direct_for(bytes, offset).filter(|_| is_direct);
+        self.transfer(direct, |file| file.write_all_at(bytes, offset))
+    }
 }
 
 impl Direct {
-    /// Opens a descriptor for page-aligned direct I/O, if the file supports it. Without a reported alignment, a trial
+    /// Opens a descriptor for page-aligned direct I/O, if the file supports it. If the file system does not say, a trial
     /// read decides.
-    fn open(path: &Path, options: &mut std::fs::OpenOptions, reported: Option<Alignment>) -> Option<Direct> {
-        let fits = |align: u32| align > 0 && PAGE_BYTES.is_multiple_of(align as usize);
-        if reported.is_some_and(|reported| !fits(reported.memory) || !fits(reported.offset)) {
+    fn open(path: &Path, options: &mut std::fs::OpenOptions, access: DirectAccess) -> Option<Direct> {
+        if access.is_supported() == Some(false) {
             return None;
         }
         let flags = i32::try_from(system::DIRECT?.bits()).ok()?;
         let file = options.custom_flags(flags).open(path).ok()?;
-        if reported.is_none() {
+        if access.is_supported().is_none() {
             let mut page = PageBuffer::new(PAGE_BYTES).ok()?;
-            file.read_at(page.fill(PAGE_BYTES), 0).ok()?;
+            access.read_at(&file, 0, page.fill(PAGE_BYTES)).ok()?;
         }
         Some(Direct { file: Some(file), is_rejected: AtomicBool::new(false) })
     }
@@ -299,13 +328,11 @@ fn explain_refused_map(error: io::Error) -> io::Error {
 
 impl File for OsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let direct = if self.is_direct() { self.direct_for(bytes, offset) } else { None };
-        self.transfer(direct, |file| file.write_all_at(bytes, offset))
+        self.write(self.is_direct(), offset, bytes)
     }
 
     fn write_directly_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let direct = if self.is_coherent { self.direct_for(bytes, offset) } else { None };
-        self.transfer(direct, |file| file.write_all_at(bytes, offset))
+        self.write(self.allows_direct_writes(), offset, bytes)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -359,7 +386,7 @@ impl File for OsFile {
     }
 
     fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.transfer(self.direct_for(bytes, offset), |file| file.read_exact_at(bytes, offset))
+        self.transfer(self.direct_for(bytes, offset), |file| self.access.read_exact_at(file, offset, bytes))
     }
 
     fn writes_directly(&self) -> bool {
@@ -502,11 +529,8 @@ mod tests {
         file.write_at(0, page(3).filled()).unwrap();
         let known = file.is_direct();
         let mut options = std::fs::File::options();
-        file.direct = Direct::open(&path, options.read(true).write(true), None);
+        file.direct = Direct::open(&path, options.read(true).write(true), DirectAccess::default());
         assert_eq!(file.is_direct(), known);
-        let large = Alignment { memory: 512, offset: 65536 };
-        assert!(Direct::open(&path, &mut options, Some(large)).is_none());
-        assert!(Direct::open(&path, &mut options, Some(Alignment { memory: 0, offset: 0 })).is_none());
         if let Some(direct) = &file.direct {
             let rejected = direct.accepts(Err(Errno::INVAL.into()));
             assert!(rejected.is_none() && !file.is_direct());

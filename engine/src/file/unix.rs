@@ -8,8 +8,6 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::OFlags;
 
-use super::Alignment;
-
 /// The zeros that [`grow`] writes in one call.
 const ZEROS_BYTES: u64 = 256 << 10;
 
@@ -21,10 +19,6 @@ pub(super) fn is_coherent(_: &File) -> bool {
 
 pub(super) fn disable_copy_on_write(_: &File) -> io::Result<()> {
     Ok(())
-}
-
-pub(super) fn alignment(_: &File) -> Option<Alignment> {
-    None
 }
 
 pub(super) fn reopen_with_other_caching(_: &File, _: bool) -> io::Result<File> {

@@ -10,7 +10,6 @@ use rustix::fs::{AtFlags, FallocateFlags, IFlags, OFlags, StatxFlags, fallocate,
 use rustix::io::{Errno, ReadWriteFlags, pwritev2, retry_on_intr};
 
 use super::Overwriting;
-use crate::segment::sector::BLOCK;
 
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
@@ -48,15 +47,6 @@ pub(super) fn has_durable_writes(file: &File) -> bool {
 /// on FAT and on FUSE, it may get a new one when the kernel has dropped it from its cache.
 pub(super) fn has_persistent_inode_numbers(dir: &File) -> bool {
     matches!(magic_of(dir), Ok(EXT4 | XFS | F2FS | BTRFS | ZFS | BCACHEFS | TMPFS | RAMFS))
-}
-
-/// False if direct I/O needs a larger alignment than the log's blocks have. A trial write can't tell, because it may be
-/// aligned by chance.
-pub(super) fn accepts_direct_blocks(file: &File) -> bool {
-    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    // Both fields are zero if the kernel or the file system does not report them.
-    let Ok(found) = statx(file, c"", flags, StatxFlags::DIOALIGN) else { return true };
-    found.stx_dio_offset_align.max(found.stx_dio_mem_align) as usize <= BLOCK
 }
 
 /// Whether any build of the log may have written the file through io_uring.

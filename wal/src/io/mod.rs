@@ -41,7 +41,7 @@ use {unix as system, unix as ring};
 /// writes, with [`File::begin_durable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Method {
-    /// [`Method::DirectDsync`], or [`Method::Dsync`] if the file system rejects `O_DIRECT`.
+    /// [`Method::DirectDsync`], or [`Method::Dsync`] if the file system rejects `O_DIRECT`, and on btrfs.
     #[default]
     Auto,
     /// One `O_DIRECT` write with `RWF_DSYNC` through io_uring. Behaves like `Auto` if io_uring is denied, and for
@@ -157,7 +157,7 @@ pub trait UnsyncedFile: Send {
 pub trait File: Send {
     /// Length in bytes.
     fn length(&self) -> io::Result<u64>;
-    /// Reads until the buffer is full or the file ends; returns the bytes read.
+    /// Reads until the buffer is full or the file ends; returns the bytes read. The rest of the buffer may change.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
     /// Writes, and returns once the bytes are durable. A short count is a failure.
     fn write_durable(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize>;

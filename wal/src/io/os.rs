@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use base::files::DirectAccess;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
@@ -103,12 +104,14 @@ impl OsIo {
         }
     }
 
-    /// Opens a file for direct I/O. Returns `None` if the system or the file system does not have that for the log's
-    /// blocks.
-    fn open_direct(&self, path: &Path, flags: OFlags) -> io::Result<Option<fs::File>> {
+    /// Opens a file for direct I/O. Returns `None` if the system or the file system does not allow that with `flags`.
+    fn open_direct(&self, path: &Path, flags: OFlags) -> io::Result<Option<(fs::File, DirectAccess)>> {
         let Some(direct) = system::DIRECT else { return Ok(None) };
         match self.open_file(path, flags | direct) {
-            Ok(file) => Ok(Some(file).filter(system::accepts_direct_blocks)),
+            Ok(file) => {
+                let access = DirectAccess::of(&file);
+                Ok((flags == OFlags::RDONLY || access.allows_writes()).then_some((file, access)))
+            }
             Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::OPNOTSUPP)) => {
                 Ok(None)
             }
@@ -204,16 +207,19 @@ impl Io for OsIo {
                 Err(why) => chosen.refused = Some(why),
             }
         }
-        let fd = match requested {
-            Method::Dsync | Method::Fdatasync => self.open_file(path, flags)?,
+        let open_buffered = || self.open_file(path, flags).map(|file| (file, DirectAccess::default()));
+        let (fd, direct_access) = match requested {
+            Method::Dsync | Method::Fdatasync => open_buffered()?,
             Method::Auto | Method::Ring | Method::DirectDsync => match self.open_direct(path, flags)? {
-                Some(fd) => {
+                Some(opened) => {
                     chosen.method = if chosen.ring.is_some() { Method::Ring } else { Method::DirectDsync };
-                    fd
+                    opened
                 }
                 None => {
-                    chosen.fall_back(Method::Dsync, || "O_DIRECT: refused by the file system".to_owned());
-                    self.open_file(path, flags)?
+                    chosen.fall_back(Method::Dsync, || {
+                        "O_DIRECT: refused by the file system, or unsafe on it".to_owned()
+                    });
+                    open_buffered()?
                 }
             },
         };
@@ -234,7 +240,7 @@ impl Io for OsIo {
         // An explicitly requested method other than `Ring` never uses io_uring.
         let allows_async = matches!(requested, Method::Auto | Method::Ring);
         let idle_ring = allows_async.then(|| self.idle_ring.clone());
-        Ok(Box::new(OsFile::new(fd, chosen, idle_ring)))
+        Ok(Box::new(OsFile::new(fd, direct_access, chosen, idle_ring)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

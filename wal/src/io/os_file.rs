@@ -1,10 +1,10 @@
 //! A real file: its durable writes, and the fallback to another method if the kernel rejects one.
 
-use std::hint::black_box;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use base::files::DirectAccess;
 use rustix::io::{Errno, retry_on_intr};
 
 use super::descriptor::Descriptor;
@@ -12,7 +12,7 @@ use super::ring::{IdleRing, Ring};
 use super::system::{self, write_dsync};
 use super::write_all::write_all;
 use super::{AlignedBuffer, AsyncWrite, EffectiveMethod, File, Method, Overwriting};
-use crate::segment::sector::{BLOCK, SECTOR};
+use crate::segment::sector::SECTOR;
 use crate::sync::lock;
 
 /// The unit of `st_blocks`.
@@ -20,6 +20,7 @@ const STAT_BLOCK_BYTES: u64 = 512;
 
 pub(super) struct OsFile {
     fd: Arc<Descriptor>,
+    access: DirectAccess,
     chosen: WriteMethod,
     /// The ring for asynchronous writes, if the requested method allows them.
     idle_ring: Option<IdleRing>,
@@ -48,8 +49,13 @@ impl WriteMethod {
 }
 
 impl OsFile {
-    pub(super) fn new(fd: Descriptor, chosen: WriteMethod, idle_ring: Option<IdleRing>) -> Self {
-        Self { fd: Arc::new(fd), chosen, idle_ring, has_written: false, is_sparse: false }
+    pub(super) fn new(
+        fd: Descriptor,
+        access: DirectAccess,
+        chosen: WriteMethod,
+        idle_ring: Option<IdleRing>,
+    ) -> Self {
+        Self { fd: Arc::new(fd), access, chosen, idle_ring, has_written: false, is_sparse: false }
     }
 
     fn ring_for_async_write(&self) -> Option<&IdleRing> {
@@ -114,14 +120,16 @@ impl File for OsFile {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < into.len() {
-            match rustix::io::pread(&self.fd, &mut into[filled..], offset + filled as u64) {
+            match self.access.read_at(&self.fd, offset + filled as u64, &mut into[filled..]) {
                 Ok(0) => break,
                 Ok(bytes) => filled += bytes,
-                Err(Errno::INTR) => {}
-                // The file ended within a block, and `O_DIRECT` cannot continue from there.
-                Err(Errno::INVAL) if !filled.is_multiple_of(SECTOR) => break,
-                Err(Errno::INVAL) if filled == 0 && self.fd.switch_to_page_cache() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => match Errno::from_io_error(&error) {
+                    Some(Errno::INTR) => {}
+                    // The file ended within a block, and `O_DIRECT` cannot continue from there.
+                    Some(Errno::INVAL) if !filled.is_multiple_of(SECTOR) => break,
+                    Some(Errno::INVAL) if filled == 0 && self.fd.switch_to_page_cache() => {}
+                    _ => return Err(error),
+                },
             }
         }
         Ok(filled)
@@ -158,7 +166,6 @@ impl File for OsFile {
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-        map_pages(bytes);
         loop {
             match retry_on_intr(|| rustix::io::pwrite(&self.fd, bytes, offset)) {
                 Err(Errno::INVAL) if self.fd.switch_to_page_cache() => {
@@ -225,14 +232,6 @@ impl File for OsFile {
 
     fn chosen(&self) -> EffectiveMethod {
         EffectiveMethod { method: self.chosen.method, refused: self.chosen.refused.clone() }
-    }
-}
-
-/// Reads a byte of each page, since new zeros are not mapped before their first use. btrfs splits a direct write at an
-/// unmapped page. In allocated space it then logs a wrong extent, and cannot be mounted after a crash (seen on Linux 6.18).
-fn map_pages(bytes: &[u8]) {
-    for byte in bytes.iter().step_by(BLOCK) {
-        black_box(*byte);
     }
 }
 

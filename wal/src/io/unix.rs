@@ -29,10 +29,6 @@ pub(super) fn has_persistent_inode_numbers(_: &File) -> bool {
     true
 }
 
-pub(super) fn accepts_direct_blocks(_: &File) -> bool {
-    false
-}
-
 /// On Linux, the earlier process may have been built without the feature `portable`.
 pub(super) fn allows_ring_writes(_: &File) -> bool {
     cfg!(target_os = "linux")

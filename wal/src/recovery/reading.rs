@@ -66,6 +66,11 @@ impl Recovery<'_> {
         if request.access != Access::Read {
             // The caller will rely on this data, so it must not be only in a cache.
             file.sync().map_err(|source| Error::io("sync", &path, source))?;
+            // Some file systems have direct reads, but no direct writes.
+            if !file.is_direct() {
+                drop(file);
+                (_, file) = self.open(request.id, Access::Read)?;
+            }
         }
         let file_bytes = file.length().map_err(|source| Error::io("measure", &path, source))?;
 

@@ -1,6 +1,7 @@
 //! Direct writes on file systems that have rules of their own for them. These tests need root.
 
 mod timed {
+    use std::os::unix::fs::FileExt as _;
     use std::path::PathBuf;
     use std::process::Command;
 
@@ -45,6 +46,26 @@ mod timed {
             assert_eq!(self.open().read_at(BLOCK as u64, &mut bytes[..BLOCK]).unwrap(), BLOCK);
             assert!(std::fs::read(self.file()).unwrap() == [7; 18 * BLOCK]);
         }
+
+        /// Changes a cached block in the image, and reads it into memory that was never written.
+        fn assert_reads_the_device(&self) {
+            let path = self.0.path().join("top/cached");
+            let written = [[1; BLOCK], [0xa5; BLOCK], [3; BLOCK]].concat();
+            let mut file = OsIo::new().open(&path, Access::Create, Method::Dsync).unwrap();
+            file.allocate(1 << 20).unwrap();
+            file.write_durable(0, &written).unwrap();
+            let image = self.0.path().join("image");
+            let found = std::fs::read(&image).unwrap().chunks(BLOCK).position(|block| block == [0xa5; BLOCK]);
+            let image = std::fs::File::options().write(true).open(image).unwrap();
+            image.write_all_at(&[2; BLOCK], (found.unwrap() * BLOCK) as u64).unwrap();
+
+            // The allocator maps so much memory anew.
+            let mut memory = vec![0; 64 << 20];
+            let block = &mut aligned(&mut memory)[HUGE_PAGE..][..BLOCK];
+            let file = OsIo::new().open(&path, Access::Read, Method::DirectDsync).unwrap();
+            assert_eq!(file.read_at(BLOCK as u64, block).unwrap(), BLOCK);
+            assert!(block == [2; BLOCK], "the page cache has answered");
+        }
     }
 
     impl Drop for Site {
@@ -68,6 +89,27 @@ mod timed {
         assert!(site.run(
             "trap 'losetup --detach $(cat device)' EXIT
              mkfs.xfs -q -b size=16384 -s size=16384 $(cat device); mount $(cat device) top"
+        ));
+        site.assert_writes_any_block();
+        site.assert_reads_the_device();
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn btrfs_does_not_answer_a_read_into_new_memory_from_its_cache() {
+        let site = Site::new();
+        assert!(site.run("truncate -s 200M image; mkfs.btrfs -q image >/dev/null; mount -o loop image top"));
+        site.assert_reads_the_device();
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn an_overlay_on_btrfs_gets_buffered_writes() {
+        let site = Site::new();
+        assert!(site.run(
+            "truncate -s 200M image; mkfs.btrfs -q image >/dev/null; mkdir below; mount -o loop image below
+             trap 'umount --lazy below' EXIT; mkdir below/lower below/upper below/work
+             mount -t overlay -o lowerdir=below/lower,upperdir=below/upper,workdir=below/work none top"
         ));
         site.assert_writes_any_block();
     }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use base::files::DirectAccess;
 use bench::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -55,12 +56,15 @@ impl Files {
 }
 
 impl TestFile {
-    /// Asks for large extents that are overwritten in place. A file system may support neither.
+    /// Asks for large extents that are overwritten in place. A file system may support neither, and on btrfs a direct
+    /// write into preallocated space is not safe.
     pub(super) fn preallocate(&self) {
         // With copy-on-write, btrfs frees an extent only when all of it has been overwritten.
         let _ =
             ioctl_getflags(&self.file).and_then(|flags| ioctl_setflags(&self.file, flags | IFlags::NOCOW));
-        let _ = fallocate(&self.file, FallocateFlags::empty(), 0, self.bytes);
+        if DirectAccess::of(&self.file).allows_writes() {
+            let _ = fallocate(&self.file, FallocateFlags::empty(), 0, self.bytes);
+        }
     }
 
     pub(super) fn random_offset(&self, block_bytes: u64, random: &mut ChaCha8Rng) -> u64 {

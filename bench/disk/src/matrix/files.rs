@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use base::files::DirectAccess;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::results::Extents;
@@ -35,6 +36,9 @@ impl TestFile {
         let bytes = if extents == Extents::Written { WRITTEN_BYTES } else { UNWRITTEN_BYTES };
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
         let file = file.map_err(|error| error.to_string())?;
+        if direct && extents == Extents::Unwritten && !DirectAccess::of(&file).allows_writes() {
+            return Err("direct writes into preallocated space are not safe on this file system".to_owned());
+        }
         let mut test_file = TestFile { path, file, extents, bytes, next: 0 };
         let made = match extents {
             Extents::Written => test_file.fill(),

@@ -2,6 +2,7 @@
 //! tools use it.
 
 mod contents;
+mod direct_access;
 mod disk;
 mod durable;
 pub mod force;
@@ -14,6 +15,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use contents::{Contents, Unusable, log_files};
+pub use direct_access::DirectAccess;
 pub use disk::{Disk, OsDisk};
 pub use durable::{
     create_dirs_on, create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_atomic_on,
