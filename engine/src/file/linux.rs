@@ -71,18 +71,24 @@ pub(super) fn with_other_caching(file: &File, io: impl FnOnce(&File) -> io::Resu
 }
 
 pub(super) fn start_write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
-    write_back(file, offset, bytes, libc::SYNC_FILE_RANGE_WRITE)
+    write_back(libc::SYNC_FILE_RANGE_WRITE, |flags| sync_file_range(file, offset, bytes, flags))
 }
 
 pub(super) fn finish_write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     let waits = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    write_back(file, offset, bytes, libc::SYNC_FILE_RANGE_WRITE | waits)
+    write_back(libc::SYNC_FILE_RANGE_WRITE | waits, |flags| sync_file_range(file, offset, bytes, flags))
 }
 
-/// Where the call is missing or denied, the next sync writes the pages.
-fn write_back(file: &File, offset: u64, bytes: u64, flags: libc::c_uint) -> io::Result<()> {
-    match retry_on_intr(|| sync_file_range(file, offset, bytes, flags)) {
-        Err(Errno::NOSYS | Errno::PERM | Errno::ACCESS | Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
+/// Where the call is missing or denied, the next sync writes the pages. A failed write can have the same error numbers,
+/// and no sync would report it again. A call without flags tells them apart, because it does not reach the file system.
+/// That is not asked in advance, since a program may install a filter of system calls at any time.
+fn write_back(flags: libc::c_uint, call: impl Fn(libc::c_uint) -> Result<(), Errno>) -> io::Result<()> {
+    match retry_on_intr(|| call(flags)) {
+        Err(errno @ (Errno::NOSYS | Errno::PERM | Errno::ACCESS | Errno::INVAL | Errno::OPNOTSUPP))
+            if call(0) == Err(errno) =>
+        {
+            Ok(())
+        }
         result => Ok(result?),
     }
 }
@@ -92,5 +98,20 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), len, bytes - len)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(bytes),
         result => Ok(result?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_write_back_is_not_taken_for_a_missing_call() {
+        for errno in [Errno::NOSYS, Errno::PERM, Errno::ACCESS, Errno::INVAL, Errno::OPNOTSUPP] {
+            write_back(libc::SYNC_FILE_RANGE_WRITE, |_| Err(errno)).unwrap();
+            let fails_to_write = |flags| if flags == 0 { Ok(()) } else { Err(errno) };
+            let error = write_back(libc::SYNC_FILE_RANGE_WRITE, fails_to_write).unwrap_err();
+            assert_eq!(Errno::from_io_error(&error), Some(errno));
+        }
     }
 }
