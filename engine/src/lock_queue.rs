@@ -42,7 +42,7 @@ impl LockQueue {
     /// Takes the last place. Fails if the directory does not exist, and on a system without such locks.
     pub fn join(dir: &Path, now: Duration) -> io::Result<LockQueue> {
         // With the dot, opening fails for anything but a directory. It would block for a pipe.
-        let dir = File::open(dir.join("."))?;
+        let dir = base::files::open_to_read(dir.join("."))?;
         let locks = find_range_locks(&dir, 0..MAX_TICKETS * TICKET_BYTES)?;
         let earlier: BTreeSet<u64> = locks.iter().map(|lock| lock.start / TICKET_BYTES).collect();
         let ticket = earlier.last().map_or(0, |last| last + 1).min(MAX_TICKETS - 1);

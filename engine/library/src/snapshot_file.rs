@@ -16,7 +16,9 @@ const WRITE_BYTES: usize = 1 << 20;
 
 pub(crate) fn save(member: &Member, path: &Path) -> Result<Revision> {
     let temporary = temporary_path(path);
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
+    let file = base::files::open_above_stdio(|| {
+        File::options().write(true).create_new(true).mode(0o600).open(&temporary)
+    });
     let file = file.map_err(|error| Error::io(path.to_owned(), &error))?;
 
     let saved = write_and_rename(member, file, &temporary, path);

@@ -56,8 +56,7 @@ pub(super) fn reopen_with_other_caching(file: &File, is_direct: bool) -> io::Res
     let caching = if is_direct { OFlags::empty() } else { OFlags::DIRECT };
     let flags = access | caching | OFlags::CLOEXEC;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let descriptor = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))?;
-    Ok(descriptor.into())
+    Ok(base::files::open_above_stdio(|| retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty())))?)
 }
 
 /// Runs `io` while a direct descriptor uses the page cache, or a buffered one bypasses it. That also holds for the I/O of

@@ -112,7 +112,7 @@ impl OsFile {
     }
 
     fn open_with(path: &Path, options: &mut std::fs::OpenOptions) -> io::Result<Self> {
-        let file = options.read(true).write(true).open(path)?;
+        let file = base::files::open_above_stdio(|| options.read(true).write(true).open(path))?;
         if file.metadata()?.len() == 0 {
             // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
             let _ = system::disable_copy_on_write(&file);
@@ -134,7 +134,7 @@ impl OsFile {
 
     /// Opens the file at `path` read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
-        let file = std::fs::File::open(path)?;
+        let file = base::files::open_to_read(path)?;
         Ok(OsFile::with_direct(file, path, std::fs::File::options().read(true)))
     }
 
@@ -296,7 +296,7 @@ impl Direct {
             return None;
         }
         let flags = i32::try_from(system::DIRECT?.bits()).ok()?;
-        let file = options.custom_flags(flags).open(path).ok()?;
+        let file = base::files::open_above_stdio(|| options.custom_flags(flags).open(path)).ok()?;
         if access.is_supported().is_none() {
             let mut page = PageBuffer::new(PAGE_BYTES).ok()?;
             access.read_at(&file, 0, page.fill(PAGE_BYTES)).ok()?;

@@ -33,6 +33,7 @@ impl fmt::Debug for ReadRing {
 impl ReadRing {
     /// Fails if io_uring is denied, or the kernel is older than 5.19.
     pub(crate) fn new() -> io::Result<ReadRing> {
+        base::files::occupy_stdio();
         let ring = IoUring::builder().setup_coop_taskrun().setup_submit_all().build(RING_ENTRIES)?;
         let discarded = MmapMut::map_anon(MAX_READ_BYTES as usize)?.into();
         Ok(ReadRing { ring, discarded })

@@ -50,9 +50,11 @@ impl Descriptor {
         if !system::allows_ring_writes(&self.fd)
             && let Some(path) = system::path_of(&self.fd)
             && let flags = (flags & OFlags::RWMODE) | OFlags::CLOEXEC
-            && let Ok(reopened) = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))
+            && let Ok(reopened) = base::files::open_above_stdio(|| {
+                retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))
+            })
         {
-            self.reopened.get_or_init(|| reopened.into());
+            self.reopened.get_or_init(|| reopened);
             return true;
         }
         fcntl_setfl(&self.fd, flags - direct).is_ok()

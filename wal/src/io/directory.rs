@@ -87,7 +87,7 @@ impl Root {
 impl Directory {
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Directory> {
-        let file = File::open(path)?;
+        let file = base::files::open_to_read(path)?;
         let found = rustix::fs::fstat(&file)?;
         let leads_here = |link: &PathBuf| Identity::at(link) == Ok(Identity::of(&found));
         let link = system::path_of(&file).filter(leads_here);

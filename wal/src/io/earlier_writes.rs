@@ -75,13 +75,13 @@ fn await_file(
     let flags = OFlags::NOFOLLOW.bits().cast_signed();
     let mut options = File::options();
     options.read(true).custom_flags(flags);
-    let readable = options.open(path)?;
+    let readable = base::files::open_above_stdio(|| options.open(path))?;
     // On other file systems the log does not use io_uring.
     if !system::allows_ring_writes(&readable) {
         return Ok(());
     }
     // NFS grants an exclusive lock only to a writer.
-    let file = options.write(true).open(path).unwrap_or(readable);
+    let file = base::files::open_above_stdio(|| options.write(true).open(path)).unwrap_or(readable);
     await_lock(&file, |seconds| on_wait(path, seconds))?;
     match writers {
         EarlierWriters::Any => system::await_direct_writes(&file),

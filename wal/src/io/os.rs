@@ -84,7 +84,9 @@ impl OsIo {
             return root.open_file(path, flags);
         }
         let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        Ok(retry_on_intr(|| rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR))?.into())
+        Ok(base::files::open_above_stdio(|| {
+            retry_on_intr(|| rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR))
+        })?)
     }
 
     /// Gives a file the mode that the directory has for its files, if it has one.
@@ -144,7 +146,7 @@ impl OsIo {
         {
             return Ok(Arc::clone(&dir.file));
         }
-        let file = Arc::new(fs::File::open(path)?);
+        let file = Arc::new(base::files::open_to_read(path)?);
         *kept = Some(SyncedDirectory { path: path.to_path_buf(), file: Arc::clone(&file) });
         Ok(file)
     }
@@ -175,10 +177,10 @@ impl Io for OsIo {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let dir = match &self.root {
-            Some(root) => root.open_directory(dir)?.into(),
-            None => {
-                rustix::fs::open(dir, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?
-            }
+            Some(root) => root.open_directory(dir)?,
+            None => base::files::open_above_stdio(|| {
+                rustix::fs::open(dir, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+            })?,
         };
         let mut names = Vec::new();
         for entry in rustix::fs::Dir::new(dir)? {

@@ -30,6 +30,7 @@ pub(super) struct Ring {
 }
 
 fn set_up(entries: u32) -> io::Result<IoUring> {
+    base::files::occupy_stdio();
     IoUring::builder().setup_coop_taskrun().build(entries)
 }
 
@@ -159,6 +160,7 @@ impl IdleRing {
 
 /// Completions interrupt the submitting thread, so that polling the queue needs no system call.
 fn set_up_for_async_writes() -> io::Result<IoUring> {
+    base::files::occupy_stdio();
     let ring = IoUring::new(RING_ENTRIES)?;
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe)?;

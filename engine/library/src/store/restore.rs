@@ -1,6 +1,5 @@
 //! Creates a store from a snapshot file.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -28,7 +27,8 @@ impl Options {
         }
         check_platform(&dir, settings.is_read_only)?;
 
-        let file = File::open(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
+        let file =
+            base::files::open_to_read(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }

@@ -83,6 +83,40 @@ fn corruption_is_returned() {
     });
 }
 
+/// The program closes them before each step, so also while the store is open.
+#[test]
+fn no_file_becomes_stdin_stdout_or_stderr() {
+    in_own_process("no_file_becomes_stdin_stdout_or_stderr", |memory| {
+        fn as_daemon<T>(step: impl FnOnce() -> Result<T, Error>) -> T {
+            let (result, targets) = system::without_stdio(|| {
+                let result = step();
+                (result, [0, 1, 2].map(|standard| fs::read_link(format!("/proc/self/fd/{standard}"))))
+            });
+            for target in targets.into_iter().flatten() {
+                assert!(target.to_string_lossy().starts_with("pipe:"), "{target:?}");
+            }
+            result.unwrap()
+        }
+
+        let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        for (dir, is_synced) in [(disk.path(), true), (memory, false)] {
+            let options = workload::options().sync_writes(is_synced).buffer_bytes(100);
+            let store = as_daemon(|| options.open(dir.join("store")));
+            for _ in 0..4 {
+                assert_eq!(as_daemon(|| Ok(workload::run(&store, 8, &|_| ()))), []);
+                as_daemon(|| store.put("new segment", harness::test_support::incompressible(300 << 10)));
+            }
+            as_daemon(|| store.snapshot(dir.join("snapshot")));
+            as_daemon(|| store.close());
+            as_daemon(|| options.clone().read_only(true).open(dir.join("store")));
+            as_daemon(|| {
+                options.clone().wal_dir(dir.join("log")).restore(dir.join("snapshot"), dir.join("new"))
+            });
+            as_daemon(graven::Store::temporary);
+        }
+    });
+}
+
 #[test]
 fn a_child_process_that_is_starting_does_not_keep_the_lock() {
     let dir = memory_dir();

@@ -83,7 +83,7 @@ impl NewDirectories {
     }
 
     fn give_to(&self, owner: &Metadata) -> io::Result<()> {
-        let mut dir = File::open(&self.existing)?;
+        let mut dir = files::open_to_read(&self.existing)?;
         // After `..`, a path may lead to a directory that existed.
         for name in self.missing.iter().take_while(|name| *name != "..") {
             dir = open_entry(&dir, name, OFlags::DIRECTORY)?;
@@ -97,7 +97,7 @@ impl NewDirectories {
 
 /// Only the last part of each path counts.
 fn give_files_to_owner(dir: &Path, paths: impl FnOnce() -> Vec<PathBuf>) -> io::Result<()> {
-    let dir = File::open(dir)?;
+    let dir = files::open_to_read(dir)?;
     let owner = dir.metadata()?;
     if owner.uid() == ROOT_USER {
         return Ok(());
@@ -117,5 +117,5 @@ fn give_files_to_owner(dir: &Path, paths: impl FnOnce() -> Vec<PathBuf>) -> io::
 
 fn open_entry(dir: &File, name: &OsStr, flags: OFlags) -> io::Result<File> {
     let flags = flags | OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(rustix::fs::openat(dir, name, flags, Mode::empty())?.into())
+    Ok(files::open_above_stdio(|| rustix::fs::openat(dir, name, flags, Mode::empty()))?)
 }

@@ -1,6 +1,6 @@
 //! Opens a data directory without changing it. Its locks are shared, so they keep out only processes that write.
 
-use std::fs::{File, TryLockError};
+use std::fs::TryLockError;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -29,7 +29,7 @@ impl DataDir {
     ) -> Result<DataDir, DataDirError> {
         let locked = |file: &Path| DataDirError::Locked { path: path.to_owned(), file: file.to_owned() };
         let lock = |file: &Path| {
-            let opened = File::open(file).map_err(failed("open", file))?;
+            let opened = files::open_to_read(file).map_err(failed("open", file))?;
             match opened.try_lock_shared() {
                 Ok(()) => Ok(opened),
                 Err(TryLockError::WouldBlock) => Err(locked(file)),

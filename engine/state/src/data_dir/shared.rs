@@ -51,7 +51,8 @@ impl DataDir {
 fn share_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
     let mut markers = Vec::new();
     for file in files::markers(path) {
-        let marker = File::options().read(true).write(true).open(&file).map_err(failed("open", &file))?;
+        let marker = files::open_above_stdio(|| File::options().read(true).write(true).open(&file))
+            .map_err(failed("open", &file))?;
         lock_shared(path, &file, &marker)?;
         markers.push((file, marker));
     }

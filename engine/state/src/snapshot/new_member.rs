@@ -39,7 +39,8 @@ impl NewMember {
         // stall.
         let failed = |error| at(&database, error);
         let created = OsFile::open(&database).map_err(failed)?;
-        let file = File::options().read(true).write(true).open(&database).map_err(failed)?;
+        let file = base::files::open_above_stdio(|| File::options().read(true).write(true).open(&database))
+            .map_err(failed)?;
         drop(created);
         let store = Store::open(Arc::new(OsFile::new(file)), Options::default())?;
         Ok(Self { store, directory })

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 pub use contents::{Contents, Unusable, log_files};
 pub use direct_access::DirectAccess;
-pub use disk::{Disk, OsDisk};
+pub use disk::{Disk, OsDisk, occupy_stdio, open_above_stdio, open_to_read};
 pub use durable::{
     create_dirs_on, create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_atomic_on,
     write_synced,

@@ -9,6 +9,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use super::{open_above_stdio, open_to_read};
+
 const PREFIX: &str = "graven-temporary-";
 /// An empty file that the owner creates after it has locked the directory. Its name ends with that of the directory, so
 /// a copy under another name is never removed.
@@ -33,7 +35,7 @@ impl TemporaryDir {
         let random = RandomState::new().hash_one(process);
         let path = parent.join(format!("{PREFIX}{random:016x}"));
         DirBuilder::new().mode(0o700).create(&path)?;
-        let lock = File::open(&path).inspect_err(|_| {
+        let lock = open_to_read(&path).inspect_err(|_| {
             let _ = fs::remove_dir(&path);
         })?;
         let user = lock.metadata().map(|own| own.uid());
@@ -41,7 +43,7 @@ impl TemporaryDir {
         let dir = TemporaryDir { path, lock: Some(lock), process };
         // On a file system that cannot lock a directory, only dropping removes it.
         if is_locked {
-            File::create_new(marker(&dir.path, MARKER_PREFIX))?;
+            open_above_stdio(|| File::create_new(marker(&dir.path, MARKER_PREFIX)))?;
             remove_abandoned(&parent, user?);
         }
         Ok(dir)
@@ -50,7 +52,7 @@ impl TemporaryDir {
     /// Closes the descriptor of the directory's own lock, if a store has locked `member/`. The caller keeps that lock.
     pub fn rely_on_store_lock(&mut self) {
         let is_locked = |member: File| matches!(member.try_lock(), Err(TryLockError::WouldBlock));
-        if !File::open(crate::files::member(&self.path)).is_ok_and(is_locked) {
+        if !open_to_read(crate::files::member(&self.path)).is_ok_and(is_locked) {
             return;
         }
         let own_marker = marker(&self.path, MARKER_PREFIX);
@@ -101,7 +103,7 @@ fn is_marked_and_unlocked(marker: &Path, locked_dir: &Path) -> bool {
     if !marker.exists() {
         return false;
     }
-    let Ok(lock) = File::open(locked_dir) else { return false };
+    let Ok(lock) = open_to_read(locked_dir) else { return false };
     // The owner renames the marker before it releases the first lock, so the marker is checked again under the lock.
     lock.try_lock().is_ok() && marker.exists()
 }

@@ -82,8 +82,10 @@ impl Directory {
     pub(in crate::io) fn open_directory(&self, path: &Path) -> io::Result<File> {
         let dir = self.locate(path)?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let opened = retry_on_intr(|| rustix::fs::openat(dir.dir, &dir.path, flags, Mode::empty()));
-        self.convert(opened).map(File::from)
+        let opened = base::files::open_above_stdio(|| {
+            retry_on_intr(|| rustix::fs::openat(dir.dir, &dir.path, flags, Mode::empty()))
+        });
+        self.convert(opened)
     }
 
     /// Whether a file exists. A symbolic link must lead to one, unless the process has changed its root directory.
@@ -115,9 +117,10 @@ impl Directory {
     fn open_at(&self, path: &Path, flags: OFlags) -> io::Result<File> {
         let file = self.locate(path)?;
         let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        let opened =
-            retry_on_intr(|| rustix::fs::openat(file.dir, &file.path, flags, Mode::RUSR | Mode::WUSR));
-        self.convert(opened).map(File::from)
+        let opened = base::files::open_above_stdio(|| {
+            retry_on_intr(|| rustix::fs::openat(file.dir, &file.path, flags, Mode::RUSR | Mode::WUSR))
+        });
+        self.convert(opened)
     }
 
     /// Lets the directory's owner open a new file again, whatever the umask is, and also if root has created it.

@@ -91,6 +91,21 @@ pub(super) fn change_root(dir: &Path) {
     std::env::set_current_dir("/").unwrap();
 }
 
+/// Closes stdin, stdout and stderr while `body` runs, as a daemon does.
+pub(super) fn without_stdio<T>(body: impl FnOnce() -> T) -> T {
+    // SAFETY: the calls take no pointer. No value owns the standard descriptors, or the copies.
+    unsafe {
+        let copies = [0, 1, 2].map(|standard| (libc::fcntl(standard, libc::F_DUPFD_CLOEXEC, 3), standard));
+        (0..3).for_each(|standard| _ = libc::close(standard));
+        let result = body();
+        for (copy, standard) in copies {
+            libc::dup2(copy, standard);
+            libc::close(copy);
+        }
+        result
+    }
+}
+
 /// Only descriptors below `limit` can be opened while this lives.
 pub(super) struct DescriptorLimit(Rlimit);
 
