@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use base::files;
-use base::files::{Contents, MarkerError, WAL_LOCK};
+use base::files::{Contents, MarkerError};
 use rustix::fs::FlockOperation;
 
 use super::finding::{Finding, Severity, remedy};
@@ -82,13 +82,7 @@ impl DataDir {
                 vec![Finding::new(Severity::Rejection, path, format_args!("it {reason}"), reason.remedy())]
             }
         });
-        // A separate log directory has its own lock.
-        if let Some(wal) = wal_dir
-            && let Ok(file) = open_regular(&wal.join(WAL_LOCK))
-        {
-            LockTimeout::NONE.lock(wal, &file, &wal.join(WAL_LOCK), SHARED)?;
-            dir._locks.push(file);
-        }
+        dir._locks = lock_outside(path, wal_dir, LockTimeout::NONE, SHARED)?;
         LockTimeout::NONE.await_earlier_writes(&dir.wal)?;
         Ok(dir)
     }
@@ -113,7 +107,7 @@ pub(crate) struct ExclusiveDataDir {
 
 impl ExclusiveDataDir {
     pub(crate) fn open(path: &Path, timeout: LockTimeout) -> Result<ExclusiveDataDir, String> {
-        let locks = lock_markers(path, timeout, EXCLUSIVE)?;
+        let mut locks = lock_markers(path, timeout, EXCLUSIVE)?;
         reject_half_converted(path)?;
         let dir = path.display();
         match Contents::of(path, None) {
@@ -133,6 +127,7 @@ impl ExclusiveDataDir {
             ));
         };
         files::check_marker(marker).map_err(|error| format!("the marker of {dir}: {error}"))?;
+        locks.extend(lock_outside(path, None, timeout, EXCLUSIVE)?);
         Ok(ExclusiveDataDir { database: files::database(path), _locks: locks })
     }
 }
@@ -149,8 +144,26 @@ pub(super) fn lock_markers(
     let mut locks = files::markers(dir).iter().map(lock).collect::<Result<Vec<_>, _>>()?;
     if how == SHARED {
         locks.extend(timeout.lock_member(dir, &files::member(dir))?);
+        locks.extend(lock_outside(dir, None, timeout, SHARED)?);
     }
     timeout.await_earlier_writes(&files::wal(dir))?;
+    Ok(locks)
+}
+
+/// Locks those of [`files::outside_locks`] that exist.
+fn lock_outside(
+    dir: &Path,
+    wal_dir: Option<&Path>,
+    timeout: LockTimeout,
+    how: FlockOperation,
+) -> Result<Vec<File>, String> {
+    let mut locks = Vec::new();
+    for path in files::outside_locks(dir, wal_dir) {
+        if let Ok(file) = open_regular(&path) {
+            timeout.lock(wal_dir.unwrap_or(dir), &file, &path, how)?;
+            locks.push(file);
+        }
+    }
     Ok(locks)
 }
 

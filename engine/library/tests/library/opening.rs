@@ -163,3 +163,31 @@ fn a_small_store_has_two_threads() {
         harness::test_support::wait_until("no thread is left", || threads() == before);
     });
 }
+
+/// `cp -a` copies a symbolic link, and `cp -s` makes links into the original.
+#[test]
+fn two_directories_that_share_a_linked_log_or_database_are_not_open_at_once() {
+    let links = [
+        "mv store/member/wal . && ln -s $PWD/wal store/member && cp -a store copy",
+        "mv store/member/db . && ln -s $PWD/db store/member && cp -a store copy",
+        "cp -a store copy && rm -r copy/member/wal && ln -s $PWD/store/member/wal copy/member",
+        "cp -a store copy && rm -r copy/member/wal copy/member/db && ln -s $PWD/store/member/wal $PWD/store/member/db copy/member",
+        "mv store/member/wal store/member/.log && ln -s $PWD/store/member/.log store/member/wal && cp -a store copy",
+    ];
+    for script in links {
+        let dir = harness::test_support::memory_dir();
+        let options = crate::setup::small().lock_timeout(std::time::Duration::ZERO);
+        options.open(dir.path().join("store")).unwrap().put("key", "value").unwrap();
+        let linked = std::process::Command::new("sh").args(["-c", script]).current_dir(&dir).status();
+        assert!(linked.unwrap().success());
+        for names in [["store", "copy"], ["copy", "store"]] {
+            let [first, second] = names.map(|name| dir.path().join(name));
+            let open = options.open(first).unwrap();
+            for is_read_only in [false, true] {
+                let refused = options.clone().read_only(is_read_only).open(&second).err();
+                assert!(matches!(refused, Some(Error::Locked { .. })), "{script}, {names:?}: {refused:?}");
+            }
+            assert_eq!(open.get("key").unwrap().unwrap(), b"value");
+        }
+    }
+}

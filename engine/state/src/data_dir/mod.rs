@@ -88,15 +88,15 @@ pub struct DataDir {
     markers: Vec<(PathBuf, File)>,
     /// The marker in `member/`, if this process has created it.
     created_marker: OnceLock<File>,
-    /// Only in a separate log directory.
-    wal_lock: Option<File>,
+    /// See [`files::outside_locks`].
+    outside_locks: Vec<File>,
 }
 
 /// Closing the files is not enough: a child process that another thread is starting has copies of them until it executes.
 impl Drop for DataDir {
     fn drop(&mut self) {
         // If this fails, closing the last copy unlocks the file.
-        for file in self.open_markers().chain(&self.wal_lock).chain([self.member.file()]) {
+        for file in self.open_markers().chain(&self.outside_locks).chain([self.member.file()]) {
             let _ = file.unlock();
         }
     }
@@ -159,9 +159,11 @@ impl DataDir {
             create_dirs(&wal)?;
         }
         let log_dir = Directory::open(&wal).map_err(failed("open", &wal))?;
-        // Two members must not append to the same segments.
-        let wal_lock = wal_dir.map(|dir| files::lock_or_create(&dir.join(files::WAL_LOCK)));
-        let wal_lock = wal_lock.transpose().map_err(|error| not_locked(&wal, error))?;
+        // Two members must not write to the same segments or the same database.
+        let lock = |file: &PathBuf| {
+            files::lock_or_create(file).map_err(|error| not_locked(wal_dir.unwrap_or(path), error))
+        };
+        let outside_locks = files::outside_locks(path, wal_dir).iter().map(lock).collect::<Result<_, _>>()?;
         let writers = earlier_writers(&markers);
         log_dir
             .await_earlier_writes(writers, &warn_of_wait)
@@ -176,7 +178,7 @@ impl DataDir {
             has_database: AtomicBool::new(false),
             markers,
             created_marker,
-            wal_lock,
+            outside_locks,
         };
         data_dir.check().map_err(failed("use data directory", path))?;
         Ok(data_dir)
@@ -254,9 +256,9 @@ impl DataDir {
         sync(self.wal_dir())
     }
 
-    /// Whether a directory was named for the log.
+    /// Whether the log or the database is outside `member/`.
     pub(crate) fn has_separate_log(&self) -> bool {
-        self.wal_lock.is_some()
+        !self.outside_locks.is_empty()
     }
 
     /// The database file.

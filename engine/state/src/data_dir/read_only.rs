@@ -60,15 +60,17 @@ impl DataDir {
             return Err(locked(member.path()));
         }
 
-        let wal_lock = match wal_dir.map(|dir| dir.join(files::WAL_LOCK)) {
-            Some(file) if excluded == Writers::All && file.exists() => Some(lock(&file)?),
-            _ => None,
-        };
+        let mut outside_locks = Vec::new();
+        for file in files::outside_locks(path, wal_dir) {
+            if excluded == Writers::All && file.exists() {
+                outside_locks.push(lock(&file)?);
+            }
+        }
         let wal = open(&log_path(path, wal_dir))?;
         Ok(DataDir {
             disk: Arc::new(OsDisk),
             path: path.to_owned(),
-            wal_lock,
+            outside_locks,
             wal,
             member,
             has_database: AtomicBool::new(false),

@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use base::files;
-use base::files::{Contents, RESTORED, UNFINISHED, WAL_LOCK};
+use base::files::{Contents, RESTORED, UNFINISHED};
 
 use crate::snapshot::Error;
 
@@ -35,8 +35,8 @@ impl NewDirectory {
         new.create_dir(&files::member(data_dir))?;
         new.lock_markers()?;
         new.create_dir(&wal)?;
-        if wal_dir.is_some() {
-            new.lock_separate_log()?;
+        for lock in files::outside_locks(data_dir, wal_dir) {
+            new.lock_outside(lock)?;
         }
 
         // A member may have started and stopped before the locks were taken.
@@ -100,8 +100,7 @@ impl NewDirectory {
         Ok(())
     }
 
-    fn lock_separate_log(&mut self) -> Result<(), Error> {
-        let lock = self.wal_dir.join(WAL_LOCK);
+    fn lock_outside(&mut self, lock: PathBuf) -> Result<(), Error> {
         let is_new = !lock.exists();
         self.locks.push(files::lock_or_create(&lock).map_err(not_locked)?);
         if is_new {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::files::contents::{NEW_MARKER, exists};
@@ -67,6 +67,47 @@ fn open_locked(disk: &dyn Disk, path: &Path, options: &mut OpenOptions) -> Resul
         Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
         Err(TryLockError::Error(error)) => Err(failed("lock", path)(error)),
     }
+}
+
+/// The files to lock beside the markers, because another data directory may share the log or the database: a copy has
+/// the same symbolic links. A writer creates those that are missing.
+pub fn outside_locks(data_dir: &Path, wal_dir: Option<&Path>) -> Vec<PathBuf> {
+    let lock_of = |path: PathBuf, own_lock: PathBuf| {
+        if !leads_elsewhere(&path) {
+            return None;
+        }
+        let target = path.canonicalize().ok()?;
+        // A link may lead into another `member/`, whose user sees no link, and locks only its marker.
+        let other_marker = target.with_file_name(super::MARKER);
+        let is_of_other = other_marker.is_file() && !is_same_file(&other_marker, &super::marker(data_dir));
+        Some(if is_of_other { other_marker } else { own_lock })
+    };
+    let of_log = match wal_dir {
+        Some(wal_dir) => Some(wal_dir.join(super::WAL_LOCK)),
+        None => lock_of(super::wal(data_dir), super::wal(data_dir).join(super::WAL_LOCK)),
+    };
+    let of_database = lock_of(super::database(data_dir), super::database(data_dir));
+    let mut locks = Vec::from_iter(of_log.into_iter().chain(of_database));
+    locks.dedup();
+    locks
+}
+
+/// Whether `path` is a symbolic link or a mount point.
+fn leads_elsewhere(path: &Path) -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+        let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+        if found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
+            return true;
+        }
+    }
+    path.is_symlink()
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    identity(one) == identity(other)
 }
 
 /// Creates the marker in an existing `member/`, and returns it locked. A crash leaves no marker or a complete one. Of

@@ -23,7 +23,7 @@ pub use durable::{
 };
 pub use lock::{
     LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
-    raise_marker, set_witness_format,
+    outside_locks, raise_marker, set_witness_format,
 };
 pub use optional_calls::OptionalCall;
 pub use temporary::TemporaryDir;
@@ -53,7 +53,7 @@ pub const COMPRESSED_FORMAT: u32 = 3;
 const WITNESS_OFFSET: u32 = 2;
 /// The newest format that this release reads.
 pub const MAX_FORMAT: u32 = COMPRESSED_FORMAT + WITNESS_OFFSET;
-/// The lock file in a separate log directory, which the marker's lock does not cover.
+/// The lock file in a separate or linked log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
 
 /// A file in the log directory of a restored or imported member. It records the revision up to which the database has
