@@ -3,6 +3,8 @@
 
 mod batches;
 mod beyond_memory;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod btrfs;
 mod clearing;
 mod cores;
 mod disk_faults;
