@@ -7,14 +7,16 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{self, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
 use super::earlier_writes::{EarlierWriters, await_writes_of};
+use super::unsynced_file::OsUnsyncedFile;
 use super::{Unavailable, system};
+use crate::sync::lock;
 
 /// An open directory, with the path at which it was opened.
 #[derive(Debug)]
@@ -40,6 +42,7 @@ pub struct Directory {
     keeps_owner: bool,
     tolerates_lost_permissions: AtomicBool,
     last_unavailable: Mutex<Option<(Instant, Unavailable)>>,
+    unsynced_file: Mutex<Weak<OsUnsyncedFile>>,
 }
 
 /// A directory as an entry of its parent.
@@ -105,6 +108,7 @@ impl Directory {
             keeps_owner: false,
             tolerates_lost_permissions: AtomicBool::new(false),
             last_unavailable: Mutex::default(),
+            unsynced_file: Mutex::default(),
         })
     }
 
@@ -231,6 +235,18 @@ impl Directory {
             return Err(self.gone());
         }
         Ok(())
+    }
+
+    pub(super) fn watch_unsynced_file(&self, file: &Arc<OsUnsyncedFile>) {
+        *lock(&self.unsynced_file) = Arc::downgrade(file);
+    }
+
+    /// Writes the directory's [`UnsyncedFile`](super::UnsyncedFile) again, if another program has deleted or truncated it.
+    pub fn restore_unsynced_file(&self) {
+        let file = lock(&self.unsynced_file).upgrade();
+        if let Some(file) = file {
+            file.restore();
+        }
     }
 
     /// Needs only the descriptor.

@@ -291,7 +291,11 @@ impl Io for OsIo {
     }
 
     fn unsynced_file(&self, path: &Path) -> Option<Box<dyn UnsyncedFile>> {
-        Some(Box::new(OsUnsyncedFile::new(self.clone(), path.to_owned())))
+        let file = OsUnsyncedFile::new(self.clone(), path.to_owned());
+        if let Some(root) = &self.root {
+            root.watch_unsynced_file(&file);
+        }
+        Some(Box::new(file))
     }
 }
 

@@ -211,10 +211,12 @@ impl DataDir {
         self.wal.unavailable_since(since)
     }
 
-    /// Fails if `member/`, the log's directory or the database is no longer at its path. The error names it.
+    /// Fails if `member/`, the log's directory or the database is no longer at its path. The error names it. It also
+    /// restores the file `committed`.
     pub fn check(&self) -> io::Result<()> {
         self.member.check()?;
         self.wal.check()?;
+        self.wal.restore_unsynced_file();
         let database = self.engine_file();
         match self.member.has_file(&database) {
             Ok(true) => self.has_database.store(true, Ordering::Relaxed),
