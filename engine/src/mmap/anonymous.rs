@@ -26,6 +26,10 @@ impl AnonymousMap {
         // SAFETY: the kernel chooses an unused address.
         let start =
             unsafe { mmap_anonymous(null_mut(), bytes, protection, MapFlags::PRIVATE | NO_SWAP_RESERVE)? };
+        // A core dump would have all of it, also the pages that were never written.
+        #[cfg(target_os = "linux")]
+        // SAFETY: the range is the new mapping, and the advice does not change its contents.
+        let _ = unsafe { rustix::mm::madvise(start, bytes, rustix::mm::Advice::LinuxDontDump) };
         Ok(AnonymousMap { start: start.cast(), bytes })
     }
 

@@ -120,3 +120,17 @@ fn an_arena_grows_by_segments_and_its_pages_do_not_move() {
         assert!(pages.len() > 10 && pages.iter().all(|(slot, page)| page[..4] == slot.to_le_bytes()));
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn an_arena_is_left_out_of_core_dumps() {
+    let map = Accounting::Written.map(1 << 30).unwrap();
+    let has_map = |line: &str| {
+        let range = line.split(' ').next().and_then(|range| range.split_once('-'));
+        let address = |digits| usize::from_str_radix(digits, 16).unwrap();
+        range.is_some_and(|(start, end)| (address(start)..address(end)).contains(&map.as_mut_ptr().addr()))
+    };
+    let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+    let flags = maps.lines().skip_while(|line| !has_map(line)).find(|line| line.starts_with("VmFlags:"));
+    assert!(flags.unwrap().contains(" dd"), "{flags:?}");
+}
