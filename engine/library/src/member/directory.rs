@@ -36,6 +36,11 @@ pub(super) fn lock(paths: &Paths, options: &Settings) -> Result<DataDir, Error> 
     }
     // The plan must see which directories do not exist yet. An attempt that fails may have created some.
     let ownership = (!options.is_read_only).then(|| Ownership::plan(&paths.dir, wal_dir));
+    if ownership.as_ref().is_some_and(|ownership| ownership.locks_owner_out(&paths.dir, options.file_mode)) {
+        let reason = "it belongs to another user, who could not open the files that this process would create; run as \
+                      that user, or as root with CAP_CHOWN and CAP_DAC_OVERRIDE";
+        return Err(unusable(files::member(&paths.dir), reason));
+    }
     let data_dir = lock_wait::retry(&paths.dir, options, || try_lock(paths, options))?;
     if wal_dir.is_some() {
         reject_log_of_other_store(paths)?;

@@ -4,17 +4,22 @@
 //! that an open store creates get their owner from [`wal::Directory`].
 //!
 //! That user can rename the files meanwhile. So no symbolic link is followed to a file that changes its owner, and the
-//! owner is changed through the descriptor that was examined. Errors are ignored: where root cannot give a file away, as
-//! on a file system without owners, the store still works.
+//! owner is changed through the descriptor that was examined. Errors are ignored: on a file system without owners, the
+//! store still works.
+//!
+//! Root may lack the capabilities to give a file away, or to use it afterward. It then keeps a store that it creates, and
+//! must not write to another user's.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use base::files;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags};
 
 use super::log_path;
 
@@ -24,7 +29,7 @@ const ROOT_USER: u32 = 0;
 /// count as a part of a member's state.
 pub const ID_FILE: &str = ".store-id";
 
-/// What to give away after a store is opened or restored. It is empty unless the process is root.
+/// What to give away after a store is opened or restored. It is empty unless the process is root, and can do that.
 pub struct Ownership(Option<Plan>);
 
 struct Plan {
@@ -42,15 +47,27 @@ struct NewDirectories {
 impl Ownership {
     /// Call it before any directory is created.
     pub fn plan(dir: &Path, wal_dir: Option<&Path>) -> Ownership {
-        if !rustix::process::geteuid().is_root() {
+        let member = files::member(dir);
+        if !rustix::process::geteuid().is_root()
+            || !can_serve_owner(if member.is_dir() { &member } else { dir })
+        {
             return Ownership(None);
         }
         let log_dir = log_path(dir, wal_dir);
         let mut new_directories = Vec::new();
-        for path in [&files::member(dir), &log_dir] {
+        for path in [&member, &log_dir] {
             new_directories.extend(NewDirectories::of(path));
         }
         Ownership(Some(Plan { dir: dir.to_owned(), log_dir, new_directories }))
+    }
+
+    /// Whether the files that this process would create in the store in `dir`, with `file_mode`, would lock its owner out.
+    pub fn locks_owner_out(&self, dir: &Path, file_mode: Option<u32>) -> bool {
+        let lets_others_write = file_mode.is_some_and(|mode| mode & 0o022 != 0);
+        self.0.is_none()
+            && rustix::process::geteuid().is_root()
+            && !lets_others_write
+            && files::member(dir).is_dir()
     }
 
     /// Gives the new directories the owner of the store's directory, and root's files the owner of their directory.
@@ -93,6 +110,30 @@ impl NewDirectories {
         }
         Ok(())
     }
+}
+
+/// Whether root can give a file in `dir` to the directory's owner, and still open it. It tries that, because its
+/// capabilities would not show a file system without owners. Also true if there is no need, or if it cannot tell.
+fn can_serve_owner(dir: &Path) -> bool {
+    let Some(owner) = dir.metadata().ok().filter(|found| found.is_dir() && found.uid() != ROOT_USER) else {
+        return true;
+    };
+    let Ok(dir) = files::open_to_read(dir) else { return true };
+    // With its dot, it is no part of a member's state.
+    let name = format!(".owner-{:016x}", RandomState::new().hash_one(SystemTime::now()));
+    let open = |flags: OFlags| {
+        let flags = flags | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        files::open_above_stdio(|| rustix::fs::openat(&dir, &name, flags, Mode::RUSR | Mode::WUSR))
+    };
+    let Ok(file) = open(OFlags::CREATE | OFlags::EXCL) else { return true };
+    let mut is_denied = false;
+    if file.metadata().is_ok_and(|found| found.uid() == ROOT_USER) {
+        let given =
+            fchown(&file, Some(owner.uid()), Some(owner.gid())).and_then(|()| Ok(open(OFlags::empty())?));
+        is_denied = given.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+    }
+    let _ = rustix::fs::unlinkat(&dir, &name, AtFlags::empty());
+    !is_denied
 }
 
 /// Only the last part of each path counts.

@@ -212,6 +212,40 @@ fn the_files_of_root_get_the_owner_of_the_directory() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn root_without_capabilities_keeps_a_new_store_and_leaves_another_users_alone() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    const ONLY_CHOWN: u32 = 1;
+
+    if !system::is_root_or_skip() {
+        return;
+    }
+    for capabilities in [0, ONLY_CHOWN] {
+        let top = memory_dir();
+        let [new, existing] = ["new", "existing"].map(|name| top.path().join(name));
+        for dir in [&new, &existing] {
+            fs::create_dir(dir).unwrap();
+            fs::set_permissions(dir, fs::Permissions::from_mode(0o777)).unwrap();
+            system::give_to_service(dir);
+        }
+        options().open(&existing).unwrap().close().unwrap();
+        let opened = std::process::Command::new("chmod").args(["-R", "o+rwX"]).arg(&existing).status();
+        assert!(opened.unwrap().success());
+
+        let as_limited_root = || {
+            system::keep_capabilities(capabilities);
+            let refused = options().open(&existing).err();
+            assert!(matches!(refused, Some(Error::Unusable { .. })), "{refused:?}");
+            options().read_only(true).open(&existing).unwrap();
+            (0..2).for_each(|_| exercise(&options().open(&new).unwrap()));
+        };
+        std::thread::scope(|scope| scope.spawn(as_limited_root).join().unwrap());
+        system::assert_owned_by_service(&existing);
+    }
+}
+
+#[test]
 fn a_store_goes_on_after_chroot_and_setuid() {
     if !system::is_root_or_skip() {
         return;

@@ -81,6 +81,15 @@ pub(super) fn become_service() {
     }
 }
 
+/// Changes this thread, and those that it starts. `mask` has a bit for each of the first 32 capabilities.
+#[cfg(target_os = "linux")]
+pub(super) fn keep_capabilities(mask: u32) {
+    const VERSION_3: u32 = 0x2008_0522;
+    // SAFETY: the arrays have the layouts of the call's header, and of its effective, permitted and inheritable sets.
+    let result = unsafe { libc::syscall(libc::SYS_capset, &mut [VERSION_3, 0], &[mask, mask, 0, 0, 0, 0]) };
+    assert_eq!(result, 0);
+}
+
 pub(super) fn set_effective_user(user: u32) {
     // SAFETY: the call takes no pointer.
     assert_eq!(unsafe { libc::seteuid(user) }, 0);
