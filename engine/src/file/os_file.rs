@@ -49,6 +49,7 @@ use crate::mmap::{CacheChecks, CacheSettings, Map, PageBuffer};
 #[derive(Debug)]
 pub struct OsFile {
     file: std::fs::File,
+    is_read_only: bool,
     /// `file` is direct, and buffered I/O opens the file again: see [`OsFile::with_one_descriptor`].
     is_file_direct: bool,
     /// `None` if the file does not support direct I/O.
@@ -86,6 +87,7 @@ impl OsFile {
         let name = "the database".into();
         OsFile {
             file,
+            is_read_only: false,
             is_file_direct: false,
             direct: None,
             access: DirectAccess::default(),
@@ -135,7 +137,10 @@ impl OsFile {
     /// Opens the file at `path` read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let file = base::files::open_to_read(path)?;
-        Ok(OsFile::with_direct(file, path, std::fs::File::options().read(true)))
+        Ok(OsFile {
+            is_read_only: true,
+            ..OsFile::with_direct(file, path, std::fs::File::options().read(true))
+        })
     }
 
     /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
@@ -337,7 +342,11 @@ impl File for OsFile {
 
     fn sync(&self) -> io::Result<()> {
         // On macOS this is `F_FULLFSYNC`.
-        self.file.sync_data()
+        match self.file.sync_data() {
+            // Opening syncs the state that it reads.
+            Err(error) if self.is_read_only && base::files::has_no_sync(&error) => Ok(()),
+            synced => synced,
+        }
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -555,6 +564,14 @@ mod tests {
         assert_eq!(found.filled(), page(3).filled());
         assert!(!file.writes_directly() && !file.is_file_direct);
         assert_eq!(file.map(1 << 20).unwrap().is_cached(0, PAGE_BYTES), Some(true));
+    }
+
+    /// `/proc` has no sync, like squashfs.
+    #[test]
+    fn only_a_read_only_file_needs_no_sync() {
+        let path = Path::new("/proc/version");
+        OsFile::open_read_only(path).unwrap().sync().unwrap();
+        OsFile::new(std::fs::File::open(path).unwrap()).sync().unwrap_err();
     }
 
     #[test]

@@ -14,7 +14,6 @@ use state::storage::{StorageError, unsynced};
 use super::failures::{Paths, io_error};
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::platform::is_unsupported;
 use super::{Error, Settings, directory, membership};
 
 /// Rejects writes, whatever the file below allows.
@@ -25,14 +24,8 @@ impl File for ReadOnlyFile {
         Err(unfinished())
     }
 
-    /// Opening syncs the state that it reads. A file system that is never written may not know the call.
     fn sync(&self) -> io::Result<()> {
-        use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
-        match self.0.sync() {
-            Err(error) if matches!(error.kind(), InvalidInput | ReadOnlyFilesystem) => Ok(()),
-            Err(error) if is_unsupported(&error) => Ok(()),
-            synced => synced,
-        }
+        self.0.sync()
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -5,6 +5,9 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use rustix::fs::Access;
+use rustix::io::Errno;
+
 use crate::files::{Disk, OsDisk};
 
 /// Syncs a directory, so that the files created, renamed or removed in it survive a power cut.
@@ -15,6 +18,12 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 /// Syncs the directory that contains `path`.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     OsDisk.sync_parent(path)
+}
+
+/// Whether a sync has failed because the file system has none, as one that is never written, such as squashfs.
+pub fn has_no_sync(error: &io::Error) -> bool {
+    let errors = [Errno::INVAL, Errno::ROFS, Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP];
+    Errno::from_io_error(error).is_some_and(|errno| errors.contains(&errno))
 }
 
 /// Renames a file or directory whose contents are already synced, and syncs the new name.

@@ -18,8 +18,8 @@ pub use contents::{Contents, Unusable, log_files};
 pub use direct_access::DirectAccess;
 pub use disk::{Disk, OsDisk, occupy_stdio, open_above_stdio, open_to_read};
 pub use durable::{
-    create_dirs_on, create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_atomic_on,
-    write_synced,
+    create_dirs_on, create_synced, has_no_sync, rename_synced, sync_dir, sync_parent, write_atomic,
+    write_atomic_on, write_synced,
 };
 pub use lock::{
     LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
