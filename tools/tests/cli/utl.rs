@@ -437,3 +437,28 @@ mod long {
         assert_eq!(lines[1].1["current-db-size-bytes"], bytes);
     }
 }
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_restore_and_an_export_sync_the_names_of_their_new_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        let top = dir.path().canonicalize().unwrap();
+        save_in(&top, two_hundred_keys(&top.join("db")));
+        for (line, new) in [
+            ("snapshot restore saved --skip-hash-check --data-dir restored/a/b", "restored"),
+            ("export --data-dir restored/a/b --to exported/a/b", "exported"),
+        ] {
+            let mut command = Command::for_test("strace");
+            command.args(["-fy", "-o", "calls", "-e", "trace=fsync", env!("CARGO_BIN_EXE_gravenutl")]);
+            let output = command.args(line.split(' ')).current_dir(&top).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            let calls = fs::read_to_string(top.join("calls")).unwrap();
+            for parent in top.join(new).join("a/b").ancestors().take(4) {
+                assert!(calls.contains(&format!("<{}>", parent.display())), "{parent:?}: {calls}");
+            }
+        }
+    }
+}

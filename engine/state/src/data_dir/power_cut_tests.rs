@@ -32,6 +32,26 @@ fn an_atomic_write_survives_a_power_cut_at_any_point() {
     }
 }
 
+#[test]
+fn an_existing_directory_behind_a_link_is_synced_or_the_failure_is_reported() {
+    let results = std::cell::RefCell::new(Vec::new());
+    let create = |disk: Arc<dyn Disk>, root: &Path| {
+        let (target, link) = (root.join("other/target"), root.join("link"));
+        if !target.exists() {
+            disk.create_dir(&target)?;
+            std::os::unix::fs::symlink(&target, &link)?;
+        }
+        base::files::write_atomic_on(&*disk, &target.join("file"), 0o600, b"data")?;
+        let created = base::files::create_dirs_on(&*disk, &link);
+        results.borrow_mut().push(created.is_ok());
+        Ok(created?)
+    };
+    directory::at_every_operation(&directory::tree(&[("other/old", "")]), create, |_, root, is_complete| {
+        assert!(!is_complete || root.join("other/target/file").exists());
+    });
+    assert!(results.into_inner().contains(&false));
+}
+
 /// A member's calls before it writes to its log.
 fn start(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>) -> anyhow::Result<()> {
     let dir = DataDir::open_on(disk, path, wal_dir)?;

@@ -1,7 +1,6 @@
 //! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
 
-use std::fs::{self, DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use base::files;
@@ -94,7 +93,7 @@ impl NewDirectory {
     fn create_dir(&mut self, path: &Path) -> Result<(), Error> {
         if !path.is_dir() {
             // Created parents are never removed, because others may use them by then.
-            DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
+            files::create_dirs_on(&files::OsDisk, path).map_err(|error| at(path, error))?;
             self.created.push(path.to_owned());
         }
         Ok(())

@@ -1,7 +1,6 @@
 //! Blocking access to the directory or object store.
 
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
@@ -163,7 +162,7 @@ impl Remote {
 
     /// Creates the directory with owner-only permissions. The operator must create buckets.
     pub(crate) fn create_directory(&self) -> Result<()> {
-        let make = |directory| std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        let make = |directory| base::files::create_dirs_on(&base::files::OsDisk, directory);
         self.location.directory().map_or(Ok(()), make).map_err(|error| self.failed("make", "", &error))
     }
 

@@ -1,7 +1,6 @@
 //! Self-signed certificates for `--auto-tls`: traffic is encrypted, but not authenticated.
 
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -55,7 +54,7 @@ pub fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
     let pair = KeyPair::generate()?;
     let text = params.self_signed(&pair)?.pem();
     let dir = certificate.parent().context("the path has no parent directory")?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    base::files::create_dirs_on(&base::files::OsDisk, dir)?;
     let write = |path: &Path, mode, text: &str| {
         base::files::write_atomic(path, mode, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))

@@ -71,14 +71,16 @@ pub fn write_atomic_on(disk: &dyn Disk, path: &Path, mode: u32, contents: &[u8])
 
 /// Creates a directory and its missing ancestors with mode 0700, and syncs each new name before it creates the next.
 pub fn create_dirs_on(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    if path.as_os_str().is_empty() {
+    // The empty path and the root have no name.
+    if path.parent().is_none() {
         return Ok(());
     }
     if path.is_dir() {
-        // A killed process may have created it without a sync. An error is ignored, because the parent may belong to
-        // another user or to a read-only file system.
-        let _ = disk.sync_parent(path);
-        return Ok(());
+        // A killed process may have created it without a sync.
+        return match sync_name(disk, path) {
+            Err(error) if has_no_sync(&error) => Ok(()),
+            synced => synced,
+        };
     }
     if let Some(parent) = path.parent()
         && (parent.is_dir() || !parent.exists())
@@ -91,9 +93,30 @@ pub fn create_dirs_on(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     {
         return Err(error);
     }
-    match disk.sync_parent(path) {
-        // The parent is writable, but not readable.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        synced => synced,
+    sync_name(disk, path)
+}
+
+/// Makes the name of the directory `dir` durable, and that of its target if it is a symbolic link.
+fn sync_name(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let target = if dir.is_symlink() { Some(dir.canonicalize()?) } else { None };
+    for name in target.as_deref().into_iter().chain([dir]) {
+        match disk.sync_parent(name) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => sync_without_parent(name)?,
+            synced => synced?,
+        }
     }
+    Ok(())
+}
+
+/// For a directory whose parent cannot be opened. It syncs the whole file system, which may take long, unless this user
+/// cannot have created the directory.
+fn sync_without_parent(dir: &Path) -> io::Result<()> {
+    if rustix::fs::access(dir.join(".."), Access::WRITE_OK).is_err() {
+        return Ok(());
+    }
+    #[cfg(target_os = "linux")]
+    rustix::fs::syncfs(super::open_to_read(dir)?)?;
+    #[cfg(not(target_os = "linux"))]
+    rustix::fs::sync();
+    Ok(())
 }

@@ -1,7 +1,6 @@
 //! Creates etcd's data directory atomically.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use base::files;
@@ -30,7 +29,7 @@ impl Target {
         }
         let target = Target { dir: dir.to_owned(), part, is_new, is_complete: false };
         for dir in [target.snap(), target.wal()] {
-            DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(Error::io("create", &dir))?;
+            files::create_dirs_on(&files::OsDisk, &dir).map_err(Error::io("create", &dir))?;
         }
         Ok(target)
     }
@@ -58,8 +57,7 @@ impl Target {
                 fs::remove_file(&scratch)?;
             }
             [self.snap(), self.wal(), self.part.clone()].iter().try_for_each(|dir| files::sync_dir(dir))?;
-            files::rename_synced(&self.part, &self.dir.join("member"))?;
-            files::sync_parent(&self.dir)
+            files::rename_synced(&self.part, &self.dir.join("member"))
         };
         finished().map_err(Error::io("write", &self.dir))?;
         self.is_complete = true;
