@@ -1,8 +1,12 @@
 //! Undoes what saving and pasting do: encodings, line ends, escapes, quotation, colors, and typographic characters.
 
-use server_base::encoding::{NotText, decode_lossy};
+use server_base::encoding::{Encoding, NotText, UTF_8, decode_lossy};
+
+/// In UTF-16, each ASCII character has a zero byte. So this many ASCII bytes without one are UTF-8.
+const UTF8_RUN_BYTES: usize = 24;
 
 pub(super) fn plain_text(bytes: &[u8]) -> Result<String, NotText> {
+    reject_utf8_within_utf16(bytes)?;
     // A malformed byte is most often Latin-1's no-break space.
     let mut text = decode_lossy(bytes)?
         .replace(['\u{a0}', '\u{feff}', '\u{200b}', char::REPLACEMENT_CHARACTER], " ")
@@ -35,6 +39,17 @@ pub(super) fn plain_text(bytes: &[u8]) -> Result<String, NotText> {
     let text: String = uncolored.collect();
     let lines = text.split(['\n', '\r']);
     Ok(lines.flat_map(|line| [without_time(line.trim_start_matches(['>', ' '])), "\n"]).collect())
+}
+
+/// UTF-8 that was appended to UTF-16 would decode without an error, as other characters, and its results would be lost.
+fn reject_utf8_within_utf16(bytes: &[u8]) -> Result<(), NotText> {
+    if Encoding::for_bom(bytes).is_none_or(|(found, _)| found == UTF_8) {
+        return Ok(());
+    }
+    let is_utf8 = |run: &[u8]| run.iter().all(|byte| *byte != 0 && byte.is_ascii());
+    let Some(start) = bytes.windows(UTF8_RUN_BYTES).position(is_utf8) else { return Ok(()) };
+    let line = bytes[..=start].split(|byte| *byte == b'\n').count();
+    Err(NotText { line, cause: "the text changes from UTF-16 to UTF-8: save all of it as UTF-8" })
 }
 
 /// Removes a time such as `2025-01-02T03:04:05.678Z`, which the logs of containers put before each line.

@@ -127,7 +127,7 @@ fn a_shortened_copy_does_not_replace_a_result() {
 }
 
 #[test]
-fn reads_cut_text_and_rejects_utf16_that_has_no_mark() {
+fn reads_cut_text_and_rejects_unmarked_or_mixed_utf16() {
     let utf16 =
         |text: &str| Vec::from_iter(format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes));
     assert_eq!(summary(utf16(TEXT).split_last().unwrap().1), summary(TEXT));
@@ -135,6 +135,10 @@ fn reads_cut_text_and_rejects_utf16_that_has_no_mark() {
         let why = judge_bytes(&unmarked, Program::Graven).err().unwrap();
         assert!(why.contains("UTF-16 without a byte order mark"), "{why}");
     }
+    let appended = [&utf16(TEXT)[..], OLD.as_bytes()].concat();
+    let why = judge_bytes(&appended, Program::Graven).err().unwrap();
+    let line = 1 + TEXT.matches('\n').count();
+    assert!(why.contains(&format!("line {line}: the text changes from UTF-16 to UTF-8")), "{why}");
     let latin1 = TEXT.bytes().map(|byte| if byte == b' ' { 0xa0 } else { byte });
     assert_eq!(summary(Vec::from_iter(latin1)), summary(TEXT));
     assert_eq!(summary(TEXT.replace('=', "=3D").replace("14091", "14=\r\n091")), summary(TEXT));
