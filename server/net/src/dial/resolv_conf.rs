@@ -1,6 +1,7 @@
 //! `/etc/resolv.conf`, read as Go's resolver reads it.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::str::SplitWhitespace;
 use std::time::Duration;
 
 const DNS_PORT: u16 = 53;
@@ -9,6 +10,7 @@ const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResolvConf {
+    /// Never empty.
     pub servers: Vec<SocketAddr>,
     pub search: Vec<String>,
     /// A name with fewer dots is tried with the search domains first.
@@ -31,13 +33,20 @@ impl ResolvConf {
         if search.is_empty() {
             search = domains(host_name.trim().split_once('.').map(|(_, domain)| domain).into_iter());
         }
+        // The library knows neither interfaces such as `br-lan` and `eth0.7`, nor the other names of `use-vc`.
+        let mut servers: Vec<_> =
+            lines(text, "nameserver").filter_map(|mut words| server(words.next()?)).collect();
+        if servers.is_empty() {
+            servers = ["127.0.0.1", "::1"].into_iter().filter_map(server).collect();
+        }
         ResolvConf {
-            servers: file.get_nameservers_or_local().into_iter().filter_map(server).collect(),
+            servers,
             search,
             ndots: file.ndots.min(15) as usize,
             timeout: Duration::from_secs(file.timeout.clamp(1, 30).into()),
             attempts: file.attempts.clamp(1, 5),
-            tcp_only: file.use_vc,
+            tcp_only: file.use_vc
+                || lines(text, "options").flatten().any(|word| matches!(word, "usevc" | "tcp")),
         }
     }
 
@@ -63,9 +72,19 @@ fn domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
         .collect()
 }
 
-/// A link-local address has an interface after `%`, which only the C library can look up.
-fn server(ip: resolv_conf::ScopedIp) -> Option<SocketAddr> {
-    (ip.to_string(), DNS_PORT).to_socket_addrs().ok()?.next()
+/// The other words of each line that begins with `keyword`.
+fn lines<'a>(text: &'a str, keyword: &'a str) -> impl Iterator<Item = SplitWhitespace<'a>> {
+    text.lines()
+        .map(str::split_whitespace)
+        .filter_map(move |mut words| (words.next()? == keyword).then_some(words))
+}
+
+/// An IP address. A link-local one has an interface after `%`, which only the C library can look up.
+fn server(word: &str) -> Option<SocketAddr> {
+    match word.split_once('%') {
+        Some((ip, _)) if ip.parse::<Ipv6Addr>().is_ok() => (word, DNS_PORT).to_socket_addrs().ok()?.next(),
+        _ => Some(SocketAddr::new(word.parse().ok()?, DNS_PORT)),
+    }
 }
 
 #[cfg(test)]
@@ -84,6 +103,11 @@ mod tests {
         let none = ResolvConf::parse("", "host.c.example\n");
         assert_eq!(none.servers, ["127.0.0.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
         assert_eq!(none.search, ["c.example"]);
+        assert_eq!(ResolvConf::parse("nameserver fe80::1%missing0", "").servers, none.servers);
+        for (text, tcp_only) in [("options usevc", true), ("options edns0 tcp", true), ("search tcp", false)]
+        {
+            assert_eq!(ResolvConf::parse(text, "").tcp_only, tcp_only, "{text}");
+        }
     }
 
     #[test]
