@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use features::diagnosis::{Cluster, Endpoint, EtcdSettings};
 use futures_util::future::{join_all, try_join_all};
+use server_base::admin_api::gravenpb::member_report::Probe::Silent;
 use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 
 use super::super::super::client::Client;
@@ -184,7 +185,9 @@ impl Survey {
     fn failure(&self, member: &MemberReport) -> (String, i32) {
         let peers = self.views().filter(|view| view.source == Source::Diagnose);
         // A member is silent only if no peer has found more.
-        let rank = |report: &&MemberReport| (!report.error.is_empty(), Reverse(report.probe));
+        let rank = |report: &&MemberReport| {
+            (!report.error.is_empty(), report.probe() == Silent, Reverse(report.probe))
+        };
         if let Some(report) = peers.filter_map(|view| view.member(member.id)).min_by_key(rank) {
             return (report.error.clone(), report.probe);
         }
