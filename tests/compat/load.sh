@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs every graven-bench workload with both of its clients against an independent server, then some with a password.
+# Runs every graven-bench workload against an independent server, then some with a password.
 # All requests must succeed and all responses must be correct. Speed is not checked.
 #
 # usage: load.sh GRAVEN-BENCH ETCDCTL ENDPOINT
@@ -18,40 +18,34 @@ load() { # ARGUMENTS...
 	fi
 }
 
-all() { # ARGUMENTS...
-	load put --keys kubernetes --distribution zipf --value-size 0-2000 "$@"
-	load put --value-size 100000 --key-space 10 "$@"
-	load range --fill --key-space 300 "$@"
-	load range --serializable --key-space 300 "$@"
-	load range key- --prefix --limit 50 "$@"
-	load range "" --prefix --count-only "$@"
-	load txn-put --operations 8 "$@"
-	load txn-mixed --operations 4 --reads 30 "$@"
-	load mixed --reads 70 "$@"
-	load put --rate 3000 "$@"
-	load lease --keep-alives 3 --keys-per-lease 2 --ttl 30 "$@"
-	load lease --rate 1000 "$@"
-	local isolation
-	for isolation in serializable-snapshots serializable repeatable-reads; do
-		total=500 load stm --verify --isolation "$isolation" --keys-per-txn 2 --txn-keyspace 50 "$@"
-	done
-	total=500 load stm --isolation read-committed --txn-keyspace 5 "$@"
-	total=4 load snapshot --streams 2 "$@"
-	local watching="--streams 5 --watchers 60 --watched-keys 12"
-	# shellcheck disable=SC2086
-	{
-		load watch $watching "$@"
-		load watch $watching --prev-kv --rate 2000 --value-size 16-4000 "$@"
-		load watch $watching --keys kubernetes --distribution zipf --threads 3 "$@"
-		total=300 load watch-latency --rate 1000 --prev-kv "$@"
-		load watch-get $watching --fill --key-space 300 --serializable "$@"
-		load watch-get $watching --history 400 --key-space 300 "$@"
-	}
-	load kubernetes --prefix /cluster --nodes 30 --pods-per-node 10 --speed 300 --page 40 --compact-every 500ms "$@"
+load put --keys kubernetes --distribution zipf --value-size 0-2000
+load put --value-size 100000 --key-space 10
+load range --fill --key-space 300
+load range --serializable --key-space 300
+load range key- --prefix --limit 50
+load range "" --prefix --count-only
+load txn-put --operations 8
+load txn-mixed --operations 4 --reads 30
+load mixed --reads 70
+load put --rate 3000
+load lease --keep-alives 3 --keys-per-lease 2 --ttl 30
+load lease --rate 1000
+for isolation in serializable-snapshots serializable repeatable-reads; do
+	total=500 load stm --verify --isolation "$isolation" --keys-per-txn 2 --txn-keyspace 50
+done
+total=500 load stm --isolation read-committed --txn-keyspace 5
+total=4 load snapshot --streams 2
+watching="--streams 5 --watchers 60 --watched-keys 12"
+# shellcheck disable=SC2086
+{
+	load watch $watching
+	load watch $watching --prev-kv --rate 2000 --value-size 16-4000
+	load watch $watching --keys kubernetes --distribution zipf --threads 3
+	total=300 load watch-latency --rate 1000 --prev-kv
+	load watch-get $watching --fill --key-space 300 --serializable
+	load watch-get $watching --history 400 --key-space 300
 }
-
-all --client lean
-all --client tonic
+load kubernetes --prefix /cluster --nodes 30 --pods-per-node 10 --speed 300 --page 40 --compact-every 500ms
 
 ctl() { "$etcdctl" --endpoints "$endpoint" --dial-timeout=60s --command-timeout=60s "$@" >/dev/null; }
 etcdctl=$2
@@ -59,7 +53,7 @@ ctl user add root:secret
 ctl user grant-role root root
 ctl auth enable
 load put --user root:secret
-load range --user root:secret --client tonic
+load range --user root:secret
 load watch --user root:secret
 total=300 load kubernetes --user root:secret --prefix /cluster --nodes 10 --pods-per-node 2 --speed 300
 if out=$("$bench" put --user root:wrong --endpoints "$endpoint" 2>&1); then

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by the scripts of the tests. Exports the variables that support/src/environment.rs describes.
+# Sourced by the scripts of the tests. Exports the variables that src/test_support/environment.rs describes.
 
 # shellcheck disable=SC2046 # one argument for each line
 export $(<"$(dirname "${BASH_SOURCE[0]}")/metadata.env")
