@@ -313,7 +313,7 @@ fn maintenance_fails_after_a_reader_has_found_corruption() {
     let mut trial = Trial::new(&image, (Targets::of(&image).value_pages[0] * PAGE + 100, 1));
     let now = Instant::now();
     let mut schedules = Schedules::new(CheckpointPolicy::default(), now);
-    let mut step = |trial: &mut Trial| schedules.step_offline(&mut trial.runner.store, now);
+    let mut step = |trial: &mut Trial| schedules.run_slices(&mut trial.runner.store, now, false, &mut || now);
     trial.flip();
     step(&mut trial).unwrap();
     let found = trial.view().hash_all().unwrap_err();
