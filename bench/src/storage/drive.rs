@@ -3,10 +3,9 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use graven::Store;
+use graven::{Batch, Store};
 
 use super::load::Arrivals;
-use super::request::RequestBuffer;
 use crate::error::Result;
 use crate::measure::{Latencies, Stop, cpu};
 
@@ -52,12 +51,10 @@ struct InFlight<'m> {
 type Completion = (Instant, std::result::Result<(), graven::Error>);
 
 impl InFlight<'_> {
-    fn send(&mut self, request: &RequestBuffer, since: Instant) -> Result<()> {
+    fn send(&mut self, request: &Batch, since: Instant) -> Result<()> {
         let sender = self.sender.clone();
         // The receiver is gone if the load has failed.
-        self.store
-            .member()
-            .propose_then(request.get(), move |result| _ = sender.send((since, result.map(drop))))?;
+        self.store.member().write_then(request, move |result| _ = sender.send((since, result)))?;
         self.count += 1;
         Ok(())
     }
@@ -75,17 +72,22 @@ impl InFlight<'_> {
     }
 }
 
-/// Makes requests until `is_done` returns true, and waits for their responses. `next` encodes one request.
+/// Makes requests until `is_done` returns true, and waits for their responses. `next` fills an empty batch with
+/// the writes of one request.
 pub(crate) fn drive(
     store: &Store,
     pace: Pace,
     stop: &Stop,
-    mut next: impl FnMut(&mut RequestBuffer),
+    mut next: impl FnMut(&mut Batch),
     mut is_done: impl FnMut(Progress) -> bool,
 ) -> Result<LoadResult> {
+    let mut next = |request: &mut Batch| {
+        request.clear();
+        next(request);
+    };
     let (sender, completions) = channel();
     let mut in_flight = InFlight { store, count: 0, sender, completions, latencies: Latencies::new() };
-    let (mut request, mut requests) = (RequestBuffer::default(), 0);
+    let (mut request, mut requests) = (Batch::default(), 0);
     let (cpu, cpu_of_all, begun) = (cpu::of_thread(), cpu::of_process(), Instant::now());
     let mut arrivals = None;
     // Every figure needs at least one request.
@@ -113,7 +115,7 @@ pub(crate) fn drive(
             }
             Pace::Blocking => {
                 next(&mut request);
-                store.member().propose(request.get())?;
+                store.write(&request)?;
                 in_flight.latencies.record(now.elapsed());
                 requests += 1;
             }

@@ -1,12 +1,11 @@
 //! Generates puts, and fills a store with its initial keys.
 
-use graven::Store;
+use graven::{Batch, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::drive::{LoadResult, Pace, drive, for_requests};
 use super::load::{self, Values};
-use super::request::RequestBuffer;
 use crate::error::Result;
 use crate::measure::Stop;
 
@@ -30,36 +29,30 @@ pub(crate) fn fill(
 }
 
 /// For [`drive`]: puts to random keys among the first `keys`.
-pub(crate) fn random_puts(keys: u64, value_bytes: usize, seed: u64) -> impl FnMut(&mut RequestBuffer) {
+pub(crate) fn random_puts(keys: u64, value_bytes: usize, seed: u64) -> impl FnMut(&mut Batch) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     puts(value_bytes, move || rng.random_range(0..keys))
 }
 
 /// For [`drive`]: transactions that put `count` different random keys among the first `keys`.
-pub(crate) fn random_txns(
-    keys: u64,
-    count: usize,
-    value_bytes: usize,
-    seed: u64,
-) -> impl FnMut(&mut RequestBuffer) {
+pub(crate) fn random_txns(keys: u64, count: usize, value_bytes: usize, seed: u64) -> impl FnMut(&mut Batch) {
     let (mut rng, mut values) = (ChaCha8Rng::seed_from_u64(seed), Values::new(3));
     let (mut key, mut numbers) = (Vec::new(), Vec::new());
     move |request| {
-        request.txn();
         numbers.clear();
         while numbers.len() < count {
             let number = rng.random_range(0..keys);
             if !numbers.contains(&number) {
                 numbers.push(number);
                 load::key(number, &mut key);
-                request.put_in_txn(&key, values.next(value_bytes));
+                request.put(&key, values.next(value_bytes));
             }
         }
     }
 }
 
 /// For [`drive`]: puts to the key numbers that `next` returns.
-fn puts(value_bytes: usize, mut next: impl FnMut() -> u64) -> impl FnMut(&mut RequestBuffer) {
+fn puts(value_bytes: usize, mut next: impl FnMut() -> u64) -> impl FnMut(&mut Batch) {
     let mut values = Values::new(3);
     let mut key = Vec::new();
     move |request| {

@@ -15,7 +15,6 @@ mod drive;
 mod fill;
 mod load;
 mod report;
-mod request;
 mod rounds;
 mod rows;
 mod timings;

@@ -1,11 +1,10 @@
 //! A list of puts and deletes that is written atomically.
 
 use std::fmt;
-use std::hash::{DefaultHasher, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::operation::{NO_END, Operation};
+use crate::operation::{NO_END, Operation, Operations};
 use crate::type_record::TypeRecords;
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, reserved};
 
@@ -37,14 +36,11 @@ use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Res
 /// ```
 #[derive(Clone, Default)]
 pub struct Batch {
-    /// The field `success` of a `TxnRequest`. It stops growing at the limits, where the batch can only be rejected.
-    pub(crate) encoded: Vec<u8>,
+    /// It stops growing at the limits, where the batch can only be rejected.
+    pub(crate) list: Operations,
     bytes: usize,
     operations: usize,
-    /// A hash of the key of each encoded operation, except for ranges and empty keys.
-    key_hashes: Vec<u64>,
     pub(crate) has_put: bool,
-    pub(crate) has_lease: bool,
     /// The longest TTL that it was given, which may exceed the limit.
     pub(crate) longest_ttl: Duration,
     pub(crate) has_delete: bool,
@@ -133,10 +129,8 @@ impl Batch {
 
     /// Removes all operations, and keeps the memory for the next ones.
     pub fn clear(&mut self) {
-        self.encoded.clear();
-        self.key_hashes.clear();
-        let Batch { encoded, key_hashes, .. } = std::mem::take(self);
-        *self = Batch { encoded, key_hashes, ..Batch::default() };
+        self.list.clear();
+        *self = Batch { list: std::mem::take(&mut self.list), ..Batch::default() };
     }
 
     pub(crate) fn add_store(&mut self, dir: &Path, keyspace: &str) {
@@ -155,20 +149,9 @@ impl Batch {
         }
     }
 
-    /// True only if each operation has one valid key, which no other has. Such a batch needs no further validation.
-    pub(crate) fn has_distinct_keys(&self) -> bool {
-        let mut hashes = self.key_hashes.clone();
-        hashes.sort_unstable();
-        hashes.dedup();
-        hashes.len() == self.operations
-    }
-
     pub(crate) fn push(&mut self, operation: Operation<'_>) -> &mut Batch {
         match operation {
-            Operation::Put { lease, .. } => {
-                self.has_put = true;
-                self.has_lease |= lease != 0;
-            }
+            Operation::Put { .. } => self.has_put = true,
             Operation::Delete { range_end, .. } => {
                 self.has_delete = true;
                 if range_end == NO_END {
@@ -177,22 +160,11 @@ impl Batch {
             }
         }
 
-        let bytes = operation.txn_len();
-        self.bytes = self.bytes.saturating_add(bytes);
+        self.bytes = self.bytes.saturating_add(operation.txn_len());
         self.operations += 1;
-        if self.bytes > MAX_WRITE_BYTES || self.operations > MAX_BATCH_OPERATIONS {
-            // The write will be rejected by these counts, so the operation need not take memory.
-            return self;
-        }
-
-        self.encoded.reserve(bytes);
-        operation.encode_in_txn(&mut self.encoded);
-        if let Operation::Put { key, .. } | Operation::Delete { key, range_end: [] } = operation
-            && !key.is_empty()
-        {
-            let mut hasher = DefaultHasher::new();
-            hasher.write(key);
-            self.key_hashes.push(hasher.finish());
+        // Otherwise the write will be rejected by these counts, so the operation need not take memory.
+        if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
+            self.list.push(operation);
         }
         self
     }
@@ -201,21 +173,5 @@ impl Batch {
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batch").field("operations", &self.operations).field("bytes", &self.bytes).finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_different_single_keys_are_distinct() {
-        let mut batch = Batch::new();
-        assert!(batch.put("a", "").put("ab", "").delete("b").has_distinct_keys());
-        assert!(!batch.clone().put("b", "").has_distinct_keys());
-        assert!(!batch.clone().put("", "").has_distinct_keys());
-        assert!(!batch.clone().delete_range("aa".."c").has_distinct_keys());
-        batch.clear();
-        assert!(batch.put("a", "").has_distinct_keys());
     }
 }

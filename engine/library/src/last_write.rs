@@ -7,16 +7,13 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Bound;
 
-use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use bytes::Bytes;
-use prost::Message as _;
-use prost::encoding::message;
 
 use crate::key_range::successor;
-use crate::operation::{COMPARE, NO_END, Operation};
+use crate::operation::{NO_END, Operation, Operations};
 
 /// The rewrite multiplies the size by at most this. Each put may split a deleted range, which adds an operation with
 /// the put's key twice.
@@ -29,24 +26,24 @@ struct Interval {
 }
 
 impl Interval {
-    fn of(delete: DeleteRangeRequest) -> Interval {
-        let end = match &delete.range_end[..] {
-            b"" => Some(successor(&delete.key)),
+    fn of(key: &[u8], range_end: &[u8]) -> Interval {
+        let end = match range_end {
+            b"" => Some(successor(key)),
             NO_END => None,
-            _ => Some(delete.range_end),
+            _ => Some(Bytes::copy_from_slice(range_end)),
         };
-        Interval { start: delete.key, end }
+        Interval { start: Bytes::copy_from_slice(key), end }
     }
 
     fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    fn bounds(&self) -> (Bound<&Bytes>, Bound<&Bytes>) {
-        (Bound::Included(&self.start), self.end.as_ref().map_or(Bound::Unbounded, Bound::Excluded))
+    fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        (Bound::Included(&self.start), self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    fn encode_delete(&self, out: &mut Vec<u8>) {
+    fn push_delete(&self, out: &mut Operations) {
         if self.is_empty() {
             return;
         }
@@ -56,50 +53,66 @@ impl Interval {
             Some(end) => end,
             None => NO_END,
         };
-        Operation::Delete { key: &self.start, range_end }.encode_in_txn(out);
+        out.push(Operation::Delete { key: &self.start, range_end });
     }
 }
 
-/// Takes and returns an encoded `TxnRequest`, in O(n log n). The result may be [`MAX_GROWTH`] times as long.
-pub(crate) fn keep_last_writes(txn: Bytes) -> Bytes {
-    let txn = TxnRequest::decode(txn).expect("a batch has a valid encoding");
-
-    // Keep the last put of each key, unless a later delete covers it.
-    let mut puts = BTreeMap::<Bytes, PutRequest>::new();
-    let mut deletes = Vec::new();
-    for operation in txn.success {
-        match operation.request {
-            Some(Request::RequestPut(put)) => {
-                puts.insert(put.key.clone(), put);
-            }
-            Some(Request::RequestDeleteRange(delete)) => {
-                let interval = Interval::of(delete);
-                puts.extract_if(interval.bounds(), |_, _| true).for_each(drop);
-                deletes.push(interval);
-            }
-            _ => unreachable!("a batch has only puts and deletes"),
-        }
+/// `None` if no key that is put is written twice. It takes O(n log n). The result may be [`MAX_GROWTH`] times as long.
+pub(crate) fn keep_last_writes(operations: &Operations) -> Option<Operations> {
+    if !operations.iter().any(Operation::is_put) || has_distinct_keys(operations) {
+        return None;
     }
 
-    let mut out = Vec::new();
-    for compare in &txn.compare {
-        message::encode(COMPARE, compare, &mut out);
+    // Keep the last put of each key, unless a later delete covers it.
+    let mut puts = BTreeMap::new();
+    let mut deletes = Vec::new();
+    let mut has_dropped_put = false;
+    for operation in operations.iter() {
+        match operation {
+            Operation::Put { key, .. } => has_dropped_put |= puts.insert(key, operation).is_some(),
+            Operation::Delete { key, range_end } => {
+                let interval = Interval::of(key, range_end);
+                while let Some((&covered, _)) = puts.range::<[u8], _>(interval.bounds()).next() {
+                    puts.remove(covered);
+                    has_dropped_put = true;
+                }
+                deletes.push(interval);
+            }
+        }
+    }
+    let deletes = union(deletes);
+    let has_puts = |interval: &Interval| puts.range::<[u8], _>(interval.bounds()).next().is_some();
+    if !has_dropped_put && !deletes.iter().any(has_puts) {
+        return None;
     }
 
     // Split the deleted ranges around the remaining puts.
-    for interval in union(deletes) {
+    let mut out = Operations::default();
+    for interval in deletes {
         let mut start = interval.start.clone();
-        for (key, _) in puts.range::<Bytes, _>(interval.bounds()) {
-            Interval { start, end: Some(key.clone()) }.encode_delete(&mut out);
+        for (key, _) in puts.range::<[u8], _>(interval.bounds()) {
+            Interval { start, end: Some(Bytes::copy_from_slice(key)) }.push_delete(&mut out);
             start = successor(key);
         }
-        Interval { start, end: interval.end }.encode_delete(&mut out);
+        Interval { start, end: interval.end }.push_delete(&mut out);
     }
+    puts.into_values().for_each(|put| out.push(put));
+    Some(out)
+}
 
-    for put in puts.values() {
-        Operation::Put { key: &put.key, value: &put.value, lease: put.lease }.encode_in_txn(&mut out);
+/// True only if each operation has one key, which no other has. Most batches need no more than this.
+fn has_distinct_keys(operations: &Operations) -> bool {
+    let mut hashes = Vec::with_capacity(operations.iter().len());
+    for operation in operations.iter() {
+        if operation.is_range() {
+            return false;
+        }
+        let mut hasher = DefaultHasher::new();
+        hasher.write(operation.key());
+        hashes.push(hasher.finish());
     }
-    out.into()
+    hashes.sort_unstable();
+    hashes.is_sorted_by(|one, next| one != next)
 }
 
 /// Disjoint intervals with the same keys, in order.
@@ -116,4 +129,21 @@ fn union(mut intervals: Vec<Interval>) -> Vec<Interval> {
         overlaps
     });
     intervals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Batch;
+
+    #[test]
+    fn only_a_batch_that_writes_a_put_key_twice_is_rewritten() {
+        let mut batch = Batch::new();
+        assert!(has_distinct_keys(&batch.put("a", "").put("ab", "").delete("b").list));
+        let is_rewritten = |batch: &Batch| keep_last_writes(&batch.list).is_some();
+        assert!(!is_rewritten(batch.clone().delete("b").delete_range("ac"..)));
+        assert!(is_rewritten(batch.clone().put("a", "")));
+        assert!(is_rewritten(batch.clone().put("b", "")));
+        assert!(is_rewritten(batch.clone().delete_range("aa"..)));
+    }
 }

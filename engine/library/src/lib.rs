@@ -55,7 +55,7 @@ pub use key_range::KeyRange;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 #[doc(hidden)]
-pub use member::{Check, Request, erase_log};
+pub use member::erase_log;
 pub use options::Options;
 pub use retention::Retention;
 pub use store::ReaderProcess;

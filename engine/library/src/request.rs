@@ -1,202 +1,51 @@
-//! Encodes writes as etcd's requests, and validates them by the server's rules. Their results are a few numbers.
+//! A write, from its validation by the server's rules to its entry for the log, and its result.
+//!
+//! A [`Request`] borrows its keys and values. It is encoded once, as a [`NewEntry`], whose operations the committer can
+//! still read.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use api::Rejection;
-use api::etcdserverpb::Compare;
+use api::etcdserverpb::{Compare, LeaseRevokeRequest};
 use bytes::Bytes;
 use engine::Contents;
 use entries::SpaceEffect;
+use prost::Message as _;
 use prost::encoding::message;
-use state::apply::Reporter;
-use state::kv::{self, Txn};
+use state::apply::{Caller, Reporter};
+use state::kv::{self, Header, Proposal, Txn};
+use state::space::write_cost::KeyChange;
 
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
-use crate::member::{Exclusive, Expired, Member, Pending, Routes};
-use crate::operation::{COMPARE, Operation};
+use crate::member::Expired;
+use crate::operation::{COMPARE, Operation, Operations, Span};
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 
-const VALID_ENCODING: &str = "the request was just encoded";
-
-/// Makes one variant of [`Request`].
-type Kind = fn(&[u8]) -> Request<'_>;
-
-/// An encoded request that a server would accept, apart from its size.
-pub(crate) struct ValidRequest<'b> {
-    encoded: Cow<'b, [u8]>,
-    kind: Kind,
-    has_lease: bool,
-    /// They are checked before the request is written, so the log does not need them.
-    conditions: Vec<Compare>,
-    /// Further conditions: the number of keys that each range must have.
-    counts: Vec<(engine::KeyRange, u64)>,
+/// A request that a server would accept, apart from its size.
+pub(crate) struct Request<'a> {
+    body: Body<'a>,
+    pub(crate) space_effect: SpaceEffect,
+    pub(crate) origin: Origin,
+    conditions: Option<Box<Conditions>>,
 }
 
-impl<'b> ValidRequest<'b> {
-    /// One put or delete, without conditions.
-    pub(crate) fn single(operation: Operation<'_>) -> Result<ValidRequest<'b>> {
-        let bytes = operation.request_len();
-        check_size(bytes, 1)?;
-        let (key, kind): (_, Kind) = match operation {
-            Operation::Put { key, .. } => (key, |body| Request::Put(body)),
-            Operation::Delete { key, .. } => (key, |body| Request::DeleteRange(body)),
-        };
-        // An `Operation` cannot break the server's other rules.
-        if key.is_empty() {
-            return Err(Error::EmptyKey);
-        }
-        let mut encoded = Vec::with_capacity(bytes);
-        operation.encode_request(&mut encoded);
-        let has_lease = matches!(operation, Operation::Put { lease, .. } if lease != 0);
-        Ok(ValidRequest {
-            encoded: encoded.into(),
-            kind,
-            has_lease,
-            conditions: Vec::new(),
-            counts: Vec::new(),
-        })
-    }
-
-    /// A batch with conditions. If it writes a key twice, it is rewritten so that a server accepts it.
-    pub(crate) fn txn(conditions: &[Condition], batch: &'b Batch) -> Result<ValidRequest<'b>> {
-        let request = ValidRequest::encode_txn(conditions, batch)?;
-        if batch.has_distinct_keys() {
-            debug_assert_eq!(request.check_txn(), Ok(()));
-            return Ok(request);
-        }
-
-        let may_write_key_twice = match request.check_txn() {
-            // The server's check ignores deletes without an end, as etcd's does.
-            Ok(()) => batch.has_unbounded_delete && batch.has_put,
-            Err(Rejection::DuplicateKey) => true,
-            Err(why) => return Err(Error::rejected(why)),
-        };
-        if !may_write_key_twice {
-            return Ok(request);
-        }
-
-        let rewritten = keep_last_writes(Bytes::copy_from_slice(&request.encoded));
-        // The operations are limited before a range is split, but the bytes must fit into an entry afterward.
-        check_size(rewritten.len(), batch.len())?;
-        let request = ValidRequest { encoded: Cow::Owned(rewritten.into()), ..request };
-        request.check_txn().map_err(Error::rejected)?;
-        Ok(request)
-    }
-
-    /// Adds a condition on a key that is not empty.
-    pub(crate) fn if_true(mut self, condition: Condition) -> ValidRequest<'b> {
-        self.conditions.push(condition.0);
-        self
-    }
-
-    /// Adds the condition that each range has this number of keys.
-    pub(crate) fn if_counts(self, counts: HashMap<engine::KeyRange, u64>) -> ValidRequest<'b> {
-        ValidRequest { counts: Vec::from_iter(counts), ..self }
-    }
-
-    /// Requests are applied in the order of these calls. A false condition makes the response `None`.
-    pub(crate) fn submit(self, member: &Member) -> Result<Pending<'_>> {
-        let ValidRequest { encoded, kind, has_lease, conditions, counts } = self;
-        let check: Option<Check> = if conditions.is_empty() && counts.is_empty() {
-            None
-        } else {
-            Some(Box::new(move |contents, expired| are_true(contents, expired, &conditions, &counts)))
-        };
-        let request = kind(&encoded);
-        if has_lease { member.submit_with_leases(request, check) } else { member.submit(request, check) }
-    }
-
-    /// Ends an exclusive transaction with this request, which must have no conditions.
-    pub(crate) fn commit_logged(self, writer: Exclusive) -> Result<Revision> {
-        let response = writer.commit_logged((self.kind)(&self.encoded))?;
-        Ok(response.revision())
-    }
-
-    pub(crate) fn size_bytes(&self) -> usize {
-        self.encoded.len()
-    }
-
-    fn encode_txn(conditions: &[Condition], batch: &'b Batch) -> Result<ValidRequest<'b>> {
-        let condition_bytes = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
-        let bytes = condition_bytes.fold(batch.size_bytes(), usize::saturating_add);
-        check_size(bytes, batch.len().max(conditions.len()))?;
-        if batch.has_nan || conditions.iter().any(Condition::has_nan) {
-            return Err(nan_error());
-        }
-        if conditions.iter().any(|condition| condition.0.key.is_empty()) {
-            return Err(Error::EmptyKey);
-        }
-        if !batch.longest_ttl.is_zero() {
-            ttl_seconds(batch.longest_ttl)?;
-        }
-        let conditions = conditions.iter().flat_map(Condition::compares).collect();
-        let kind: Kind =
-            if batch.has_put { |body| Request::Txn(body) } else { |body| Request::TxnWithoutPuts(body) };
-        Ok(ValidRequest {
-            encoded: Cow::Borrowed(&batch.encoded[..]),
-            kind,
-            has_lease: batch.has_lease,
-            conditions,
-            counts: Vec::new(),
-        })
-    }
-
-    fn check_txn(&self) -> Result<(), Rejection> {
-        let txn = Txn::decode_request(Bytes::copy_from_slice(&self.encoded)).expect(VALID_ENCODING);
-        // `check_size` has limited the operations, before any range was split.
-        kv::check_txn(&txn, usize::MAX)
-    }
+enum Body<'a> {
+    Single(Operation<'a>),
+    Txn(Cow<'a, Operations>),
+    EndLease(i64),
+    /// A request that changes no key.
+    Encoded(kv::Operation, &'a [u8]),
 }
 
-/// The check of a request, which runs on the thread that commits.
-fn are_true(
-    contents: Contents<'_>,
-    expired: &Expired,
-    conditions: &[Compare],
-    counts: &[(engine::KeyRange, u64)],
-) -> Result<bool, engine::Error> {
-    for (range, count) in counts {
-        if contents.count(range, 0)? - expired.count_keys(contents, range)? != *count {
-            return Ok(false);
-        }
-    }
-    for condition in conditions {
-        if !expired.is_true(contents, condition)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// They are checked before the request is written, so the log does not need them.
+#[derive(Default)]
+pub(crate) struct Conditions {
+    compares: Vec<Compare>,
+    /// The number of keys that each range must have.
+    counts: HashMap<engine::KeyRange, u64>,
 }
-
-pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {
-    if bytes > MAX_WRITE_BYTES {
-        return Err(Error::TooLarge { bytes, limit: MAX_WRITE_BYTES });
-    }
-    if operations > MAX_BATCH_OPERATIONS {
-        return Err(Error::TooManyOperations { operations, limit: MAX_BATCH_OPERATIONS });
-    }
-    Ok(())
-}
-
-/// An encoded request of etcd's API. The caller has validated it.
-#[derive(Clone, Copy, Debug)]
-pub enum Request<'a> {
-    /// A `PutRequest`.
-    Put(&'a [u8]),
-    /// A `DeleteRangeRequest`.
-    DeleteRange(&'a [u8]),
-    /// A `TxnRequest` that may put.
-    Txn(&'a [u8]),
-    /// A `TxnRequest` without puts, which is accepted on a full disk.
-    TxnWithoutPuts(&'a [u8]),
-}
-
-/// Decides whether a request is written. It sees all earlier requests, also those of the same group. It must ignore
-/// the keys of the expired leases.
-pub type Check = Box<dyn FnOnce(engine::Contents<'_>, &Expired) -> Result<bool, engine::Error> + Send>;
 
 /// Who proposes a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -220,34 +69,187 @@ pub(crate) enum Durability {
     Always,
 }
 
-/// Any request that the member proposes.
-#[derive(Clone, Copy)]
-pub(crate) struct EncodedRequest<'a> {
+/// An entry that has no place in the log yet.
+pub(crate) struct NewEntry {
+    pub(crate) data: Bytes,
     pub(crate) operation: kv::Operation,
-    pub(crate) body: &'a [u8],
     pub(crate) space_effect: SpaceEffect,
-    pub(crate) origin: Origin,
-    pub(crate) routes: Routes,
-    /// It is a request of the library whose puts may have leases, also provisional ones.
-    pub(crate) has_leases: bool,
+    /// The length of its request.
+    pub(crate) request_bytes: usize,
+    /// Its puts and deletions, in `data`.
+    pub(crate) spans: Vec<Span>,
+    pub(crate) ended_lease: Option<i64>,
+    pub(crate) conditions: Option<Box<Conditions>>,
+    /// The leases that count as expired for the entry of an exclusive transaction. Others use the time of their round.
+    pub(crate) expired: Option<Expired>,
+    /// For its response. The committer sets it.
+    pub(crate) expired_keys: u64,
 }
 
-impl<'a> EncodedRequest<'a> {
-    pub(crate) fn new(operation: kv::Operation, body: &'a [u8]) -> EncodedRequest<'a> {
-        let routes = if operation == kv::Operation::LeaseRevoke { Routes::Both } else { Routes::OnlyLog };
-        EncodedRequest {
-            operation,
-            body,
-            space_effect: operation.space_effect(),
-            origin: Origin::Caller,
-            routes,
-            has_leases: false,
+/// The result of a write.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Response {
+    /// The store's revision after the request.
+    pub(crate) revision: Revision,
+    /// Only for a single deletion.
+    pub(crate) deleted_keys: u64,
+    /// How many of the deleted keys had expired before.
+    pub(crate) expired_keys: u64,
+}
+
+impl<'a> Request<'a> {
+    /// One put or delete.
+    #[inline]
+    pub(crate) fn single(operation: Operation<'a>) -> Result<Request<'a>> {
+        check_size(operation.request_len(), 1)?;
+        // An `Operation` cannot break the server's other rules.
+        if operation.key().is_empty() {
+            return Err(Error::EmptyKey);
+        }
+        Ok(Request::new(Body::Single(operation), effect_of_keys(operation.is_put())))
+    }
+
+    /// A batch with conditions. If it writes a key twice, it is rewritten so that a server accepts it.
+    pub(crate) fn batch(conditions: &[Condition], batch: &'a Batch) -> Result<Request<'a>> {
+        let condition_bytes = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
+        let bytes = condition_bytes.fold(batch.size_bytes(), usize::saturating_add);
+        check_size(bytes, batch.len().max(conditions.len()))?;
+        if batch.has_nan || conditions.iter().any(Condition::has_nan) {
+            return Err(nan_error());
+        }
+        if conditions.iter().any(|condition| condition.0.key.is_empty())
+            || batch.list.iter().any(|operation| operation.key().is_empty())
+        {
+            return Err(Error::EmptyKey);
+        }
+        if !batch.longest_ttl.is_zero() {
+            ttl_seconds(batch.longest_ttl)?;
+        }
+
+        let body = match batch.list.iter().next() {
+            Some(put @ Operation::Put { .. }) if batch.len() == 1 => Body::Single(put),
+            _ => Body::Txn(keep_last_writes(&batch.list).map_or(Cow::Borrowed(&batch.list), Cow::Owned)),
+        };
+        let request = Request::new(body, effect_of_keys(batch.has_put));
+        // The operations are limited before a range is split, but the bytes must fit into an entry afterward.
+        check_size(request.size_bytes(), batch.len())?;
+        Ok(conditions.iter().fold(request, Request::if_true))
+    }
+
+    /// For the committer's own deletions of keys that exist.
+    pub(crate) fn deletions(keys: &[Vec<u8>]) -> Request<'a> {
+        let mut operations = Operations::default();
+        keys.iter().for_each(|key| operations.push(Operation::Delete { key, range_end: b"" }));
+        Request::new(Body::Txn(Cow::Owned(operations)), SpaceEffect::Frees)
+    }
+
+    /// Deletes a lease with its keys.
+    pub(crate) fn end_lease(id: i64) -> Request<'a> {
+        Request::new(Body::EndLease(id), SpaceEffect::Frees)
+    }
+
+    /// A request of etcd's API that changes no key.
+    pub(crate) fn encoded(operation: kv::Operation, body: &'a [u8]) -> Request<'a> {
+        Request::new(Body::Encoded(operation, body), operation.space_effect())
+    }
+
+    #[inline]
+    fn new(body: Body<'a>, space_effect: SpaceEffect) -> Request<'a> {
+        Request { body, space_effect, origin: Origin::Caller, conditions: None }
+    }
+
+    /// Adds a condition on a key that is not empty.
+    pub(crate) fn if_true(mut self, condition: &Condition) -> Request<'a> {
+        self.conditions.get_or_insert_default().compares.extend(condition.compares());
+        self
+    }
+
+    /// Sets the condition that each range has this number of keys.
+    pub(crate) fn if_counts(mut self, counts: HashMap<engine::KeyRange, u64>) -> Request<'a> {
+        if !counts.is_empty() {
+            self.conditions.get_or_insert_default().counts = counts;
+        }
+        self
+    }
+
+    pub(crate) fn with_origin(self, origin: Origin) -> Request<'a> {
+        Request { origin, ..self }
+    }
+
+    pub(crate) fn with_effect(self, space_effect: SpaceEffect) -> Request<'a> {
+        Request { space_effect, ..self }
+    }
+
+    /// The length of its encoding, without the header of the entry.
+    #[inline]
+    pub(crate) fn size_bytes(&self) -> usize {
+        match &self.body {
+            Body::Single(operation) => operation.request_len(),
+            Body::Txn(operations) => operations.txn_len(),
+            &Body::EndLease(id) => LeaseRevokeRequest { id }.encoded_len(),
+            Body::Encoded(_, body) => body.len(),
         }
     }
 
-    /// For a request of the library, which may bypass the log: see [`Member::submit`](crate::member::Member::submit).
-    pub(crate) fn of_library(request: Request<'a>) -> EncodedRequest<'a> {
-        EncodedRequest { routes: Routes::Both, ..request.into() }
+    #[inline]
+    pub(crate) fn into_entry(self, header: Header<'_>) -> NewEntry {
+        let request_bytes = self.size_bytes();
+        let mut spans = Vec::new();
+        let operation = match &self.body {
+            Body::Single(Operation::Put { .. }) => kv::Operation::Put,
+            Body::Single(Operation::Delete { .. }) => kv::Operation::DeleteRange,
+            Body::Txn(_) => kv::Operation::Txn,
+            Body::EndLease(_) => kv::Operation::LeaseRevoke,
+            Body::Encoded(operation, _) => *operation,
+        };
+        let data = Proposal::encode_with(header, operation, request_bytes, |out| match &self.body {
+            Body::Single(operation) => spans = vec![operation.encode_request(out)],
+            Body::Txn(operations) => {
+                spans.extend(operations.iter().map(|operation| operation.encode_in_txn(out)));
+                debug_assert_eq!(check_txn(&out[out.len() - request_bytes..]), Ok(()));
+            }
+            &Body::EndLease(id) => LeaseRevokeRequest { id }.encode_raw(out),
+            Body::Encoded(_, body) => out.extend_from_slice(body),
+        });
+        NewEntry {
+            data: data.into(),
+            operation,
+            space_effect: self.space_effect,
+            request_bytes,
+            spans,
+            ended_lease: if let Body::EndLease(id) = self.body { Some(id) } else { None },
+            conditions: self.conditions,
+            expired: None,
+            expired_keys: 0,
+        }
+    }
+}
+
+impl NewEntry {
+    /// Its changes of keys, in their order.
+    #[inline]
+    pub(crate) fn changes(&self) -> impl Iterator<Item = KeyChange<'_>> + Clone {
+        let of_keys = self.spans.iter().map(|span| match span.read(&self.data) {
+            Operation::Put { key, value, lease } => KeyChange::Put { key, value, lease },
+            Operation::Delete { key, range_end } => KeyChange::Delete { key, range_end },
+        });
+        of_keys.chain(self.ended_lease.map(KeyChange::EndLease))
+    }
+
+    /// The number of its changes, if each is the put or the deletion of one key.
+    #[inline]
+    pub(crate) fn single_keys(&self) -> Option<u64> {
+        let are_single = self.ended_lease.is_none() && !self.spans.iter().any(|span| span.is_range());
+        are_single.then_some(self.spans.len() as u64)
+    }
+
+    /// The state machine reports results only to a caller, and that of a put or a batch needs none.
+    pub(crate) fn caller(&self) -> Caller {
+        if matches!(self.operation, kv::Operation::Put | kv::Operation::Txn) {
+            Caller::None
+        } else {
+            Caller::Request
+        }
     }
 
     pub(crate) fn durability(&self) -> Durability {
@@ -262,48 +264,28 @@ impl<'a> EncodedRequest<'a> {
             _ => Durability::Always,
         }
     }
-
-    pub(crate) fn with_leases(self) -> EncodedRequest<'a> {
-        EncodedRequest { has_leases: true, ..self }
-    }
-
-    pub(crate) fn with_origin(self, origin: Origin) -> EncodedRequest<'a> {
-        EncodedRequest { origin, ..self }
-    }
 }
 
-impl<'a> From<Request<'a>> for EncodedRequest<'a> {
-    fn from(request: Request<'a>) -> EncodedRequest<'a> {
-        match request {
-            Request::Put(body) => EncodedRequest::new(kv::Operation::Put, body),
-            Request::DeleteRange(body) => EncodedRequest::new(kv::Operation::DeleteRange, body),
-            Request::Txn(body) => EncodedRequest::new(kv::Operation::Txn, body),
-            Request::TxnWithoutPuts(body) => EncodedRequest {
-                space_effect: SpaceEffect::Frees,
-                ..EncodedRequest::new(kv::Operation::Txn, body)
-            },
+impl Conditions {
+    /// Ignores the keys of the expired leases.
+    pub(crate) fn are_true(&self, contents: Contents<'_>, expired: &Expired) -> Result<bool, engine::Error> {
+        for (range, count) in &self.counts {
+            if contents.count(range, 0)? - expired.count_keys(contents, range)? != *count {
+                return Ok(false);
+            }
         }
+        for compare in &self.compares {
+            if !expired.is_true(contents, compare)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
-}
-
-/// The result of a write.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Response {
-    /// The store's revision after the request.
-    pub(crate) revision: i64,
-    pub(crate) deleted_keys: u64,
-    /// How many of the deleted keys had expired before.
-    pub(crate) expired_keys: u64,
 }
 
 impl Response {
-    /// The store's revision after the request.
-    pub fn revision(&self) -> i64 {
-        self.revision
-    }
-
-    /// The keys that a [`Request::DeleteRange`] has deleted, without those that had expired before.
-    pub fn live_deleted_keys(&self) -> u64 {
+    /// The keys that a single deletion has deleted, without those that had expired before.
+    pub(crate) fn live_deleted_keys(&self) -> u64 {
         self.deleted_keys - self.expired_keys
     }
 }
@@ -312,4 +294,24 @@ impl Reporter for Response {
     fn deleted(&mut self, _revision: i64, keys: u64) {
         self.deleted_keys = keys;
     }
+}
+
+pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {
+    if bytes > MAX_WRITE_BYTES {
+        return Err(Error::TooLarge { bytes, limit: MAX_WRITE_BYTES });
+    }
+    if operations > MAX_BATCH_OPERATIONS {
+        return Err(Error::TooManyOperations { operations, limit: MAX_BATCH_OPERATIONS });
+    }
+    Ok(())
+}
+
+/// A write without puts is accepted on a full disk.
+fn effect_of_keys(has_put: bool) -> SpaceEffect {
+    if has_put { SpaceEffect::Needs } else { SpaceEffect::Frees }
+}
+
+/// The server's check, without its limit for operations.
+fn check_txn(request: &[u8]) -> Result<(), api::Rejection> {
+    kv::check_txn(&Txn::decode_request(Bytes::copy_from_slice(request))?, usize::MAX)
 }

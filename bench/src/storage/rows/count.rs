@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use engine::{End, KeyRange, View};
-use graven::Store;
+use graven::{Batch, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -16,7 +16,6 @@ use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::fill::fill;
 use crate::storage::load::{self, Values};
 use crate::storage::report::{Row, Spec};
-use crate::storage::request::RequestBuffer;
 use crate::storage::rounds::{Repeat, RowBuilder};
 
 pub(super) const KIND: RowKind = RowKind {
@@ -79,7 +78,7 @@ fn change(bench: &Bench, store: &Store, keys: u64) -> Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut values = Values::new(8);
     let (mut key, mut number) = (Vec::new(), 0);
-    let next = |request: &mut RequestBuffer| {
+    let next = |request: &mut Batch| {
         number += 1;
         match number % 10 {
             0 => {

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use graven::Store;
+use graven::{Batch, Store};
 
 use super::{RowKind, Space};
 use crate::error::Result;
@@ -12,7 +12,6 @@ use crate::measure::machine::own_written_bytes;
 use crate::storage::drive::{Pace, drive, flush, for_duration, for_requests};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::request::RequestBuffer;
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::{Bench, load};
 
@@ -169,7 +168,7 @@ impl Written {
 fn delete_most(bench: &Bench, store: &Store, keys: u64) -> Result<()> {
     let deleted = keys - keys.div_ceil(KEEP_EVERY);
     let (mut number, mut key) = (0, Vec::new());
-    let next = |request: &mut RequestBuffer| {
+    let next = |request: &mut Batch| {
         number += 1;
         if number % KEEP_EVERY == 0 {
             number += 1;

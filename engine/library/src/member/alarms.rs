@@ -9,7 +9,7 @@ use state::kv::Operation;
 use super::Error;
 use super::member_state::MemberState;
 use super::propose::Proposals;
-use crate::request::{EncodedRequest, Origin};
+use crate::request::{Origin, Request};
 
 fn active(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
     let active =
@@ -32,7 +32,7 @@ pub(super) fn disarm_no_space(proposals: &Proposals) -> Result<(), Error> {
     for AlarmMember { member_id, alarm } in active(&proposals.shared, AlarmType::Nospace)? {
         let request =
             AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm }.encode_to_vec();
-        proposals.propose(EncodedRequest::new(Operation::Alarm, &request).with_origin(Origin::Task))?;
+        proposals.propose(Request::encoded(Operation::Alarm, &request).with_origin(Origin::Task))?;
     }
     Ok(())
 }

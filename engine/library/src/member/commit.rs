@@ -179,8 +179,8 @@ impl Committer {
     fn next_request_of_group<'q>(&mut self, requests: &'q mut VecDeque<Queued>) -> Option<&'q mut Queued> {
         let request = requests.front_mut()?;
         let is_full = self.log.is_group_full(request.size_bytes());
-        // A check applies all earlier entries before they are durable.
-        let must_wait = request.has_check() && self.group.forbids_early_apply();
+        // A check of conditions applies all earlier entries before they are durable.
+        let must_wait = request.has_conditions() && self.group.forbids_early_apply();
         if is_full || must_wait {
             self.group.must_sync = true;
             return None;

@@ -13,8 +13,8 @@ use state::space::write_cost::KeyChange;
 use super::commit::{Committer, KeyWriter, Route, Routes, Write};
 use super::propose::Proposals;
 use super::queue::Queue;
-use super::{Error, Expired, Member, Request, Response};
-use crate::request::EncodedRequest;
+use super::{Error, Expired, Member};
+use crate::request::Request;
 
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
 /// After an error, all its calls return that error. Closing the member discards it too, and it then returns
@@ -97,19 +97,18 @@ impl Exclusive {
         self.write(Committer::commit_exclusive)
     }
 
-    /// Ends a transaction that has changed nothing with a request as for [`Member::submit_with_leases`], before
-    /// any that waits. The response has only the revision.
-    pub fn commit_logged(mut self, request: Request<'_>) -> Result<Response, Error> {
+    /// Ends a transaction that has changed nothing with a request that has no conditions, before any that
+    /// waits. Returns the revision.
+    pub(crate) fn commit_logged(mut self, request: Request<'_>) -> Result<i64, Error> {
         self.check()?;
         if self.has_written {
             self.write(Committer::abort_unchanged_exclusive)?;
             self.has_written = false;
         }
-        let request = EncodedRequest::of_library(request).with_leases();
         let pending = self.proposals.end_exclusive_with(request, self.expired.clone())?;
         self.has_ended = true;
         let response = pending.wait()?;
-        Ok(response.expect("a request without a check is never skipped"))
+        Ok(response.expect("a request without conditions is never skipped").revision)
     }
 
     /// Ends a transaction that has written nothing with these puts of different keys, and returns their revision. Unlike

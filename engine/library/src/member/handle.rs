@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use state::apply::Caller;
 use wal::Unavailable;
 
 use super::failures::{io_error, unavailable};
@@ -18,8 +17,9 @@ use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::tasks::Tasks;
-use super::{Check, Error, MaintenanceStatus, Pending, Recovery, Request, Response, Settings, tasks};
-use crate::request::{EncodedRequest, Origin};
+use super::{Error, MaintenanceStatus, Recovery, Settings, tasks};
+use crate::Batch;
+use crate::request::{Origin, Request};
 use crate::retention::Compactor;
 use crate::store::Sequencer;
 
@@ -91,43 +91,15 @@ impl Member {
         self.shared.read_failed(error)
     }
 
-    /// Returns when the request is durable and visible. Waits while too many changes are in memory or in the queue.
-    pub fn propose(&self, request: Request<'_>) -> Result<Response, Error> {
-        self.shared.check_process()?;
-        self.proposals.propose(request.into())
-    }
-
-    /// Like [`Member::propose`], but returns when the request is queued. Unless that fails, `done` runs once, on the
-    /// thread that applies. It must not block or call the member.
-    pub fn propose_then(
+    /// For loads that keep many writes in flight: queues a batch. Unless that fails, `done` runs once, on the thread that
+    /// applies. It must not block or call the store. Transactions and the retention do not learn of the write.
+    pub fn write_then(
         &self,
-        request: Request<'_>,
-        done: impl FnOnce(Result<Response, Error>) + Send + 'static,
+        batch: &Batch,
+        done: impl FnOnce(Result<(), Error>) + Send + 'static,
     ) -> Result<(), Error> {
         self.shared.check_process()?;
-        self.proposals.propose_then(request.into(), done)
-    }
-
-    /// Queues a request, which is written only if `check` returns true. Requests are applied in the order of these calls.
-    /// The response has only its revision, and that of a [`Request::DeleteRange`] the number of keys.
-    ///
-    /// A large request bypasses the log. So it may have only keys, values, leases and ranges, and a transaction only puts
-    /// and deletions in its branch `success`.
-    pub fn submit(&self, request: Request<'_>, check: Option<Check>) -> Result<Pending<'_>, Error> {
-        self.shared.check_process()?;
-        let caller = if matches!(request, Request::DeleteRange(_)) { Caller::Request } else { Caller::None };
-        self.proposals.submit(EncodedRequest::of_library(request), caller, check)
-    }
-
-    /// Like [`Member::submit`], for puts with leases. Each has only a key, a value and a lease, in that order. A
-    /// [provisional lease](state::lease::provisional_lease) becomes a new one, and an expired one counts as not found.
-    pub fn submit_with_leases(
-        &self,
-        request: Request<'_>,
-        check: Option<Check>,
-    ) -> Result<Pending<'_>, Error> {
-        self.shared.check_process()?;
-        self.proposals.submit(EncodedRequest::of_library(request).with_leases(), Caller::None, check)
+        self.proposals.propose_then(Request::batch(&[], batch)?, |result| done(result.map(drop)))
     }
 
     /// Like [`Member::check`], but also fails if the member is read-only.

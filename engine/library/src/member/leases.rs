@@ -15,7 +15,6 @@ mod wall_times;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::LeaseRevokeRequest;
 pub(super) use checkpoints::encode_checkpoints;
 pub(crate) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
 use entries::SpaceEffect;
@@ -23,14 +22,13 @@ pub(crate) use expired::Expired;
 pub(super) use ids::LeaseIds;
 use prost::Message;
 pub(crate) use snapshots::restore_deadlines;
-use state::apply::Caller;
 use state::kv::Operation;
 use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
 use stored_deadlines::StoredClock;
 
 use super::propose::Proposals;
 use super::{Error, Response, Settings};
-use crate::request::{EncodedRequest, Origin};
+use crate::request::{Origin, Request};
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 pub(super) const MAX_CHECKPOINTS: usize = 1000;
@@ -102,9 +100,8 @@ impl Leases {
     fn revoke_together(&self, ids: &[i64]) -> Result<(), Error> {
         let mut revocations = Vec::new();
         for &id in ids {
-            let body = LeaseRevokeRequest { id }.encode_to_vec();
-            let request = EncodedRequest::new(Operation::LeaseRevoke, &body);
-            revocations.push(self.proposals.submit(request, Caller::None, None)?);
+            let request = Request::end_lease(id);
+            revocations.push(self.proposals.submit(request)?);
         }
         for revocation in revocations {
             match revocation.wait() {
@@ -122,8 +119,8 @@ impl Leases {
         let id = self.ids.next();
         let ttl = ttl_seconds.max(self.lessor.min_ttl());
         let body = Grant { ttl, id, is_final: true }.encode_to_vec();
-        let request = EncodedRequest::new(Operation::LeaseGrant, &body);
-        let grant = self.proposals.submit(request, Caller::None, None)?;
+        let request = Request::encoded(Operation::LeaseGrant, &body);
+        let grant = self.proposals.submit(request)?;
 
         let mut checkpoint = None;
         // Apply rejects a TTL that is too large for an `Instant`.
@@ -150,9 +147,8 @@ impl Leases {
 
     /// Deletes a lease with its keys, and returns the revision.
     pub(crate) fn revoke(&self, id: i64) -> Result<i64, Error> {
-        let request = LeaseRevokeRequest { id }.encode_to_vec();
-        let response = self.proposals.propose(EncodedRequest::new(Operation::LeaseRevoke, &request))?;
-        Ok(response.revision())
+        let response = self.proposals.propose(Request::end_lease(id))?;
+        Ok(response.revision)
     }
 
     /// Returns the TTL. [`Error::LeaseNotFound`] means that the keys are deleted too.
@@ -239,18 +235,17 @@ impl Leases {
 
     /// Queues the revocation of an expired lease, and does not wait for it.
     fn propose_revocation(&self, id: i64) -> Result<(), Error> {
-        let body = LeaseRevokeRequest { id }.encode_to_vec();
         let lessor = Arc::clone(&self.lessor);
         let shared = Arc::clone(&self.proposals.shared);
         let proposed_at = lessor.now();
         let done = move |result: Result<Response, Error>| {
             match &result {
-                Ok(response) => shared.add_expired(response.revision()),
+                Ok(response) => shared.add_expired(response.revision),
                 Err(_) => lessor.delay_retry(id, proposed_at),
             }
             lessor.revocation_ended(revocation_outcome(result.map(drop)));
         };
-        let request = EncodedRequest::new(Operation::LeaseRevoke, &body).with_origin(Origin::Task);
+        let request = Request::end_lease(id).with_origin(Origin::Task);
         self.proposals.propose_then(request, done)
     }
 }

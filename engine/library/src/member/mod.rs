@@ -46,7 +46,6 @@ mod expiry;
 mod failures;
 mod follower;
 mod handle;
-mod key_changes;
 mod leases;
 mod lock_wait;
 mod log;
@@ -68,7 +67,7 @@ mod tests;
 mod ticket;
 mod timer;
 
-pub(crate) use commit::{KeyWriter, Routes};
+pub(crate) use commit::KeyWriter;
 pub(crate) use exclusive_handle::Exclusive;
 pub(crate) use handle::Member;
 pub(crate) use leases::{BOOT_ID, Expired, restore_deadlines};
@@ -83,5 +82,4 @@ pub(crate) use stack::on_own_stack;
 
 use crate::Error;
 use crate::options::Settings;
-pub(crate) use crate::request::Response;
-pub use crate::request::{Check, Request};
+use crate::request::Response;

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use entries::SpaceEffect;
-use state::apply::Caller;
-use state::kv::{Header, Proposal, RequestIds};
+use state::kv::{Header, RequestIds};
 
 use super::member_state::MemberState;
-use super::queue::{NewEntry, Queue, Queued};
+use super::queue::{Queue, Queued};
 use super::ticket::{Outcome, ResultCell, Ticket};
-use super::{Check, Error, Expired, Response};
-use crate::request::{EncodedRequest, Origin};
+use super::{Error, Expired, Response};
+use crate::request::{NewEntry, Origin, Request};
 
 /// Proposes for the callers and for the member's own tasks.
 pub(crate) struct Proposals {
@@ -24,15 +23,15 @@ pub(crate) struct Proposals {
 
 /// A request that has its place in the order of writes. If it is dropped, it is written with a later one.
 #[must_use]
-pub struct Pending<'a> {
+pub(crate) struct Pending<'a> {
     queue: &'a Queue,
     shared: &'a MemberState,
     result: Arc<ResultCell>,
 }
 
 impl Pending<'_> {
-    /// Returns when the request and all that its check has seen are visible. `None`: the check returned false.
-    pub fn wait(self) -> Result<Option<Response>, Error> {
+    /// Returns when the request and all that its conditions have seen are visible. `None`: one of them was false.
+    pub(crate) fn wait(self) -> Result<Option<Response>, Error> {
         let outcome = self.queue.wait(&self.result);
         to_response(self.shared, outcome)
     }
@@ -40,40 +39,38 @@ impl Pending<'_> {
 
 impl Proposals {
     /// Returns when the request is durable and published.
-    pub(super) fn propose(&self, request: EncodedRequest<'_>) -> Result<Response, Error> {
-        let pending = self.submit(request, Caller::Request, None)?;
+    pub(super) fn propose(&self, request: Request<'_>) -> Result<Response, Error> {
+        let pending = self.submit(request)?;
         let response = pending.wait()?;
-        Ok(response.expect("a request without a check is never skipped"))
+        Ok(response.expect("a request without conditions is never skipped"))
     }
 
-    /// Queues the request. [`Pending::wait`] commits it, unless the round of another thread has done so.
-    pub(super) fn submit(
-        &self,
-        request: EncodedRequest<'_>,
-        caller: Caller,
-        check: Option<Check>,
-    ) -> Result<Pending<'_>, Error> {
+    /// Queues the request. Requests are applied in the order of these calls. [`Pending::wait`] commits it, unless the
+    /// round of another thread has done so.
+    pub(crate) fn submit(&self, request: Request<'_>) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
-        let entry = Some(self.new_entry(request, caller, check)?);
+        let origin = request.origin;
+        let entry = Some(self.new_entry(request)?);
         let (ticket, result) = Ticket::with_result_cell();
-        queue.push(Queued::new(entry, ticket), request.origin)?;
+        queue.push(Queued::new(entry, ticket), origin)?;
         Ok(Pending { queue, shared: &self.shared, result })
     }
 
     /// Returns when the request is queued. `done` runs only if this succeeds.
     pub(super) fn propose_then(
         &self,
-        request: EncodedRequest<'_>,
+        request: Request<'_>,
         done: impl FnOnce(Result<Response, Error>) + Send + 'static,
     ) -> Result<(), Error> {
         let queue = self.queue()?;
-        let entry = Some(self.new_entry(request, Caller::Request, None)?);
+        let origin = request.origin;
+        let entry = Some(self.new_entry(request)?);
         let shared = Arc::clone(&self.shared);
         let ticket = Ticket::with_callback(move |outcome| {
             let response = to_response(&shared, outcome);
             done(response.map(Option::unwrap_or_default));
         });
-        queue.push(Queued { is_detached: true, ..Queued::new(entry, ticket) }, request.origin)?;
+        queue.push(Queued { is_detached: true, ..Queued::new(entry, ticket) }, origin)?;
         // No caller waits, so `graven-store` must run the round.
         self.shared.timer.set_now();
         Ok(())
@@ -109,12 +106,12 @@ impl Proposals {
     /// Ends the exclusive transaction by queuing this request before all others. After an error it is still open.
     pub(super) fn end_exclusive_with(
         &self,
-        request: EncodedRequest<'_>,
+        request: Request<'_>,
         expired: Expired,
     ) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
         // A caller's request would wait for a full queue, which waits for this transaction.
-        let entry = self.new_entry(request.with_origin(Origin::Task), Caller::None, None)?;
+        let entry = self.new_entry(request.with_origin(Origin::Task))?;
         let entry = Some(NewEntry { expired: Some(expired), ..entry });
         let (ticket, result) = Ticket::with_result_cell();
         queue.end_exclusive_with(Queued::new(entry, ticket))?;
@@ -140,25 +137,17 @@ impl Proposals {
     }
 
     /// Encodes the request as an entry of the log. Waits while memory or the queue is full.
-    fn new_entry(
-        &self,
-        request: EncodedRequest<'_>,
-        caller: Caller,
-        check: Option<Check>,
-    ) -> Result<NewEntry, Error> {
-        let EncodedRequest { operation, body, space_effect, origin, .. } = request;
-        let header = Header { id: self.ids.next(), ..self.user };
-        let encoded = Proposal::wrap(header, operation, body);
-
+    #[inline]
+    fn new_entry(&self, request: Request<'_>) -> Result<NewEntry, Error> {
         // The wait comes before the copy, so that a waiting request takes no further memory.
-        if origin == Origin::Caller {
-            self.wait_for_memory(space_effect)?;
+        if request.origin == Origin::Caller {
+            self.wait_for_memory(request.space_effect)?;
         }
-        Ok(NewEntry { caller, check, ..NewEntry::new(request, encoded) })
+        Ok(request.into_entry(Header { id: self.ids.next(), ..self.user }))
     }
 }
 
-/// `None` if the request's check returned false.
+/// `None` if a condition of the request was false.
 fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
         Outcome::Applied(Ok(response)) => Ok(Some(response)),

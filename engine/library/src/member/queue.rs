@@ -15,18 +15,12 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut as _, Bytes};
-use entries::SpaceEffect;
-use state::apply::Caller;
-use state::kv::Operation;
-
-use super::commit::{Committer, Routes};
-use super::key_changes::count_single_keys;
+use super::Error;
+use super::commit::Committer;
 use super::member_state::MemberState;
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
-use super::{Check, Error, Expired};
-use crate::request::{Durability, EncodedRequest, Origin};
+use crate::request::{NewEntry, Origin};
 
 /// While callers run rounds, they also run maintenance, so `graven-store` need not compete with them at once.
 const MIN_DELAY_AFTER_CALLER: Duration = Duration::from_millis(1);
@@ -63,49 +57,6 @@ pub(super) struct Queued {
     pub(super) begins_exclusive: bool,
 }
 
-/// An entry that has no place in the log yet.
-pub(super) struct NewEntry {
-    pub(super) data: Bytes,
-    pub(super) space_effect: SpaceEffect,
-    pub(super) operation: Operation,
-    /// These three are for [`Write`](super::commit::Write).
-    pub(super) request_bytes: usize,
-    pub(super) single_keys: Option<u64>,
-    pub(super) routes: Routes,
-    pub(super) durability: Durability,
-    pub(super) caller: Caller,
-    pub(super) check: Option<Check>,
-    pub(super) has_leases: bool,
-    /// The leases that count as expired for the entry of an exclusive transaction. Others use the time of their round.
-    pub(super) expired: Option<Expired>,
-    /// For its response. The committer sets it.
-    pub(super) expired_keys: u64,
-}
-
-impl NewEntry {
-    /// `encoded` is the request with its header. Its caller needs no response, and it has no check.
-    #[inline]
-    pub(super) fn new(request: EncodedRequest<'_>, encoded: impl Buf) -> NewEntry {
-        let EncodedRequest { operation, body, space_effect, routes, has_leases, .. } = request;
-        let mut data = Vec::with_capacity(encoded.remaining());
-        data.put(encoded);
-        NewEntry {
-            data: data.into(),
-            space_effect,
-            operation,
-            request_bytes: body.len(),
-            single_keys: count_single_keys(operation, body),
-            routes,
-            durability: request.durability(),
-            caller: Caller::None,
-            check: None,
-            has_leases,
-            expired: None,
-            expired_keys: 0,
-        }
-    }
-}
-
 impl Queued {
     /// A request for which a thread will wait.
     pub(super) fn new(entry: Option<NewEntry>, ticket: Ticket) -> Queued {
@@ -122,8 +73,8 @@ impl Queued {
         self.entry.as_ref().map_or(0, |entry| entry.data.len())
     }
 
-    pub(super) fn has_check(&self) -> bool {
-        self.entry.as_ref().is_some_and(|entry| entry.check.is_some())
+    pub(super) fn has_conditions(&self) -> bool {
+        self.entry.as_ref().is_some_and(|entry| entry.conditions.is_some())
     }
 }
 

@@ -17,7 +17,7 @@ use super::leases::Leases;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::{Error, Member, Settings};
-use crate::request::{EncodedRequest, Origin};
+use crate::request::{Origin, Request};
 use crate::retention::{Deletions, Retention};
 
 /// The interval between two groups of revocations while more leases wait.
@@ -197,5 +197,5 @@ impl Tasks {
 
 pub(super) fn compact(proposals: &Proposals, revision: i64, origin: Origin) -> Result<(), Error> {
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    proposals.propose(EncodedRequest::new(Operation::Compaction, &request).with_origin(origin)).map(drop)
+    proposals.propose(Request::encoded(Operation::Compaction, &request).with_origin(origin)).map(drop)
 }

@@ -10,7 +10,7 @@ use super::{Error, Parker, Response};
 
 pub(super) enum Outcome {
     Applied(Result<Response, Rejection>),
-    /// Nothing was written, because the request's check returned false.
+    /// Nothing was written, because a condition of the request was false.
     Skipped,
     /// Nothing was written, for this reason.
     Rejected(Error),

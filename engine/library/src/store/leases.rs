@@ -83,7 +83,7 @@ impl Store {
         lease: LeaseId,
     ) -> Result<Revision> {
         let put = Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() };
-        Ok(self.write_one(put)?.revision())
+        Ok(self.write_one(put)?.revision)
     }
 
     /// Starts the time of a lease again, and returns its TTL. Fails with [`Error::LeaseNotFound`] if it is too late.

@@ -25,9 +25,9 @@ pub(crate) use transaction::Sequencer;
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 use crate::file_modes::FileModes;
-use crate::member::{self, Member, Response};
+use crate::member::{self, Member};
 use crate::operation::Operation;
-use crate::request::ValidRequest;
+use crate::request::{Request, Response};
 use crate::type_record::TypeRecord;
 use crate::view::{check_revision, oldest_revision};
 use crate::{
@@ -212,7 +212,7 @@ impl Store {
     /// Sets a key, and detaches it from its lease if it has one. Returns the new revision. The key must not be empty.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
         let put = Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 };
-        Ok(self.write_one(put)?.revision())
+        Ok(self.write_one(put)?.revision)
     }
 
     /// Deletes a key, and returns whether it existed.
@@ -298,9 +298,9 @@ impl Store {
     }
 
     fn write_batch(&self, conditions: &[Condition], batch: &Batch) -> Result<Option<Revision>> {
-        let request = ValidRequest::txn(conditions, batch)?;
+        let request = Request::batch(conditions, batch)?;
         let Some(response) = self.commit(request)? else { return Ok(None) };
-        let revision = response.revision();
+        let revision = response.revision;
         self.after_batch(revision, batch);
         Ok(Some(revision))
     }
@@ -325,18 +325,18 @@ impl Store {
 
     /// Writes one put or delete, and then compacts if the retention asks for that.
     fn write_one(&self, operation: Operation<'_>) -> Result<Response> {
-        let request = ValidRequest::single(operation)?;
+        let request = Request::single(operation)?;
         let bytes = request.size_bytes();
         let response = self.commit(request)?.expect("a request without conditions is always applied");
-        self.after_operation(response.revision(), operation, bytes);
+        self.after_operation(response.revision, operation, bytes);
         Ok(response)
     }
 
     /// Returns when the request is visible, and by default durable. `None` if one of its conditions was false.
-    fn commit(&self, request: ValidRequest<'_>) -> Result<Option<Response>> {
+    fn commit(&self, request: Request<'_>) -> Result<Option<Response>> {
         // A transaction checks its reads only while no such write is in flight.
         let _in_flight = self.begin_write(Phase::Direct)?;
-        let pending = request.submit(&self.member)?;
+        let pending = self.member.proposals.submit(request)?;
         // This thread now commits all queued requests, or waits for the thread that does. The steps are in
         // `Committer::commit` (`engine/library/src/member/commit.rs`), and `Committer::route` decides whether the
         // request needs too much memory or disk space.

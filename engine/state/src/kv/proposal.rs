@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::Range;
 
 use api::Fields;
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut as _, Bytes};
 use entries::SpaceEffect;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
@@ -78,6 +78,31 @@ impl Proposal {
         request: &'a [u8],
     ) -> impl Buf + use<'a, H> {
         Wrapped::new(header.into(), operation, request)
+    }
+
+    /// The bytes of [`Proposal::wrap`], for a request of `request_bytes` that `encode` appends to them.
+    #[inline]
+    pub fn encode_with(
+        header: Header<'_>,
+        operation: Operation,
+        request_bytes: usize,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> Vec<u8> {
+        let field = operation as u32;
+        let mut header = Wrapped::only_header(header);
+        let field_bytes =
+            prost::encoding::key_len(field) + prost::encoding::encoded_len_varint(request_bytes as u64);
+        let length = header.remaining() + field_bytes + request_bytes;
+        let mut entry = Vec::with_capacity(length);
+        if field > HEADER {
+            entry.put(&mut header);
+        }
+        prost::encoding::encode_key(field, WireType::LengthDelimited, &mut entry);
+        prost::encoding::encode_varint(request_bytes as u64, &mut entry);
+        encode(&mut entry);
+        entry.put(header);
+        assert_eq!(entry.len(), length, "the request has the announced length");
+        entry
     }
 
     /// Detects a put by its first byte: [`Proposal::wrap`] writes the request first.

@@ -45,6 +45,14 @@ impl<'a> Wrapped<'a> {
         wrapped
     }
 
+    #[inline]
+    pub(super) fn only_header(header: Header<'a>) -> Wrapped<'a> {
+        let empty = Slice { framing_offset: 0, unread: &[] };
+        let mut wrapped = Wrapped { framing: [0; MAX_FRAMING_BYTES], start: 0, end: 0, slices: [empty; 2] };
+        wrapped.slices[1] = wrapped.frame_header(header);
+        wrapped
+    }
+
     /// Appends the header to the framing, except for the user's name, which it returns.
     #[inline]
     fn frame_header(&mut self, header: Header<'a>) -> Slice<'a> {

@@ -4,17 +4,16 @@
 use std::time::Instant;
 
 use entries::SpaceEffect;
-use state::kv::{Operation, Proposal};
+use state::kv::Operation;
 use state::space::write_cost::WriteCost;
 
 use super::without_log::Written;
-use super::{Committer, Route, Write};
-use crate::member::key_changes::KeyChanges;
+use super::{Committer, Route, Routes, Write};
 use crate::member::leases::CHECKPOINT_HEADER_BYTES;
-use crate::member::queue::{NewEntry, Queued};
+use crate::member::queue::Queued;
 use crate::member::ticket::{Outcome, Ticket};
-use crate::member::{Check, Error, Expired, Response};
-use crate::request::EncodedRequest;
+use crate::member::{Error, Expired, Response};
+use crate::request::{Conditions, NewEntry, Request};
 
 impl Committer {
     /// Returns `None` if the request's entry is to be written, and otherwise the request's outcome. An error is a
@@ -26,12 +25,12 @@ impl Committer {
             return Ok(Some(Outcome::Applied(Ok(Response::default()))));
         };
         let expired = entry.expired.take().unwrap_or_else(|| Expired::now(self.machine.state().lessor()));
-        if let Some(check) = entry.check.take()
-            && !self.passes(check, &expired)?
+        if let Some(conditions) = entry.conditions.take()
+            && !self.passes(&conditions, &expired)?
         {
             return Ok(Some(Outcome::Skipped));
         }
-        if entry.has_leases && !self.has_live_leases(entry, &expired)? {
+        if !self.has_live_leases(entry, &expired)? {
             return Ok(Some(Outcome::Rejected(Error::LeaseNotFound)));
         }
         if !expired.is_empty() && !self.prepare_expired_keys(entry, &expired)? {
@@ -44,11 +43,10 @@ impl Committer {
     /// refusal, if any.
     pub(super) fn add_own_entry(
         &mut self,
-        request: EncodedRequest<'_>,
+        request: Request<'_>,
         ticket: Ticket,
     ) -> Result<Option<Error>, Error> {
-        let encoded = Proposal::wrap(self.key_leases.next_header(), request.operation, request.body);
-        let mut entry = NewEntry::new(request, encoded);
+        let mut entry = request.into_entry(self.key_leases.next_header());
         self.make_room_in_group(&entry)?;
         match self.find_place(&mut entry)? {
             Some(Outcome::Rejected(refusal)) => return Ok(Some(refusal)),
@@ -77,9 +75,7 @@ impl Committer {
             }
             Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
         };
-        if entry.has_leases
-            && let Some(refusal) = self.grant_key_leases(entry)?
-        {
+        if let Some(refusal) = self.grant_key_leases(entry)? {
             return Ok(Some(Outcome::Rejected(refusal)));
         }
         if !self.find_room_in_log(entry)? {
@@ -89,11 +85,11 @@ impl Committer {
         Ok(None)
     }
 
-    fn passes(&mut self, check: Check, expired: &Expired) -> Result<bool, Error> {
+    fn passes(&mut self, conditions: &Conditions, expired: &Expired) -> Result<bool, Error> {
         // A condition must see all earlier requests, also those of its own group.
         self.group.apply(&mut self.machine)?;
         let contents = self.machine.state().store().contents();
-        check(contents, expired).map_err(|error| self.shared.paths.of_engine(error))
+        conditions.are_true(contents, expired).map_err(|error| self.shared.paths.of_engine(error))
     }
 
     fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {
@@ -112,11 +108,18 @@ impl Committer {
                 return Ok(Route::Refusal(error));
             }
         }
-        let Some(changes) = KeyChanges::of_entry(entry.operation, &entry.data) else {
+        let single_keys = entry.single_keys();
+        if single_keys == Some(0) {
             return Ok(Route::Log(WriteCost::default()));
-        };
-        let &NewEntry { single_keys, space_effect: effect, routes, .. } = entry;
-        self.route(&Write { changes, single_keys, request_bytes, effect, routes })
+        }
+        let effect = entry.space_effect;
+        self.route(&Write {
+            changes: entry.changes(),
+            single_keys,
+            request_bytes,
+            effect,
+            routes: Routes::Both,
+        })
     }
 
     /// Returns whether the log has room for the entry.

@@ -6,20 +6,15 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::request_op::Request as Op;
-use api::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, RequestOp, TxnRequest};
-use bytes::Bytes;
 use engine::{Contents, SystemBucket};
-use prost::Message as _;
 use state::kv::Operation;
 use state::space::write_cost::{KeyChange, key_range};
 
 use super::Committer;
-use crate::member::key_changes::KeyChanges;
-use crate::member::queue::NewEntry;
 use crate::member::ticket::{Outcome, Ticket};
-use crate::member::{Error, Expired, Request};
-use crate::request::EncodedRequest;
+use crate::member::{Error, Expired};
+use crate::operation;
+use crate::request::{NewEntry, Request};
 
 /// One entry deletes at most this many keys, as a piece of a clearing does.
 const KEYS_PER_ENTRY: usize = 1000;
@@ -33,27 +28,22 @@ impl Committer {
         entry: &mut NewEntry,
         expired: &Expired,
     ) -> Result<bool, Error> {
-        let data = entry.data.clone();
-        let changes = KeyChanges::of_entry(entry.operation, &data);
-        let Some(mut changes) = changes.filter(|_| entry.operation != Operation::LeaseRevoke) else {
+        if entry.spans.is_empty() {
             return Ok(true);
-        };
+        }
         self.apply_group()?;
 
         if entry.operation == Operation::DeleteRange
-            && let Some(KeyChange::Delete { key, range_end }) = changes.next()
+            && let operation::Operation::Delete { key, range_end } = entry.spans[0].read(&entry.data)
         {
             entry.expired_keys =
                 self.read(|contents| expired.count_keys(contents, &key_range(key, range_end)))?;
             return Ok(true);
         }
 
-        let keys = self.read(|contents| expired_puts(contents, changes, expired))?;
+        let keys = self.read(|contents| expired_puts(contents, entry, expired))?;
         for keys in keys.chunks(KEYS_PER_ENTRY) {
-            let success = keys.iter().map(|key| deletion(data.slice_ref(key))).collect();
-            let body = TxnRequest { success, ..TxnRequest::default() }.encode_to_vec();
-            let request = EncodedRequest::of_library(Request::TxnWithoutPuts(&body));
-            if self.add_own_entry(request, self.expiry_ticket())?.is_some() {
+            if self.add_own_entry(Request::deletions(keys), self.expiry_ticket())?.is_some() {
                 return Ok(false);
             }
         }
@@ -91,8 +81,7 @@ impl Committer {
 
     /// After a refusal, the lease ends when its expiry is next tried.
     pub(super) fn add_revocation(&mut self, id: i64, ticket: Ticket) -> Result<(), Error> {
-        let body = LeaseRevokeRequest { id }.encode_to_vec();
-        self.add_own_entry(EncodedRequest::new(Operation::LeaseRevoke, &body), ticket).map(drop)
+        self.add_own_entry(Request::end_lease(id), ticket).map(drop)
     }
 
     /// For an entry that deletes expired keys. The retention learns of its revision.
@@ -100,7 +89,7 @@ impl Committer {
         let shared = Arc::clone(&self.shared);
         Ticket::with_callback(move |outcome| {
             if let Outcome::Applied(Ok(response)) = outcome {
-                shared.add_expired(response.revision());
+                shared.add_expired(response.revision);
             }
         })
     }
@@ -110,24 +99,19 @@ pub(super) fn is_stored(contents: Contents<'_>, lease: i64) -> Result<bool, engi
     Ok(contents.system_get(SystemBucket::Lease, &lease.to_be_bytes())?.is_some())
 }
 
-fn expired_puts<'a>(
+fn expired_puts(
     contents: Contents<'_>,
-    changes: KeyChanges<'a>,
+    entry: &NewEntry,
     expired: &Expired,
-) -> Result<Vec<&'a [u8]>, engine::Error> {
+) -> Result<Vec<Vec<u8>>, engine::Error> {
     let mut keys = Vec::new();
-    for change in changes {
+    for change in entry.changes() {
         if let KeyChange::Put { key, .. } = change
             && let Some(item) = contents.get(key, 0)?
             && expired.contains(contents, item.head.lease)?
         {
-            keys.push(key);
+            keys.push(key.to_vec());
         }
     }
     Ok(keys)
-}
-
-fn deletion(key: Bytes) -> RequestOp {
-    let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-    RequestOp { request: Some(Op::RequestDeleteRange(request)) }
 }

@@ -6,10 +6,10 @@ use entries::Position;
 use state::space::write_cost::WriteCost;
 
 use crate::member::machine::Machine;
-use crate::member::queue::NewEntry;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Response};
 use crate::request::Durability;
+use crate::request::NewEntry;
 
 /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
 const LOOKUP_ENTRIES: usize = 128;
@@ -55,10 +55,10 @@ impl Group {
     /// Adds a request whose entry has the position `at` in the log.
     pub(super) fn add_entry(&mut self, at: Position, entry: NewEntry, ticket: Ticket) {
         self.entry_bytes += entry.data.len() as u64;
-        if entry.durability != Durability::BeforePublishing {
+        if entry.durability() != Durability::BeforePublishing {
             self.forbids_early_apply = true;
         }
-        if entry.durability == Durability::Always {
+        if entry.durability() == Durability::Always {
             self.must_sync = true;
         }
         self.unapplied.push_back(Unapplied { at, entry, ticket });
@@ -80,7 +80,7 @@ impl Group {
             applied += 1;
 
             // The ticket stays in the group meanwhile, so after an error it fails only once the member is poisoned.
-            let result = machine.apply(next.at, &next.entry.data, next.entry.caller)?;
+            let result = machine.apply(next.at, &next.entry.data, next.entry.caller())?;
             let result =
                 result.map(|response| Response { expired_keys: next.entry.expired_keys, ..response });
             let ticket = self.unapplied.pop_front().expect("the entry has just been applied").ticket;

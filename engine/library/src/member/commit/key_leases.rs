@@ -18,21 +18,17 @@ use api::leasepb;
 use engine::{Contents, SystemBucket};
 use entries::SpaceEffect;
 use prost::Message as _;
-use prost::encoding::{decode_varint, encode_varint};
 use state::kv::{Header, Operation, RequestIds};
 use state::lease::{CLOCK_KEY, ClockReading, ExactCheckpoint, Grant, provisional_ttl};
-use state::space::write_cost::KeyChange;
 
 use super::Committer;
 use super::expired_keys::is_stored;
-use crate::member::key_changes::KeyChanges;
 use crate::member::leases::{
     LeaseClock, LeaseIds, MAX_CHECKPOINTS, MAX_WAKE_DELAY, Resumed, encode_checkpoints,
 };
-use crate::member::queue::NewEntry;
 use crate::member::ticket::Ticket;
 use crate::member::{Error, Expired};
-use crate::request::EncodedRequest;
+use crate::request::{NewEntry, Request};
 
 /// A round examines this many leases, and one more for each that it has granted. That takes a few milliseconds.
 const LEASES_PER_ROUND: usize = 1000;
@@ -81,8 +77,7 @@ impl Committer {
     /// Whether callers may still use the existing leases of the entry's puts.
     pub(super) fn has_live_leases(&mut self, entry: &NewEntry, expired: &Expired) -> Result<bool, Error> {
         let mut checked = 0;
-        for change in KeyChanges::of_entry(entry.operation, &entry.data).into_iter().flatten() {
-            let KeyChange::Put { lease, .. } = change else { continue };
+        for lease in entry.spans.iter().map(|span| span.lease()) {
             if lease == 0 || lease == checked || provisional_ttl(lease).is_some() {
                 continue;
             }
@@ -98,11 +93,11 @@ impl Committer {
     /// Adds the entries that grant the entry's provisional leases, and puts their ids in their place. Returns the
     /// refusal, if any.
     pub(super) fn grant_key_leases(&mut self, entry: &mut NewEntry) -> Result<Option<Error>, Error> {
-        let provisional = provisional_leases(entry);
-        if provisional.is_empty() {
+        let ttls = entry.spans.iter().filter_map(|span| provisional_ttl(span.lease()));
+        let leases: Vec<_> = ttls.map(|ttl| self.new_key_lease(ttl)).collect();
+        if leases.is_empty() {
             return Ok(None);
         }
-        let leases: Vec<_> = provisional.iter().map(|&(_, ttl)| self.new_key_lease(ttl)).collect();
         self.key_leases.granted += leases.len();
         if let Some(refusal) = self.add_grants_before(entry, &leases)? {
             self.key_leases.maybe_empty.extend(leases.iter().map(|lease| lease.id));
@@ -111,8 +106,9 @@ impl Committer {
         self.shared.timer.set_within(MAX_WAKE_DELAY);
 
         let mut data = Vec::from(mem::take(&mut entry.data));
-        for (&(offset, _), lease) in provisional.iter().zip(&leases) {
-            encode_varint(lease.id.cast_unsigned(), &mut &mut data[offset..]);
+        let provisional = entry.spans.iter_mut().filter(|span| provisional_ttl(span.lease()).is_some());
+        for (span, lease) in provisional.zip(&leases) {
+            span.replace_lease(&mut data, lease.id);
         }
         entry.data = data.into();
         Ok(None)
@@ -137,15 +133,15 @@ impl Committer {
     fn add_grants(&mut self, leases: &[ExactCheckpoint]) -> Result<Option<Error>, Error> {
         for &ExactCheckpoint { id, remaining_ttl: ttl, .. } in leases {
             let body = Grant { ttl, id, is_final: true }.encode_to_vec();
-            let request = EncodedRequest::new(Operation::LeaseGrant, &body);
+            let request = Request::encoded(Operation::LeaseGrant, &body);
             if let Some(refusal) = self.add_own_entry(request, Ticket::none())? {
                 return Ok(Some(refusal));
             }
         }
         let clock = &self.key_leases.clock;
         let body = encode_checkpoints(leases, clock.record(self.machine.state().lessor()), clock);
-        let request = EncodedRequest::new(Operation::LeaseCheckpoint, &body);
-        self.add_own_entry(EncodedRequest { space_effect: SpaceEffect::Needs, ..request }, Ticket::none())
+        let request = Request::encoded(Operation::LeaseCheckpoint, &body);
+        self.add_own_entry(request.with_effect(SpaceEffect::Needs), Ticket::none())
     }
 
     fn new_key_lease(&self, ttl_seconds: i64) -> ExactCheckpoint {
@@ -256,23 +252,6 @@ impl Committer {
         }
         Ok(())
     }
-}
-
-/// The offset and the TTL of each provisional id in an entry.
-fn provisional_leases(entry: &NewEntry) -> Vec<(usize, i64)> {
-    const TAG_BYTES: usize = 1;
-
-    let mut leases = Vec::new();
-    for change in KeyChanges::of_entry(entry.operation, &entry.data).into_iter().flatten() {
-        let KeyChange::Put { key, value, lease } = change else { continue };
-        let Some(ttl) = provisional_ttl(lease) else { continue };
-        let previous_field = if value.is_empty() { key } else { value };
-        let offset = previous_field.as_ptr_range().end.addr() - entry.data.as_ptr().addr() + TAG_BYTES;
-        let found = decode_varint(&mut &entry.data[offset..]).ok();
-        assert_eq!(found, Some(lease.cast_unsigned()), "the lease is the last field of a put");
-        leases.push((offset, ttl));
-    }
-    leases
 }
 
 /// Whether the lease exists, and has no key.

@@ -42,10 +42,8 @@ pub(in crate::member) struct Write<C> {
 
 /// The routes that a write can take.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Routes {
+pub(in crate::member) enum Routes {
     Both,
-    /// Only the state machine can answer the request.
-    OnlyLog,
     /// The write has no entry.
     OnlyExclusive,
 }

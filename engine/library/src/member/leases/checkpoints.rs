@@ -10,13 +10,12 @@ use std::time::Instant;
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use entries::SpaceEffect;
 use prost::Message as _;
-use state::apply::Caller;
 use state::kv::Operation;
 use state::lease::{ClockReading, ExactCheckpoint, ExactTimes};
 
 use super::{LeaseClock, Leases, MAX_CHECKPOINTS};
 use crate::member::{Error, Pending};
-use crate::request::{EncodedRequest, Origin};
+use crate::request::{Origin, Request};
 
 impl Leases {
     /// Writes the first entry of an opening that has found exact deadlines. That also commits the replayed entries.
@@ -82,7 +81,7 @@ impl Leases {
         let _checkpointing = self.checkpointing();
         let checkpoints = vec![LeaseCheckpoint { id, remaining_ttl: 0 }];
         let body = LeaseCheckpointRequest { checkpoints }.encode_to_vec();
-        let request = EncodedRequest::new(Operation::LeaseCheckpoint, &body).with_origin(Origin::Task);
+        let request = Request::encoded(Operation::LeaseCheckpoint, &body).with_origin(Origin::Task);
         self.proposals.propose(request).map(drop)
     }
 
@@ -97,8 +96,8 @@ impl Leases {
         let reading = ClockReading { is_running, ..self.clock.record(&self.lessor) };
         let body = &encode_checkpoints(exact, reading, &self.clock);
         let request =
-            EncodedRequest { space_effect, origin, ..EncodedRequest::new(Operation::LeaseCheckpoint, body) };
-        self.proposals.submit(request, Caller::None, None)
+            Request::encoded(Operation::LeaseCheckpoint, body).with_effect(space_effect).with_origin(origin);
+        self.proposals.submit(request)
     }
 
     fn store_clock(&self, origin: Origin) -> Result<(), Error> {

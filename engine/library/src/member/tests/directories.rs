@@ -15,7 +15,6 @@ use state::cluster::Membership;
 use state::kv::Operation;
 
 use super::*;
-use crate::request::EncodedRequest;
 
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
@@ -276,7 +275,7 @@ fn the_quota_alarm_of_a_server_is_disarmed_and_its_corruption_alarm_is_reported(
     let raise = |member: &Member, alarm: AlarmType| {
         let request =
             AlarmRequest { action: AlarmAction::Activate as i32, member_id: 7, alarm: alarm as i32 };
-        member.proposals.propose(EncodedRequest::new(Operation::Alarm, &request.encode_to_vec())).unwrap();
+        member.proposals.propose(Request::encoded(Operation::Alarm, &request.encode_to_vec())).unwrap();
     };
     let member = open(dir.path());
     raise(&member, AlarmType::Nospace);

@@ -1,6 +1,5 @@
 //! After a compaction and a defragmentation, no file of the directory has a key or value that is gone.
 
-use api::etcdserverpb::DeleteRangeRequest;
 use base::files;
 
 use super::*;
@@ -35,9 +34,7 @@ fn compact_marks(dir: &Path) -> Member {
         put_with_lease(&member, &format!("leased/{MARK}/{number}"), &value, lease).unwrap();
     }
     member.checkpoint().unwrap();
-    let deletion =
-        DeleteRangeRequest { key: "deleted/".into(), range_end: "deleted0".into(), prev_kv: false };
-    member.propose(Request::DeleteRange(&deletion.encode_to_vec())).unwrap();
+    delete(&member, "deleted/", "deleted0").unwrap();
     member.leases.revoke(lease).unwrap();
     put(&member, "kept/0", MARK.as_bytes()).unwrap();
     let revision = (0..30).map(|number| put(&member, &format!("kept/{number}"), b"new").unwrap()).last();

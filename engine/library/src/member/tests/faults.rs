@@ -102,8 +102,7 @@ fn deletions_continue_while_the_log_cannot_grow() {
     is_full.store(true, Ordering::SeqCst);
     let member = try_open(dir.path(), options).unwrap();
     for key in 0..KEYS {
-        let request = api::etcdserverpb::DeleteRangeRequest { key: name(key).into(), ..Default::default() };
-        member.propose(Request::DeleteRange(&request.encode_to_vec())).unwrap();
+        delete(&member, &name(key), "").unwrap();
     }
     kill(member);
     let member = open(dir.path());
@@ -138,8 +137,7 @@ fn a_log_write_that_finds_the_disk_full_removes_the_spares() {
     wait_until("there are spares", || put(&member, "key", b"").is_ok() && has_spares());
     is_full.store(true, Ordering::SeqCst);
     let (done, result) = channel();
-    let request = put_request("key", b"last", 0).encode_to_vec();
-    member.propose_then(Request::Put(&request), move |result| _ = done.send(result.map(drop))).unwrap();
+    member.write_then(Batch::new().put("key", "last"), move |result| _ = done.send(result)).unwrap();
     result.recv_timeout(TIMEOUT).unwrap().unwrap();
     kill(member);
     assert_eq!(get(&open(dir.path()), "key").unwrap(), b"last");
@@ -194,10 +192,7 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
         wait_until("a write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
         writers.extend([(); 3].map(|()| spawn_writer()));
         let (done, results) = channel();
-        let request = put_request("key", b"lost", 0).encode_to_vec();
-        member
-            .propose_then(Request::Put(&request), move |result| done.send(result.map(drop)).unwrap())
-            .unwrap();
+        member.write_then(Batch::new().put("key", "lost"), move |result| done.send(result).unwrap()).unwrap();
         wait_until("the others wait for it", || queued(&member) == 4);
         gate.set_closed(false);
         writers.into_iter().map(|writer| writer.join().unwrap()).chain(results).collect()

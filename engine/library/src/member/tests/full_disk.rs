@@ -1,7 +1,5 @@
 //! Another program fills the database's disk. Deleting old keys and compacting must make room.
 
-use api::etcdserverpb::request_op::Request as Op;
-use api::etcdserverpb::{DeleteRangeRequest, RequestOp, TxnRequest};
 use harness::fake_disk::FailingFile;
 use harness::test_support::half_compressible;
 
@@ -46,16 +44,16 @@ fn put_until_rejected(member: &Member, values: Values, value_bytes: usize) -> us
     panic!("puts are accepted that the file cannot hold");
 }
 
-fn range(key: &str, range_end: &str) -> DeleteRangeRequest {
-    DeleteRangeRequest { key: key.to_owned().into(), range_end: range_end.to_owned().into(), prev_kv: false }
+fn delete_and_compact(member: &Member, key: &str, range_end: &str) -> Result<(), Error> {
+    member.compact(delete(member, key, range_end)?.revision)
 }
 
-fn delete_and_compact(member: &Member, request: &DeleteRangeRequest) -> Result<(), Error> {
-    member.compact(member.propose(Request::DeleteRange(&request.encode_to_vec()))?.revision())
+fn write(member: &Member, batch: &Batch) -> Result<Response, Error> {
+    member.proposals.propose(Request::batch(&[], batch)?)
 }
 
 fn assert_has_room_again(member: &Member, accepted: usize) {
-    delete_and_compact(member, &range("old/", "old0")).unwrap();
+    delete_and_compact(member, "old/", "old0").unwrap();
     for key in 0..4 {
         wait_until("a put succeeds", || {
             put(member, &format!("later/{key}"), &incompressible(1 << 20)).is_ok()
@@ -91,7 +89,7 @@ fn deletions_and_compactions_do_not_wait_for_a_checkpoint_that_cannot_be_written
     assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
     assert!(matches!(put(&member, "new", b""), Err(Error::NoSpace { .. })));
 
-    delete_and_compact(&member, &range("old/", "old0")).unwrap();
+    delete_and_compact(&member, "old/", "old0").unwrap();
     wait_until("the value has left the memory", || member.maintenance().changed_bytes < 128 << 10);
 }
 
@@ -124,26 +122,23 @@ fn delete_in_parts(after_each: impl Fn(&Member)) -> usize {
     let dir = tempfile::tempdir().unwrap();
     let (member, _) = on_full_disk(dir.path(), true, |member| {
         for first in (0..KEYS).step_by(500) {
-            let put = |key| RequestOp { request: Some(Op::RequestPut(put_request(&name(key), b"v", 0))) };
-            let txn =
-                TxnRequest { success: (first..first + 500).map(put).collect(), ..TxnRequest::default() };
-            member.propose(Request::Txn(&txn.encode_to_vec())).unwrap();
+            let mut batch = Batch::new();
+            (first..first + 500).for_each(|key| _ = batch.put(name(key), "v"));
+            write(member, &batch).unwrap();
         }
     });
     // The member has not tried to grow its file yet.
-    let success = vec![RequestOp { request: Some(Op::RequestDeleteRange(range("old/", "old0"))) }];
-    let txn = TxnRequest { success, ..TxnRequest::default() }.encode_to_vec();
-    assert!(allowed_keys(&member.propose(Request::TxnWithoutPuts(&txn)).unwrap_err()) < KEYS);
+    assert!(allowed_keys(&write(&member, Batch::new().delete_range("old/".."old0")).unwrap_err()) < KEYS);
 
     let accepted = put_until_rejected(&member, incompressible, 100_000);
     let mut deleted = 0;
     let mut parts = 0;
     let mut attempts = 0;
-    while let Err(error) = delete_and_compact(&member, &range("old/", "old0")) {
+    while let Err(error) = delete_and_compact(&member, "old/", "old0") {
         assert!(get(&member, &name(deleted)).is_some());
         let end = deleted + allowed_keys(&error);
         // The room may have changed meanwhile.
-        if delete_and_compact(&member, &range("old/", &name(end))).is_ok() {
+        if delete_and_compact(&member, "old/", &name(end)).is_ok() {
             deleted = end;
             parts += 1;
         }
@@ -172,7 +167,7 @@ mod long {
                     .unwrap();
             }
         });
-        delete_and_compact(&member, &range("old/", "old0")).unwrap();
+        delete_and_compact(&member, "old/", "old0").unwrap();
     }
 
     #[test]
@@ -186,7 +181,7 @@ mod long {
             let (member, options) = on_full_disk(dir.path(), compresses, |member| {
                 put_keys(member, "old", values, 200_000);
                 put_keys(member, "hole", values, 200_000);
-                delete_and_compact(member, &range("hole/", "hole0")).unwrap();
+                delete_and_compact(member, "hole/", "hole0").unwrap();
                 member.wait_for_compaction().unwrap();
                 member.defragment().unwrap();
             });

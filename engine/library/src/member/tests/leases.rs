@@ -5,7 +5,6 @@ use state::kv::Operation;
 use state::lease::{CLOCK_KEY, provisional_lease};
 
 use super::*;
-use crate::request::EncodedRequest;
 
 fn open_with_clock(dir: &Path) -> (Member, impl Fn(u64) + use<>) {
     let mut options = options();
@@ -84,8 +83,7 @@ fn seconds_left(member: &Member, id: i64) -> i64 {
 }
 
 fn put_with_ttl(member: &Member, key: &str, ttl_seconds: i64) {
-    let put = put_request(key, b"", provisional_lease(ttl_seconds)).encode_to_vec();
-    member.submit_with_leases(Request::Put(&put), None).unwrap().wait().unwrap();
+    put_with_lease(member, key, b"", provisional_lease(ttl_seconds)).unwrap();
 }
 
 /// Returns when the store's thread has run all its tasks at least once.
@@ -160,7 +158,7 @@ fn the_attributes_that_a_server_publishes_replace_the_lease_clock_with_remaining
 
     let member_id = identity(dir.path()).member_id;
     let body = ClusterMemberAttrSetRequest { member_id, member_attributes: None }.encode_to_vec();
-    member.proposals.propose(EncodedRequest::new(Operation::ClusterMemberAttrSet, &body)).unwrap();
+    member.proposals.propose(Request::encoded(Operation::ClusterMemberAttrSet, &body)).unwrap();
     assert!(!has_clock());
     assert_eq!(stored_remaining_ttl(&member, lease), 70);
 }

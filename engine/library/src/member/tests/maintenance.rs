@@ -3,7 +3,6 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use api::etcdserverpb::DeleteRangeRequest;
 use harness::fake_disk::{Hooked, Operation};
 
 use super::*;
@@ -156,15 +155,14 @@ mod timed {
         let member = try_open(dir.path(), options).unwrap();
         reader.get_or_init(|| member.reader().clone());
         let value = incompressible(8 << 10);
-        // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a compaction.
-        let deletion =
-            DeleteRangeRequest { key: "key".to_owned().into(), ..Default::default() }.encode_to_vec();
         // The thread of the tasks may finish a compaction before the next write.
         wait_until("records are removed during a write", || {
             // Not last: it would end in the pause between two polls.
             member.compact(member.reader().view().revision()).unwrap();
             for _ in 0..500 {
-                member.propose(Request::DeleteRange(&deletion)).unwrap();
+                // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a
+                // compaction.
+                delete(&member, "key", "").unwrap();
                 let revision = put(&member, "key", &value).unwrap();
                 assert_eq!(write_end.lock().unwrap().1, revision - 1);
             }

@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::PutRequest;
 use harness::test_support::{TIMEOUT, incompressible, wait_until};
 use prost::Message;
 
-use super::{Error, Member, Request, Settings};
-use crate::{Retention, Watcher};
+use super::{Error, Member, Settings};
+use crate::request::{Request, Response};
+use crate::{Batch, Retention, Watcher, operation};
 
 fn options() -> Settings {
     let mut options = Settings {
@@ -52,12 +52,17 @@ fn queued(member: &Member) -> usize {
     member.proposals.queue().unwrap().len()
 }
 
-fn put_request(key: &str, value: &[u8], lease: i64) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), value: value.to_vec().into(), lease, ..PutRequest::default() }
+fn put_request<'a>(key: &'a str, value: &'a [u8], lease: i64) -> Request<'a> {
+    Request::single(operation::Operation::Put { key: key.as_bytes(), value, lease }).unwrap()
+}
+
+fn delete(member: &Member, key: &str, range_end: &str) -> Result<Response, Error> {
+    let deletion = operation::Operation::Delete { key: key.as_bytes(), range_end: range_end.as_bytes() };
+    member.proposals.propose(Request::single(deletion)?)
 }
 
 fn put_with_lease(member: &Member, key: &str, value: &[u8], lease: i64) -> Result<i64, Error> {
-    Ok(member.propose(Request::Put(&put_request(key, value, lease).encode_to_vec()))?.revision())
+    Ok(member.proposals.propose(put_request(key, value, lease))?.revision)
 }
 
 fn put(member: &Member, key: &str, value: &[u8]) -> Result<i64, Error> {

@@ -6,14 +6,13 @@ use std::thread;
 
 use api::etcdserverpb::request_op::Request::RequestPut;
 use api::etcdserverpb::{
-    AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, Compare, DeleteRangeRequest,
-    InternalRaftRequest, RequestOp, TxnRequest,
+    AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, Compare, InternalRaftRequest,
+    PutRequest, RequestOp, TxnRequest,
 };
 use harness::fake_disk::{Hooked, Operation as IoOperation};
 use state::kv::Operation;
 
 use super::*;
-use crate::request::EncodedRequest;
 
 fn last_entry(dir: &Path) -> bytes::Bytes {
     let segments = wal::inspect(&base::files::wal(dir), Arc::new(wal::OsIo::new())).unwrap().segments;
@@ -35,7 +34,10 @@ fn entries_are_etcds_and_name_root_if_authentication_is_on() {
         let request = InternalRaftRequest::decode(entry.clone()).unwrap();
         assert_eq!(
             (request.encode_to_vec(), request.put),
-            (entry.to_vec(), Some(put_request("key", b"value", 0)))
+            (
+                entry.to_vec(),
+                Some(PutRequest { key: "key".into(), value: "value".into(), ..PutRequest::default() })
+            )
         );
         assert_eq!(open(dir.path()).reader().view().revision(), revision, "the replay accepts it");
         request.header.map(|header| (header.username, header.auth_revision)).unwrap()
@@ -57,7 +59,7 @@ fn entries_are_etcds_and_name_root_if_authentication_is_on() {
         ),
         (Operation::AuthEnable, Vec::new()),
     ] {
-        member.proposals.propose(EncodedRequest::new(operation, &body)).unwrap();
+        member.proposals.propose(Request::encoded(operation, &body)).unwrap();
     }
     assert!(matches!(put(&member, "key", b"anonymous"), Err(Error::Rejected { .. })), "authentication is on");
     kill(member);
@@ -69,13 +71,8 @@ fn a_response_has_the_revision_and_the_number_of_deleted_keys() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
     assert_eq!(["a", "b"].map(|key| put(&member, key, b"value").unwrap()), [2, 3]);
-    let request =
-        DeleteRangeRequest { key: "a".into(), range_end: "c".into(), prev_kv: false }.encode_to_vec();
-    let responses = [(); 2].map(|()| member.propose(Request::DeleteRange(&request)).unwrap());
-    assert_eq!(
-        responses.map(|response| (response.live_deleted_keys(), response.revision())),
-        [(2, 4), (0, 4)]
-    );
+    let responses = [(); 2].map(|()| delete(&member, "a", "c").unwrap());
+    assert_eq!(responses.map(|response| (response.live_deleted_keys(), response.revision)), [(2, 4), (0, 4)]);
 }
 
 #[test]
@@ -147,12 +144,11 @@ fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
         scope.spawn(|| put(&member, "key", b"").unwrap());
         wait_until("the write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
         // Without the compaction, this group would be applied during its write.
-        let request = put_request("key", &[7; 4096], 0).encode_to_vec();
-        let puts = [(); 3].map(|()| member.submit(Request::Put(&request), None).unwrap());
+        let puts = [(); 3].map(|()| member.proposals.submit(put_request("key", &[7; 4096], 0)).unwrap());
         scope.spawn(|| member.compact(5).unwrap());
         wait_until("the compaction is pending", || queued(&member) == 4);
         gate.set_closed(false);
-        assert_eq!(puts.map(|pending| pending.wait().unwrap().unwrap().revision()), [3, 4, 5]);
+        assert_eq!(puts.map(|pending| pending.wait().unwrap().unwrap().revision), [3, 4, 5]);
     });
     member.wait_for_compaction().unwrap();
     assert_eq!((received(&mut watcher), member.reader().view().compact_revision()), (vec![2, 3, 4, 5], 5));
@@ -234,21 +230,19 @@ fn the_log_is_compressed_except_for_secrets() {
 }
 
 #[test]
-fn a_check_sees_its_group_and_a_failed_one_has_no_entry() {
+fn a_condition_sees_its_group_and_a_false_one_has_no_entry() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
     let before = member.reader().view().applied().index;
     let put_if_absent = |key: &'static str| {
-        let check: crate::member::Check =
-            Box::new(move |contents, _| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
-        member.submit(Request::Put(&put_request(key, b"", 0).encode_to_vec()), Some(check)).unwrap()
+        member.proposals.submit(put_request(key, b"", 0).if_true(&crate::Condition::absent(key))).unwrap()
     };
     let first = put_if_absent("a");
     let second = put_if_absent("a");
     let third = put_if_absent("b");
     assert!(second.wait().unwrap().is_none());
-    assert!(get(&member, "a").is_some(), "what the check has seen is visible");
-    assert_eq!([first, third].map(|pending| pending.wait().unwrap().unwrap().revision()), [2, 3]);
+    assert!(get(&member, "a").is_some(), "what the condition has seen is visible");
+    assert_eq!([first, third].map(|pending| pending.wait().unwrap().unwrap().revision), [2, 3]);
     assert_eq!(member.reader().view().applied().index, before + 2);
 }
 
@@ -261,11 +255,13 @@ fn the_keys_of_a_group_are_looked_up_before_it_is_applied() {
     // Neighbors differ only at their ends, so the separators are long and need many branches.
     let name = |key: u32| format!("{:03}{key:0250}", key / 11);
     let put_if_empty = |step: usize| {
-        let put = |key: u32| RequestOp { request: Some(RequestPut(put_request(&name(key), b"", 0))) };
+        let put = |key: u32| RequestOp {
+            request: Some(RequestPut(PutRequest { key: name(key).into(), ..PutRequest::default() })),
+        };
         let compare = vec![Compare { key: name(0).into(), ..Compare::default() }];
         let success = (0..4_000).step_by(step).map(put).collect();
         let request = TxnRequest { compare, success, failure: Vec::new() }.encode_to_vec();
-        member.propose(Request::Txn(&request)).unwrap().revision()
+        member.proposals.propose(Request::encoded(Operation::Txn, &request)).unwrap().revision
     };
     assert_eq!(put_if_empty(1), 2);
     member.checkpoint().unwrap();

@@ -3,9 +3,8 @@
 //! Each has the condition that the records of its tables are as they were just read. So a write that has waited for a
 //! migration fails, and of two first puts with different types only one succeeds.
 
-use crate::member::Response;
 use crate::operation::Operation;
-use crate::request::ValidRequest;
+use crate::request::{Request, Response};
 use crate::type_record::{TypeRecord, TypeRecords};
 use crate::{Batch, Condition, Result, Revision, Store};
 
@@ -48,10 +47,10 @@ impl Store {
     ) -> Result<Response> {
         loop {
             let unchanged = Condition::mod_revision(&record.key, self.record_revision(record)?);
-            let request = ValidRequest::single(deletion)?.if_true(unchanged);
+            let request = Request::single(deletion)?.if_true(&unchanged);
             let bytes = request.size_bytes();
             if let Some(response) = self.commit(request)? {
-                self.after_operation(response.revision(), deletion, bytes);
+                self.after_operation(response.revision, deletion, bytes);
                 return Ok(response);
             }
         }

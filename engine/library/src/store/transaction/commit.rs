@@ -15,7 +15,7 @@ use super::reads::Reads;
 use super::turns::{Turn, Turns};
 use super::{Mode, State, Transaction, exclusive_commit};
 use crate::member;
-use crate::request::ValidRequest;
+use crate::request::Request;
 use crate::store::Store;
 use crate::{Batch, Condition, Error, Result, Revision};
 
@@ -337,7 +337,7 @@ fn try_submit<'s>(
     fault!(TransactionFault::IgnoresEndOfLease, let on_leases = Vec::new());
     let on_pending_leases = reads.pending_lease_conditions(&pending.values);
     let conditions: Vec<_> = on_values.chain(on_leases).chain(on_pending_leases).collect();
-    let request = match ValidRequest::txn(&conditions, &batch) {
+    let request = match Request::batch(&conditions, &batch) {
         // The next attempt needs no conditions on pending values.
         Err(Error::TooLarge { .. } | Error::TooManyOperations { .. }) if has_read_values => return Ok(None),
         request => request?,
@@ -347,7 +347,7 @@ fn try_submit<'s>(
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
     let request = request.if_counts(counts);
-    let queued = match request.submit(&store.member) {
+    let queued = match store.member.proposals.submit(request) {
         // The rejected writes may follow from a state that will never exist.
         Err(_) if is_of_this_turn && has_read_values => return Ok(None),
         queued => Some(queued?),
@@ -389,7 +389,7 @@ impl Submitted<'_> {
     /// Commits the batch on this thread, or waits for the thread that does.
     fn finish(&mut self) {
         let Some(queued) = self.queued.take() else { return };
-        let outcome = queued.wait().map(|response| response.map(|response| response.revision()));
+        let outcome = queued.wait().map(|response| response.map(|response| response.revision));
         self.outcome.get_or_init(|| outcome);
     }
 

@@ -10,7 +10,7 @@ use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
 use crate::member::KeyWriter;
-use crate::request::ValidRequest;
+use crate::request::Request;
 use crate::{Result, Revision};
 
 /// What a commit has passed to the tree, for the retention.
@@ -47,8 +47,8 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     if is_small {
         let batch = writes.to_batch();
         // A deleted range with puts grows in a log entry. If that is too large, the tree takes the writes directly.
-        if let Ok(request) = ValidRequest::txn(&[], &batch) {
-            let revision = ownership.end(|writer| request.commit_logged(writer))?;
+        if let Ok(request) = Request::batch(&[], &batch) {
+            let revision = ownership.end(|writer| writer.commit_logged(request))?;
             store.after_batch(revision, &batch);
             return Ok(revision);
         }

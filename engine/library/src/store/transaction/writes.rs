@@ -160,7 +160,7 @@ impl Writes {
     /// The writes must fit into a batch.
     pub(super) fn to_batch(&self) -> Batch {
         let mut batch = Batch::new();
-        batch.encoded.reserve_exact(self.bytes);
+        batch.list.reserve(self.bytes);
         for range in self.deleted.iter() {
             batch.push(range_operation(&range));
         }

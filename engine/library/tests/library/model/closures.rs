@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::mpsc::{self, Sender};
 use std::thread::{self, Scope};
 
-use graven::{Check, Request};
 use graven::{Error, LeaseId, Result, Store, Transaction};
 use harness::test_support::wait_until;
 use rand::RngExt as _;
@@ -65,19 +63,6 @@ impl Read {
     }
 }
 
-/// Keeps all later requests in the queue, until the result is dropped.
-fn block_commits<'s>(scope: &'s Scope<'s, '_>, store: &'s Store) -> Sender<()> {
-    let (release, released) = mpsc::channel();
-    let (block, blocked) = mpsc::channel();
-    let check: Check = Box::new(move |_, _| {
-        block.send(()).unwrap();
-        Ok(released.recv().is_ok())
-    });
-    scope.spawn(|| store.member().submit(Request::Put(b""), Some(check)).unwrap().wait().unwrap());
-    blocked.recv().unwrap();
-    release
-}
-
 impl Test<'_> {
     /// What a closure has read in its last attempt must be one revision, with or without a commit.
     pub(super) fn use_closure(&mut self, store: &Store) {
@@ -103,7 +88,8 @@ impl Test<'_> {
         let mut found = Vec::new();
         let mut attempts = 0;
         let (result, results) = thread::scope(|scope| {
-            let mut block = Some(block_commits(scope, store));
+            // It keeps all later requests in the queue, until it is dropped.
+            let mut block = Some(store.member().begin_exclusive().unwrap());
             let threads: Vec<_> = queue.iter().map(|queued| submit(scope, store, queued)).collect();
             let result = store.transaction(|txn| {
                 attempts += 1;

@@ -10,7 +10,6 @@ use rand_chacha::ChaCha8Rng;
 use state::kv::Operation;
 
 use super::*;
-use crate::request::EncodedRequest;
 
 fn random_key(rng: &mut ChaCha8Rng) -> String {
     format!("key/{:03}", rng.random_range(0..700))
@@ -233,7 +232,7 @@ fn an_alarm_rejects_puts_but_not_deletions() {
     put(&member, "key", b"").unwrap();
     let alarm =
         AlarmRequest { action: AlarmAction::Activate as i32, member_id: 1, alarm: AlarmType::Nospace as i32 };
-    member.proposals.propose(EncodedRequest::new(Operation::Alarm, &alarm.encode_to_vec())).unwrap();
+    member.proposals.propose(Request::encoded(Operation::Alarm, &alarm.encode_to_vec())).unwrap();
     assert!(matches!(commit_many(&member, "new", 1), Err(Error::NoSpace { .. })));
 
     let mut transaction = member.begin_exclusive().unwrap();
@@ -257,12 +256,11 @@ fn a_transaction_without_changes_has_no_revision() {
         assert_eq!(transaction.view().unwrap().revision(), revision);
         transaction
     };
-    let request = put_request("logged", b"", 0).encode_to_vec();
+    let request = || put_request("logged", b"", 0);
     assert_eq!(delete_nothing().commit().unwrap(), revision);
     let mut changed = delete_nothing();
     changed.delete(b"key").unwrap();
-    assert!(matches!(changed.commit_logged(Request::Put(&request)), Err(Error::Rejected { .. })));
-    let response = delete_nothing().commit_logged(Request::Put(&request)).unwrap();
-    assert_eq!(response.revision(), revision + 1);
+    assert!(matches!(changed.commit_logged(request()), Err(Error::Rejected { .. })));
+    assert_eq!(delete_nothing().commit_logged(request()), Ok(revision + 1));
     assert_eq!(count(&member), 2);
 }

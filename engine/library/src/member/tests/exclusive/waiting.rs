@@ -8,18 +8,18 @@ use super::*;
 fn other_writes_wait_in_their_order() {
     let dir = memory_dir();
     let member = open_on(&Disk::new(Image::default()), dir.path());
-    let request = put_request("key", b"", 0).encode_to_vec();
-    let earlier = member.submit(Request::Put(&request), None).unwrap();
+    let request = || put_request("key", b"", 0);
+    let earlier = member.proposals.submit(request()).unwrap();
     let mut first = member.begin_exclusive().unwrap();
     assert_eq!(first.view().unwrap().revision(), 2);
-    assert_eq!(earlier.wait().unwrap().unwrap().revision(), 2);
+    assert_eq!(earlier.wait().unwrap().unwrap().revision, 2);
 
     thread::scope(|scope| {
         let between = scope.spawn(|| put(&member, "between", b"").unwrap());
         wait_until("the put waits", || queued(&member) == 1);
         let second = scope.spawn(|| {
             let second = member.begin_exclusive().unwrap();
-            second.commit_logged(Request::Put(&request)).unwrap().revision()
+            second.commit_logged(request()).unwrap()
         });
         wait_until("the transaction waits", || queued(&member) == 2);
         let last = scope.spawn(|| put(&member, "last", b"").unwrap());
@@ -47,9 +47,7 @@ fn concurrent_transactions_lose_no_increment() {
             transaction.put(b"counter", &next, 0).unwrap();
             transaction.commit().unwrap();
         } else {
-            transaction
-                .commit_logged(Request::Put(&put_request("counter", &next, 0).encode_to_vec()))
-                .unwrap();
+            transaction.commit_logged(put_request("counter", &next, 0)).unwrap();
         }
     };
     thread::scope(|scope| {
