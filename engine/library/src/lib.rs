@@ -39,7 +39,6 @@ mod reserved;
 mod retention;
 #[cfg(feature = "server")]
 mod server;
-mod snapshot_file;
 mod store;
 mod type_record;
 mod view;
@@ -75,7 +74,7 @@ pub use store::{
 };
 pub use view::View;
 pub use view::iter::Iter;
-pub use view::keys::Keys;
+pub use view::owned_iter::Keys;
 pub use view::owned_iter::{OwnedEntry, OwnedIter};
 pub use watch::{Event, Watcher};
 

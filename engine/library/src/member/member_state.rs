@@ -5,13 +5,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::Rejection;
-use engine::ForkDetector;
+use engine::{ForkDetector, VERIFICATION_LIFETIME};
 use entries::SpaceEffect;
+use rustix::time::{ClockId, clock_gettime};
 use state::apply::StateMachine;
 use state::data_dir::DataDir;
 
 use super::Error;
-use super::expiry::Expiry;
 use super::failures::Paths;
 use super::timer::Timer;
 use crate::view::oldest_revision;
@@ -351,4 +351,53 @@ impl Drop for MemberState {
             std::mem::forget((self.reader.clone(), Arc::clone(&self.data_dir)));
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::MonotonicCoarse;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
+/// The coarse clock is at most this far behind.
+const CLOCK_LAG_MILLIS: u64 = 10;
+
+/// Lets the verifications of pages expire while no maintenance runs: in an idle member, and in a read-only one.
+/// Readers look at a coarse clock, so no thread has to wake up.
+pub(super) struct Expiry {
+    deadline_millis: AtomicU64,
+}
+
+impl Expiry {
+    pub(super) fn new() -> Expiry {
+        Expiry { deadline_millis: AtomicU64::new(next_deadline()) }
+    }
+
+    #[inline]
+    pub(super) fn is_due(&self) -> bool {
+        now_millis() >= self.deadline_millis.load(Ordering::Acquire)
+    }
+
+    /// The deadline moves last, so that no other reader relies on an old verification meanwhile.
+    #[cold]
+    pub(super) fn expire(&self, reader: &engine::Reader) {
+        let deadline = next_deadline();
+        reader.expire_verifications();
+        self.deadline_millis.store(deadline, Ordering::Release);
+    }
+
+    #[cfg(test)]
+    pub(super) fn skip_lifetime(&self) {
+        let sooner = |deadline: u64| Some(deadline.saturating_sub(VERIFICATION_LIFETIME.as_millis() as u64));
+        let _ = self.deadline_millis.fetch_update(Ordering::AcqRel, Ordering::Acquire, sooner);
+    }
+}
+
+fn next_deadline() -> u64 {
+    now_millis() + VERIFICATION_LIFETIME.as_millis() as u64 - CLOCK_LAG_MILLIS
+}
+
+#[inline]
+fn now_millis() -> u64 {
+    let now = clock_gettime(CLOCK);
+    now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }

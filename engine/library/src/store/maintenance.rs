@@ -1,11 +1,17 @@
 //! The store's methods for compaction, disk space and snapshots.
 
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{BufWriter, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use state::snapshot::{self, SnapshotWriter};
 
 use super::Store;
-use crate::member;
+use crate::member::Member;
 use crate::view::oldest_revision;
-use crate::{Error, Result, Revision, snapshot_file};
+use crate::{Error, Result, Revision};
 
 /// # Maintenance
 impl Store {
@@ -69,15 +75,77 @@ impl Store {
             let reason = format!("a snapshot at {} could replace a file of the store", path.display());
             return Err(Error::InvalidArgument { reason });
         }
-        snapshot_file::save(&self.member, path)
+        save_snapshot(&self.member, path)
     }
 }
 
 /// Whether the file `path`, which need not exist, is in `member/` or below it. After `chroot`, that directory has
 /// another path than at the opening.
-fn is_inside(path: &Path, member: &member::Member) -> bool {
+fn is_inside(path: &Path, member: &Member) -> bool {
     let Ok(path) = std::path::absolute(path) else { return false };
     let Some(parent) = path.parent() else { return false };
     let Ok(parent) = parent.canonicalize() else { return false };
     parent.ancestors().any(|dir| member.is_member_directory(dir))
+}
+
+const WRITE_BYTES: usize = 1 << 20;
+
+/// Writes the file as `etcdctl snapshot save` does: a bbolt database followed by its SHA-256.
+fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
+    let temporary = temporary_path(path);
+    let file = base::files::open_above_stdio(|| {
+        File::options().write(true).create_new(true).mode(0o600).open(&temporary)
+    });
+    let file = file.map_err(|error| Error::io(path.to_owned(), &error))?;
+
+    let saved = write_and_rename(member, file, &temporary, path);
+    saved.map_err(|error| {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+        match error {
+            snapshot::Error::Store(error) => member.read_failed(error),
+            snapshot::Error::Write(error) => Error::io(path.to_owned(), &error),
+            error => Error::io(path.to_owned(), &error),
+        }
+    })
+}
+
+/// The file is synced before it gets its name, so after a crash `path` has its old contents or the whole snapshot.
+fn write_and_rename(
+    member: &Member,
+    file: File,
+    temporary: &Path,
+    path: &Path,
+) -> Result<Revision, snapshot::Error> {
+    let revision = write(member, file)?;
+    base::files::rename_synced(temporary, path)?;
+    Ok(revision)
+}
+
+fn write(member: &Member, file: File) -> Result<Revision, snapshot::Error> {
+    if let Some(mode) = member.file_mode {
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+    }
+    // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
+    let view = member.reader().view();
+    let deadlines = member.leases.save_deadlines(&view)?;
+    let writer = SnapshotWriter::without_compacted(view, deadlines)?;
+    let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
+    out.write_all(&hash)?;
+    out.flush()?;
+    out.get_ref().sync_all()?;
+    Ok(writer.revision())
+}
+
+/// A name next to `path` that no other snapshot uses, including one that a crash has interrupted.
+fn temporary_path(path: &Path) -> PathBuf {
+    static COUNTER: AtomicU64 = AtomicU64::new(0);
+    loop {
+        let number = COUNTER.fetch_add(1, Ordering::Relaxed);
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!(".{}-{number}.part", std::process::id()));
+        if !Path::new(&name).exists() {
+            return name.into();
+        }
+    }
 }

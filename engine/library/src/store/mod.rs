@@ -1,14 +1,13 @@
 //! The handle of an open store: opening and closing, reads, writes and watches.
 
 mod clear;
+mod creation;
 mod keyspace;
 mod leases;
 mod loader;
 mod maintenance;
-mod restore;
 mod sharing;
 pub(crate) mod table;
-mod temporary;
 mod transaction;
 
 use std::fmt;

@@ -1,7 +1,6 @@
 //! Consistent reads at one revision.
 
 pub(crate) mod iter;
-pub(crate) mod keys;
 pub(crate) mod owned_iter;
 
 use std::fmt;

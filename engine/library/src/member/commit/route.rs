@@ -10,6 +10,11 @@
 //! | up to a quarter of the library's `memory_bytes` | the log | a refusal |
 //! | up to a half, or all of it for a deletion | exclusive | the log, after a checkpoint, or else a refusal |
 //! | more | exclusive | a refusal |
+//!
+//! A server logs every write, measures its changes and spills them (`apply/spills.rs`). The library must decide before
+//! it logs, so it estimates. An entry of a few bytes may delete millions of keys. If the writer crashes after the append,
+//! or its checkpoint finds the disk full, that entry stays in the log. A read-only store cannot spill, so it would have
+//! to hold all those changes, or show nothing from that entry on until a writer has stored them.
 
 use base::mutants::fault;
 use engine::{Contents, Store};

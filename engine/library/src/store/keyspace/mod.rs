@@ -1,22 +1,19 @@
 //! Named keyspaces: the keys below a prefix, without that prefix.
 
-mod batch;
-mod leases;
 mod transaction;
-mod view;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::End;
 
 use super::Store;
 use crate::member::MemberState;
-use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher};
-pub use batch::BatchKeyspace;
+use crate::{Batch, Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher};
+
 pub use transaction::TransactionKeyspace;
-pub use view::ViewKeyspace;
 
 const SEPARATOR: char = '/';
 
@@ -225,5 +222,160 @@ impl Keyspace {
 impl fmt::Debug for Keyspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyspace").field("name", &self.name()).finish_non_exhaustive()
+    }
+}
+
+impl Keyspace {
+    /// See [`Store::put_with_ttl`](crate::Store::put_with_ttl).
+    pub fn put_with_ttl(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Revision> {
+        self.store.put_with_ttl(self.key(key), value, ttl)
+    }
+
+    /// See [`Store::put_keeping_lease`](crate::Store::put_keeping_lease).
+    pub fn put_keeping_lease(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
+        self.store.put_keeping_lease(self.key(key), value)
+    }
+}
+
+/// A [`Keyspace`] within a [`Batch`]. Its methods are those of the batch, with the keyspace's keys.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct BatchKeyspace<'b> {
+    batch: &'b mut Batch,
+    keyspace: &'b Keyspace,
+}
+
+impl Batch {
+    /// Adds writes of a keyspace to this batch. A store in another directory than the keyspace's then rejects the batch
+    /// with [`Error::WrongStore`](crate::Error::WrongStore).
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let users = store.keyspace("users")?;
+    /// let emails = store.keyspace("emails")?;
+    /// let mut batch = graven::Batch::new();
+    /// batch.keyspace(&users).put("ada", "Ada");
+    /// batch.keyspace(&emails).delete("a@example.org").put("ada@example.org", "ada");
+    /// store.write(&batch)?;
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn keyspace<'b>(&'b mut self, keyspace: &'b Keyspace) -> BatchKeyspace<'b> {
+        self.add_store(keyspace.store.path(), keyspace.name());
+        BatchKeyspace { batch: self, keyspace }
+    }
+}
+
+impl BatchKeyspace<'_> {
+    /// See [`Batch::put`].
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Self {
+        self.batch.put(self.keyspace.key(key), value);
+        self
+    }
+
+    /// See [`Batch::put_with_lease`].
+    pub fn put_with_lease(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> &mut Self {
+        self.batch.put_with_lease(self.keyspace.key(key), value, lease);
+        self
+    }
+
+    /// See [`Batch::put_with_ttl`].
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> &mut Self {
+        self.batch.put_with_ttl(self.keyspace.key(key), value, ttl);
+        self
+    }
+
+    /// See [`Batch::delete`].
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
+        self.batch.delete(self.keyspace.key(key));
+        self
+    }
+
+    /// See [`Batch::delete_range`].
+    pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> &mut Self {
+        self.batch.delete_range(self.keyspace.key_range(range));
+        self
+    }
+}
+
+/// A [`Keyspace`] within a [`View`]. Its methods are those of the view, with the keyspace's keys.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ViewKeyspace<'v> {
+    view: &'v View,
+    keyspace: &'v Keyspace,
+}
+
+impl View {
+    /// Reads a keyspace at this view's revision. With a keyspace of another store, every call fails with
+    /// [`Error::WrongStore`](crate::Error::WrongStore).
+    pub fn keyspace<'v>(&'v self, keyspace: &'v Keyspace) -> ViewKeyspace<'v> {
+        ViewKeyspace { view: self, keyspace }
+    }
+}
+
+impl<'v> ViewKeyspace<'v> {
+    /// See [`View::get`].
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&'v [u8]>> {
+        Ok(self.entry(key)?.map(|entry| entry.value))
+    }
+
+    /// See [`View::entry`].
+    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'v>>> {
+        let hidden_bytes = self.prefix_bytes()?;
+        let entry = self.view.entry(self.keyspace.key(key))?;
+        Ok(entry.map(|entry| Entry { key: &entry.key[hidden_bytes..], ..entry }))
+    }
+
+    /// See [`View::get_many`].
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<&'v [u8]>>> {
+        self.prefix_bytes()?;
+        let keys: Vec<_> = keys.iter().map(|key| self.keyspace.key(key)).collect();
+        self.view.get_many(&keys)
+    }
+
+    /// See [`View::contains`].
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.prefix_bytes()?;
+        self.view.contains(self.keyspace.key(key))
+    }
+
+    /// See [`View::keys`].
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys {
+        self.view.keys(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
+    }
+
+    /// See [`View::range`].
+    pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'v> {
+        self.view.range(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
+    }
+
+    /// See [`View::prefix`].
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Iter<'v> {
+        self.range(KeyRange::prefix(prefix))
+    }
+
+    /// See [`View::count`].
+    pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        self.prefix_bytes()?;
+        self.view.count(self.keyspace.key_range(range))
+    }
+
+    fn prefix_bytes(&self) -> Result<usize> {
+        self.keyspace.prefix_bytes_in(self.view.member())
     }
 }

@@ -1,7 +1,8 @@
 //! The types of keys, and the forms in which calls take them.
 
+use std::fmt;
+
 use super::tuple::{Decoder, Encoder, Integer, Malformed};
-use super::uuid::Uuid;
 use super::value::{ValueError, short_type_name};
 
 /// The type of a [`Table`](crate::Table)'s keys: an integer, a float, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]`,
@@ -427,3 +428,26 @@ tuple_key!(0 K0 Q0, 1 K1 Q1, 2 K2 Q2, 3 K3 Q3, 4 K4 Q4);
 tuple_key!(0 K0 Q0, 1 K1 Q1, 2 K2 Q2, 3 K3 Q3, 4 K4 Q4, 5 K5 Q5);
 tuple_key!(0 K0 Q0, 1 K1 Q1, 2 K2 Q2, 3 K3 Q3, 4 K4 Q4, 5 K5 Q5, 6 K6 Q6);
 tuple_key!(0 K0 Q0, 1 K1 Q1, 2 K2 Q2, 3 K3 Q3, 4 K4 Q4, 5 K5 Q5, 6 K6 Q6, 7 K7 Q7);
+
+/// The bytes of a UUID, which a key stores as FoundationDB's type for UUIDs.
+///
+/// With the crate `uuid`, convert with `graven::Uuid(id.into_bytes())` and `uuid::Uuid::from_bytes(key.0)`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Uuid(pub [u8; 16]);
+
+/// The usual form, with hyphens.
+impl fmt::Display for Uuid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, byte) in self.0.iter().enumerate() {
+            let separator = if matches!(index, 4 | 6 | 8 | 10) { "-" } else { "" };
+            write!(f, "{separator}{byte:02x}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Uuid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

@@ -1,12 +1,14 @@
-//! Ranges of typed keys, and their bounds as bytes.
+//! Ranges of typed keys, their bounds as bytes, and the iterator that decodes their items.
 
-use std::fmt;
+use std::iter::FusedIterator;
 use std::marker::PhantomData;
-use std::ops::{self, Bound, RangeBounds};
+use std::ops::{Bound, RangeBounds};
+use std::{fmt, ops};
 
+use super::codec::Codec;
 use super::key::{FromTuple, KeyPrefix, encode};
 use super::tuple::above_elements;
-use crate::KeyRange;
+use crate::{KeyRange, Result};
 
 /// A range of a [`Table`](crate::Table)'s keys.
 ///
@@ -126,5 +128,53 @@ impl<K> Clone for TableRange<K> {
 impl<K> fmt::Debug for TableRange<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("TableRange").field(&self.encoded).finish()
+    }
+}
+
+/// The decoded keys and values of a range of a [`Table`](crate::Table), in ascending order, or in descending order after
+/// `rev()`. `I` is the keyspace's iterator, and `T` is what this one returns: a key and its value, or only a key.
+///
+/// It continues after [`Error::Decode`](crate::Error::Decode), so the caller can skip such an entry. It ends after any
+/// other error.
+#[must_use = "iterators are lazy"]
+pub struct TableIter<I: Iterator, K, V, T = (K, V)> {
+    encoded: I,
+    codec: Codec<K, V>,
+    decode: Decode<I, K, V, T>,
+}
+
+type Decode<I, K, V, T> = fn(&Codec<K, V>, <I as Iterator>::Item) -> Result<T>;
+
+impl<I: Iterator, K, V, T> TableIter<I, K, V, T> {
+    pub(super) fn new(encoded: I, codec: &Codec<K, V>, decode: Decode<I, K, V, T>) -> Self {
+        TableIter { encoded, codec: codec.clone(), decode }
+    }
+}
+
+impl<I: DoubleEndedIterator, K, V, T> Iterator for TableIter<I, K, V, T> {
+    type Item = Result<T>;
+
+    fn next(&mut self) -> Option<Result<T>> {
+        let item = self.encoded.next()?;
+        Some((self.decode)(&self.codec, item))
+    }
+
+    fn last(mut self) -> Option<Result<T>> {
+        self.next_back()
+    }
+}
+
+impl<I: DoubleEndedIterator, K, V, T> DoubleEndedIterator for TableIter<I, K, V, T> {
+    fn next_back(&mut self) -> Option<Result<T>> {
+        let item = self.encoded.next_back()?;
+        Some((self.decode)(&self.codec, item))
+    }
+}
+
+impl<I: DoubleEndedIterator + FusedIterator, K, V, T> FusedIterator for TableIter<I, K, V, T> {}
+
+impl<I: Iterator + fmt::Debug, K, V, T> fmt::Debug for TableIter<I, K, V, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableIter").field("encoded", &self.encoded).field("types", &self.codec).finish()
     }
 }

@@ -3,9 +3,9 @@
 //! A key is always a tuple here, such as `(7,)` or `("mail", b"\x00", -1.5, 2.0f32, true, None, (1, 2))`. A UUID has
 //! its usual form, without quotes. Strings and bytes have Rust's escapes, so the text is safe for a terminal.
 
+use super::key::Uuid;
 use super::key::tuple_text;
 use super::tuple::{Decoder, Encoder, Integer, Kind, MAX_DEPTH, Malformed};
-use super::uuid::Uuid;
 
 const UUID_TEXT_BYTES: usize = 36;
 

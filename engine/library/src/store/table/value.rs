@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::key::Uuid;
 use super::key::{self, FromTuple, Key};
-use super::uuid::Uuid;
 
 /// Why a [`Value`] or a [`FromTuple`] could not be converted. `?` converts any error to it, and `into` converts a
 /// string.
