@@ -272,7 +272,9 @@ mod long {
     #[ignore = "long: run by .ci/run long"]
     async fn a_store_that_a_large_transaction_has_filled_grows_into_a_cluster() -> Result<()> {
         let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
-        let store = graven::Options::new().buffer_bytes(10_000).open(cluster[0].data_dir())?;
+        let store = graven::Options::new()
+            .member_options(|member| member.buffer_bytes = Some(10_000))
+            .open(cluster[0].data_dir())?;
         fill(&store, "before")?;
         let lease = store.grant_lease(DAY)?;
         store.transaction(|txn| {

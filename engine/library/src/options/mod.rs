@@ -275,14 +275,6 @@ impl Options {
         change(&mut self.0);
         self
     }
-
-    /// For Graven's own tests: the memory for the writes of a transaction. This is not part of the
-    /// stable API.
-    #[doc(hidden)]
-    pub fn buffer_bytes(mut self, bytes: usize) -> Options {
-        self.0.buffer_bytes = Some(bytes);
-        self
-    }
 }
 
 impl Default for Options {

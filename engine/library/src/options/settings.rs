@@ -64,10 +64,11 @@ pub struct Settings {
     pub(crate) file_mode: Option<u32>,
     pub(crate) memory_bytes: Option<usize>,
     pub(crate) total_memory_bytes: Option<u64>,
-    pub(crate) buffer_bytes: Option<usize>,
     pub(crate) cores: Option<usize>,
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) compression: Compression,
+    /// The memory for the writes of a transaction, instead of an eighth of the limit.
+    pub buffer_bytes: Option<usize>,
     /// Whether the database is defragmented without a call.
     pub auto_defragment: bool,
     /// The interval of scrub passes, if scrubbing is on.

@@ -376,7 +376,8 @@ fn large_deletions_and_clearing_continue_on_a_full_disk() {
     let value = test_support::incompressible(20_000);
     for (call, delete) in deletions.into_iter().enumerate() {
         let disk = disk.fork();
-        let store = options(&disk).buffer_bytes(8 << 10).open(&dir).unwrap();
+        let store =
+            options(&disk).member_options(|member| member.buffer_bytes = Some(8 << 10)).open(&dir).unwrap();
         store.put("the first write restores the reserve", "").unwrap();
         store.member().checkpoint().unwrap();
         disk.configure(|behavior| behavior.full = true);

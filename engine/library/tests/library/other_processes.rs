@@ -18,7 +18,11 @@ use crate::setup::{contents, small};
 const KEYS: u64 = 100;
 
 fn writer_options() -> Options {
-    small().shared(true).retention(Retention::All).compression(false).buffer_bytes(32 << 10)
+    small()
+        .shared(true)
+        .retention(Retention::All)
+        .compression(false)
+        .member_options(|member| member.buffer_bytes = Some(32 << 10))
 }
 
 fn reader_options() -> Options {

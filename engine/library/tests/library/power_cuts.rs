@@ -40,7 +40,7 @@ fn nothing_acknowledged_is_lost() {
 /// Each transaction of the load fills its buffer at least once.
 #[test]
 fn nothing_acknowledged_is_lost_if_transactions_outgrow_their_buffers() {
-    cut_power(|options| options.buffer_bytes(100));
+    cut_power(|options| options.member_options(|member| member.buffer_bytes = Some(100)));
 }
 
 #[test]

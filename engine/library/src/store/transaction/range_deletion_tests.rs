@@ -15,7 +15,11 @@ type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn store_with(buffer_bytes: usize, contents: &Model) -> (TempDir, Store) {
     let dir = harness::test_support::memory_dir();
-    let store = Options::new().buffer_bytes(buffer_bytes).retention(Retention::All).open(&dir).unwrap();
+    let store = Options::new()
+        .member_options(|member| member.buffer_bytes = Some(buffer_bytes))
+        .retention(Retention::All)
+        .open(&dir)
+        .unwrap();
     let mut batch = Batch::new();
     contents.iter().for_each(|(key, value)| _ = batch.put(key, value));
     store.write(&batch).unwrap();

@@ -98,7 +98,10 @@ fn iterators_that_begin_where_others_have_stopped_need_no_search() {
     // The second size fills the buffer about ten times.
     for (buffer_bytes, max_seeks) in [(1 << 20, 3), (8 << 10, 30)] {
         let dir = test_support::memory_dir();
-        let store = Options::new().buffer_bytes(buffer_bytes).open(&dir).unwrap();
+        let store = Options::new()
+            .member_options(|member| member.buffer_bytes = Some(buffer_bytes))
+            .open(&dir)
+            .unwrap();
         let mut batch = Batch::new();
         (0..KEYS).for_each(|number| _ = batch.put(key(number), key(number)));
         store.write(&batch).unwrap();
@@ -193,7 +196,10 @@ fn ascending_puts_move_to_a_sorted_file_only_for_another_call() {
     for (number, call) in calls.into_iter().enumerate() {
         let [large, small] = [1000, 1 << 20].map(|buffer_bytes| {
             let dir = test_support::memory_dir();
-            let store = Options::new().buffer_bytes(buffer_bytes).open(&dir).unwrap();
+            let store = Options::new()
+                .member_options(|member| member.buffer_bytes = Some(buffer_bytes))
+                .open(&dir)
+                .unwrap();
             store.put_with_ttl(key(1), "old", std::time::Duration::from_secs(10_000)).unwrap();
             let mut txn = store.begin_exclusive().unwrap();
             assert_eq!(first(&txn, false), Some(key(1)));

@@ -12,7 +12,9 @@ use crate::setup::{new_store, small, stored_keys};
 
 /// A store whose key `a/token` expires in an hour. Its thread does not notice that the clock moves.
 fn with_token(clocks: &Clocks) -> (TempDir, Store) {
-    let options = small().buffer_bytes(1000).member_options(|options| options.polls = false);
+    let options = small()
+        .member_options(|member| member.buffer_bytes = Some(1000))
+        .member_options(|options| options.polls = false);
     let (dir, store) = new_store(&clocks.add_to(options));
     store.put_with_ttl("a/token", "old", HOUR).unwrap();
     store.put("b/permanent", "").unwrap();

@@ -116,7 +116,7 @@ fn every_put_of_a_checked_table_has_a_ttl_and_records_the_types() {
 
 #[test]
 fn a_write_that_fails_grants_no_lease() {
-    let (_dir, store) = new_store(&small().buffer_bytes(1000));
+    let (_dir, store) = new_store(&small().member_options(|member| member.buffer_bytes = Some(1000)));
     let is_invalid = |result: graven::Result<()>| matches!(result, Err(Error::InvalidArgument { .. }));
     assert!(is_invalid(store.write(Batch::new().put_with_ttl("k", "", Duration::MAX)).map(drop)));
     assert!(is_invalid(store.transaction(|txn| txn.put_with_ttl("k", "", Duration::MAX))));

@@ -13,7 +13,7 @@ pub(crate) fn make_every_call(dir: &Path, allow_threads: &dyn Fn(bool)) {
             .retention(Retention::Bytes(1 << 20))
             .file_mode(0o640)
             .memory_bytes(16 << 20)
-            .buffer_bytes(200_000)
+            .member_options(|member| member.buffer_bytes = Some(200_000))
     };
     let store = open(&|| options().sync_writes(false).open(dir.join("store")));
     allow_threads(false);

@@ -253,7 +253,11 @@ fn a_store_goes_on_after_chroot_and_setuid() {
     in_program("a_store_goes_on_after_chroot_and_setuid", |dir| {
         system::give_to_service(dir);
         // Each write of a transaction leaves its buffer.
-        let store = options().sync_writes(false).buffer_bytes(0).open(dir).unwrap();
+        let store = options()
+            .sync_writes(false)
+            .member_options(|member| member.buffer_bytes = Some(0))
+            .open(dir)
+            .unwrap();
         let write_exclusively = |key: &str| {
             let mut txn = store.begin_exclusive().unwrap();
             txn.put(key, "written").unwrap();

@@ -72,7 +72,9 @@ impl Machine {
             self.knows_time = has_battery;
         }
         self.knows_time |= self.wall_error == 0;
-        let options = workload::options_on(&disk).age_leases_while_closed(true).buffer_bytes(1000);
+        let options = workload::options_on(&disk)
+            .age_leases_while_closed(true)
+            .member_options(|member| member.buffer_bytes = Some(1000));
         // With a time limit for the lock, closing may write no checkpoint.
         let options = options.lock_timeout(Duration::from_secs(run as u64 % 2));
         let (_dir, store) = new_store(&self.clocks.add_to(options));

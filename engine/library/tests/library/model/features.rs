@@ -89,7 +89,7 @@ impl Test<'_> {
             options = self.environment.clock.attach(options);
         }
         if let Some(bytes) = features.buffer_bytes {
-            options = options.buffer_bytes(bytes);
+            options = options.member_options(|member| member.buffer_bytes = Some(bytes));
         }
 
         let first = || settings.directories(&self.root.path().join("store"));

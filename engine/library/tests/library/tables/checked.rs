@@ -242,7 +242,7 @@ fn of_two_first_puts_with_different_types_one_fails() {
 #[test]
 fn one_transaction_migrates_a_table_that_exceeds_its_buffer() {
     const ROWS: u32 = 2000;
-    let (_dir, store) = new_store(&small().buffer_bytes(16 << 10));
+    let (_dir, store) = new_store(&small().member_options(|member| member.buffer_bytes = Some(16 << 10)));
     let old = store.table(COUNTS).unwrap();
     let mut loader = store.loader();
     for id in 0..ROWS {

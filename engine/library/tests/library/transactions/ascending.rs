@@ -27,7 +27,7 @@ impl Load {
         let (dir, store) = new_store(&small());
         store.close().unwrap();
         let file = Arc::new(FailingFile::open(&base::files::database(dir.path())));
-        let options = small().buffer_bytes(BUFFER_BYTES);
+        let options = small().member_options(|member| member.buffer_bytes = Some(BUFFER_BYTES));
         let store = options.member_options(|member| member.database = Some(file.clone())).open(&dir).unwrap();
         let mut txn = store.begin_exclusive().unwrap();
         (0..3).for_each(|key| put(&mut txn, key).unwrap());

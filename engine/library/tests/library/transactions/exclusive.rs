@@ -20,7 +20,7 @@ const TTL: Duration = Duration::from_secs(1000);
 const KEYS: u32 = 200;
 
 fn small_buffer() -> Options {
-    small().buffer_bytes(1000)
+    small().member_options(|member| member.buffer_bytes = Some(1000))
 }
 
 fn key(number: u32) -> String {
@@ -72,7 +72,7 @@ fn ascending_puts_commit_with_an_empty_buffer() {
 
 #[test]
 fn overwritten_values_do_not_make_a_closure_exclusive() {
-    let (_dir, store) = new_store(&small().buffer_bytes(100_000));
+    let (_dir, store) = new_store(&small().member_options(|member| member.buffer_bytes = Some(100_000)));
     let result = store.transaction(|txn| {
         txn.put("large", vec![0; 80_000])?;
         (0..10).try_for_each(|_| txn.put("overwritten", vec![0; 15_000]))?;
@@ -276,7 +276,7 @@ fn the_owner_gets_an_error_from_each_call_that_would_wait() {
 #[test]
 fn other_writes_and_the_expiry_of_leases_wait() {
     let clock = Clock::default();
-    let (_dir, store) = new_store(&clock.options().buffer_bytes(4000));
+    let (_dir, store) = new_store(&clock.options().member_options(|member| member.buffer_bytes = Some(4000)));
     let lease = store.grant_lease(TTL).unwrap();
     store.put_with_lease("leased", "", lease).unwrap();
     let mut outdated = store.begin().unwrap();
@@ -314,7 +314,9 @@ fn closing_on_another_thread_ends_the_transaction() {
 #[test]
 fn watchers_get_the_revision_whole_and_once_and_others_stay_up_to_date() {
     const MANY: u32 = 10_000;
-    let (_dir, store) = new_store(&small().buffer_bytes(200_000).retention(Retention::All));
+    let (_dir, store) = new_store(
+        &small().member_options(|member| member.buffer_bytes = Some(200_000)).retention(Retention::All),
+    );
     let [mut all, mut last, mut quiet] =
         [KeyRange::from(..), KeyRange::key(key(MANY - 1)), KeyRange::key("quiet")]
             .map(|range| store.watch(range).unwrap());

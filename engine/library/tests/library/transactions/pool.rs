@@ -16,7 +16,7 @@ const PUT: Job = |store| store.put("order", "").map(drop);
 const LARGE_CLOSURE: Job = |store| store.transaction(|txn| txn.put("order", [0; 2000]));
 
 fn options() -> Options {
-    small().buffer_bytes(1000)
+    small().member_options(|member| member.buffer_bytes = Some(1000))
 }
 
 /// One thread begins an exclusive transaction, passes it on, and runs `job`. Returns when that job waits.
