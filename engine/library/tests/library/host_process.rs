@@ -100,7 +100,9 @@ fn no_file_becomes_stdin_stdout_or_stderr() {
 
         let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         for (dir, is_synced) in [(disk.path(), true), (memory, false)] {
-            let options = workload::options().sync_writes(is_synced).buffer_bytes(100);
+            let options = workload::options()
+                .sync_writes(is_synced)
+                .member_options(|member| member.buffer_bytes = Some(100));
             let store = as_daemon(|| options.open(dir.join("store")));
             for _ in 0..4 {
                 assert_eq!(as_daemon(|| Ok(workload::run(&store, 8, &|_| ()))), []);
