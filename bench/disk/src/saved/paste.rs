@@ -6,11 +6,9 @@ use server_base::encoding::{Encoding, NotText, UTF_8, decode_lossy};
 const UTF8_RUN_BYTES: usize = 24;
 
 pub(super) fn plain_text(bytes: &[u8]) -> Result<String, NotText> {
-    reject_utf8_within_utf16(bytes)?;
-    // A malformed byte is most often Latin-1's no-break space.
-    let mut text = decode_lossy(bytes)?
+    let mut text = decode(bytes)?
         .replace(['\u{a0}', '\u{feff}', '\u{200b}', char::REPLACEMENT_CHARACTER], " ")
-        .replace(['\u{201c}', '\u{201d}'], "\"")
+        .replace(['\u{201c}', '\u{201d}', '\u{93}', '\u{94}'], "\"")
         .replace(['\u{b5}', '\u{3bc}'], "u");
     // Mail in the quoted-printable encoding.
     if ["min=3D", "th=3D[", "le=3D"].iter().any(|escaped| text.contains(escaped)) {
@@ -41,11 +39,22 @@ pub(super) fn plain_text(bytes: &[u8]) -> Result<String, NotText> {
     Ok(lines.flat_map(|line| [without_time(line.trim_start_matches(['>', ' '])), "\n"]).collect())
 }
 
+/// Takes the malformed bytes of UTF-8 as Latin-1, because a time without its micro sign would be read as seconds.
+fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    if Encoding::for_bom(bytes).is_some_and(|(found, _)| found != UTF_8) {
+        reject_utf8_within_utf16(bytes)?;
+        return decode_lossy(bytes);
+    }
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().copied().map(char::from));
+    }
+    decode_lossy(text.as_bytes())
+}
+
 /// UTF-8 that was appended to UTF-16 would decode without an error, as other characters, and its results would be lost.
 fn reject_utf8_within_utf16(bytes: &[u8]) -> Result<(), NotText> {
-    if Encoding::for_bom(bytes).is_none_or(|(found, _)| found == UTF_8) {
-        return Ok(());
-    }
     let is_utf8 = |run: &[u8]| run.iter().all(|byte| *byte != 0 && byte.is_ascii());
     let Some(start) = bytes.windows(UTF8_RUN_BYTES).position(is_utf8) else { return Ok(()) };
     let line = bytes[..=start].split(|byte| *byte == b'\n').count();

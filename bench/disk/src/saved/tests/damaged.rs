@@ -145,6 +145,13 @@ fn reads_cut_text_and_rejects_unmarked_or_mixed_utf16() {
 }
 
 #[test]
+fn reads_the_micro_sign_of_latin1() {
+    let latin1 = b"99th percentile of fsync is 350\xb5s\n";
+    assert_eq!(summary(latin1), summary("99th percentile of fsync is 350us\n"));
+    assert_ne!(summary(latin1), summary("99th percentile of fsync is 350 s\n"));
+}
+
+#[test]
 fn reads_metrics_from_a_list_of_lines() {
     let list = serde_json::to_string_pretty(&Vec::from_iter(METRICS.lines())).unwrap();
     assert_eq!(summary(list), summary(METRICS));
