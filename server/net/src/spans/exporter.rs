@@ -88,7 +88,10 @@ impl Drop for Exporter {
 /// OTLP over gRPC, without TLS.
 fn collector(options: &Options) -> io::Result<opentelemetry_otlp::SpanExporter> {
     let address = options.address.clone();
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(io::Error::other)?;
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|_| {
+        let text = format!("--distributed-tracing-address {address:?} is no valid host:port");
+        io::Error::new(io::ErrorKind::InvalidInput, text)
+    })?;
     let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
         let address = address.clone();
         async move { dial::connect(&address).await.map(TokioIo::new) }
@@ -215,6 +218,15 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_that_is_no_uri_is_rejected_with_its_flag() {
+        let address = "my collector:4317".to_owned();
+        let options =
+            Options { address, service_name: "etcd".to_owned(), instance_id: None, samples_per_million: 0 };
+        let error = Exporter::start(options).map(drop).unwrap_err().to_string();
+        assert!(error.starts_with("--distributed-tracing-address \"my collector:4317\""), "{error}");
+    }
 
     #[tokio::test]
     async fn drops_and_counts_spans_when_full() {
