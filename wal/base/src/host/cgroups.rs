@@ -4,7 +4,6 @@
 //! has one for each set of controllers. A container often has only a part of a hierarchy mounted, and
 //! `/proc/self/mountinfo` says which. The limits of a group and of all its ancestors apply.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,6 +12,7 @@ use procfs_core::process::MountInfo;
 use procfs_core::{MemoryPressure, ProcessCGroup, ProcessCGroups};
 
 use super::{read, read_text};
+use crate::files::open_to_read;
 
 /// Where cgroups are looked for if no mount has them.
 const USUAL_MOUNT_POINT: &str = "sys/fs/cgroup";
@@ -67,7 +67,7 @@ impl Cgroups {
 
     /// Whether a missing limit means that there is none. After `chroot`, or without a free descriptor, it does not.
     pub fn are_readable(&self) -> bool {
-        !self.groups.is_empty() && File::open(self.root.join(USUAL_MOUNT_POINT)).is_ok()
+        !self.groups.is_empty() && open_to_read(self.root.join(USUAL_MOUNT_POINT)).is_ok()
     }
 
     /// The lowest limit on memory, in bytes.

@@ -6,7 +6,6 @@
 mod cgroups;
 mod io_limits;
 
-use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
@@ -16,6 +15,8 @@ use procfs_core::process::Schedstat;
 pub use procfs_core::process::{Io, Stat, Status};
 pub use procfs_core::{CpuInfo, KernelStats, LockType, Locks, Meminfo};
 use procfs_core::{ExplicitSystemInfo, FromRead, FromReadSI};
+
+use crate::files::open_to_read;
 
 pub use cgroups::{Cgroups, CpuQuota};
 pub use io_limits::{IoLimit, IoResource};
@@ -46,7 +47,7 @@ pub fn parse_in_units<T: FromReadSI>(text: &str) -> Option<T> {
 fn read_text(path: &Path) -> Option<String> {
     // These files report no length, and a short buffer would take several reads.
     let mut bytes = Vec::with_capacity(4096);
-    File::open(path).ok()?.read_to_end(&mut bytes).ok()?;
+    open_to_read(path).ok()?.read_to_end(&mut bytes).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
