@@ -36,9 +36,9 @@ pub(crate) fn numbers(expected: &[Vec<String>], name: &str) -> Vec<Vec<i64>> {
     lines.map(|words| words.iter().filter_map(|word| word.parse().ok()).collect()).collect()
 }
 
-fn check(store: &Store, expected: &[Vec<String>]) -> Result<()> {
+/// Returns the number of keys.
+fn check(store: &Store, expected: &[Vec<String>]) -> Result<i64> {
     assert_eq!(numbers(expected, "revision"), [[store.revision()?]]);
-    assert_eq!(numbers(expected, "keys"), [[store.view()?.count(..)?.cast_signed()]]);
     for line in numbers(expected, "lease") {
         let lease = LeaseId::new(line[0]).unwrap();
         assert_eq!(
@@ -46,7 +46,7 @@ fn check(store: &Store, expected: &[Vec<String>]) -> Result<()> {
             (1_000_000, vec!["fix/leased".into()])
         );
     }
-    Ok(())
+    Ok(store.view()?.count(..)?.cast_signed())
 }
 
 #[tokio::test]
@@ -80,11 +80,11 @@ async fn opens_the_data_of_each_released_library() -> Result<()> {
 
 async fn open_with_the_library_and_then_the_server(archive: &str) -> Result<()> {
     println!("{archive}");
-    let (mut expected, mut read) = (Vec::new(), Vec::new());
+    let (mut expected, mut read, mut count) = (Vec::new(), Vec::new(), 0);
     let server = Server::start_prepared(server_binary(), &[], |dir| {
         expected = unpack(archive, dir)?;
         let store = Store::open(dir)?;
-        check(&store, &expected)?;
+        count = check(&store, &expected)?;
         for revision in [40, store.revision()?] {
             read.push((revision, key_values(&store.view_at(revision)?)?));
         }
@@ -94,13 +94,20 @@ async fn open_with_the_library_and_then_the_server(archive: &str) -> Result<()> 
     // The hashes show that the history is the release's, and the ranges that the library has read it correctly.
     let client = Client::at(server.endpoint().parse()?);
     for line in numbers(&expected, "hash") {
-        let response = client.maintenance().hash_kv(HashKvRequest { revision: line[0] }).await?;
-        assert_eq!(i64::from(response.into_inner().hash), line[1], "at revision {}", line[0]);
+        // 0 is the revision before the library's put.
+        let revision = if line[0] == 0 { numbers(&expected, "revision")[0][0] } else { line[0] };
+        let response = client.maintenance().hash_kv(HashKvRequest { revision }).await?;
+        assert_eq!(i64::from(response.into_inner().hash), line[1], "at revision {revision}");
     }
+    let mut type_records = 0;
     for (revision, keys) in read {
         let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
-        assert!(client.kv().range(all).await?.into_inner().kvs == keys, "at revision {revision}");
+        let mut served = client.kv().range(all).await?.into_inner().kvs;
+        // Only a server lists the records of the tables' types.
+        type_records = served.extract_if(.., |kv| kv.key.starts_with(b"\0graven.table-types:")).count();
+        assert!(served == keys, "at revision {revision}");
     }
+    assert_eq!(numbers(&expected, "keys"), [[count + i64::try_from(type_records)?]]);
     assert!(client.get("by the library").await?.is_some());
     Ok(())
 }
@@ -115,7 +122,8 @@ fn opens_the_data_of_a_cluster_member_once_it_is_alone() -> Result<()> {
             Ok(())
         })?;
         server.kill()?;
-        check(&Store::open(server.data_dir())?, &expected)?;
+        let count = check(&Store::open(server.data_dir())?, &expected)?;
+        assert_eq!(numbers(&expected, "keys"), [[count]]);
     }
     Ok(())
 }
