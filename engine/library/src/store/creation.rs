@@ -19,6 +19,7 @@ impl Options {
         let snapshot = snapshot.as_ref();
         let dir = directories::absolute(dir.as_ref())?;
         let settings = self.0.validated()?;
+        base::files::occupy_stdio();
         let wal_dir = settings.wal_dir.as_deref();
         let modes = FileModes::plan(&dir, &settings);
         let ownership = Ownership::plan(&dir, wal_dir);

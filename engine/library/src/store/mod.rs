@@ -50,6 +50,8 @@ impl Options {
     /// Like [`Store::open`], with these options.
     pub fn open(&self, dir: impl AsRef<Path>) -> Result<Store> {
         let options = self.0.validated()?;
+        // Opening also lists directories and reads small files through the standard library.
+        files::occupy_stdio();
         let dir = directories::absolute(dir.as_ref())?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
         let wal_dir = options.wal_dir.clone();
