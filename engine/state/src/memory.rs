@@ -1,9 +1,11 @@
 //! The memory available to this process. A cgroup's limit may change at any time, as when Kubernetes resizes a pod.
 
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use base::host::Cgroups;
+use engine::CheckpointPolicy;
 
 /// The least time between two readings of the limit.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -13,22 +15,15 @@ pub fn bytes() -> u64 {
     engine::process_memory()
 }
 
-/// The part of `bytes` that a store can use now. It is less while a limit that the cgroup does not show is reached, so
-/// that checkpoints begin before the kernel ends the process.
-pub fn usable_bytes(bytes: u64, groups: &Cgroups) -> u64 {
-    groups.hidden_memory_limit().map_or(bytes, |limit| limit.min(bytes))
-}
-
-/// Reads the [`usable_bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and
+/// Like [`bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and
 /// the start of a store asks several times. So the function repeats its result for a part of [`READ_INTERVAL`].
 pub fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
     let last = Mutex::new((Instant::now(), bytes_now));
     move || {
-        let read = || usable_bytes(bytes(), &Cgroups::own());
         // In the child of a `fork`, the lock may be held forever.
-        let Ok(mut last) = last.try_lock() else { return read() };
+        let Ok(mut last) = last.try_lock() else { return bytes() };
         if last.0.elapsed() > READ_INTERVAL / 4 {
-            *last = (Instant::now(), read());
+            *last = (Instant::now(), bytes());
         }
         last.1
     }
@@ -38,6 +33,10 @@ pub fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
 pub struct MemoryFollower {
     read: Box<dyn FnMut() -> u64 + Send>,
     next_read: Option<Instant>,
+    /// It is `/`, except in tests.
+    root: PathBuf,
+    /// See [`Cgroups::hidden_memory_limit`]. Pressure has other causes too, so this only starts checkpoints early.
+    hidden_limit: Option<u64>,
     pub(crate) sets_checkpoints: bool,
     pub(crate) keeps_index_dirty: bool,
 }
@@ -48,6 +47,8 @@ impl MemoryFollower {
         MemoryFollower {
             read: Box::new(read),
             next_read: None,
+            root: PathBuf::from("/"),
+            hidden_limit: None,
             sets_checkpoints: false,
             keeps_index_dirty: false,
         }
@@ -69,20 +70,27 @@ impl MemoryFollower {
     }
 
     /// The memory, if a reading is due.
-    pub(crate) fn poll(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn poll(&mut self, now: Instant, dirty_bytes: usize) -> Option<u64> {
         if self.next_read.is_some_and(|due| now < due) {
             return None;
         }
         self.next_read = Some(now + READ_INTERVAL);
+        // With few changes, no estimate would start a checkpoint.
+        let needs_estimate = self.sets_checkpoints && dirty_bytes >= CheckpointPolicy::dirty_bytes_for(0);
+        self.hidden_limit =
+            if needs_estimate { Cgroups::below(&self.root).hidden_memory_limit() } else { None };
         Some((self.read)())
+    }
+
+    /// Whether a checkpoint would be due under a limit that the cgroup namespace seems to hide.
+    pub(crate) fn wants_checkpoint(&self, dirty_bytes: usize) -> bool {
+        self.hidden_limit.is_some_and(|limit| dirty_bytes >= CheckpointPolicy::dirty_bytes_for(limit))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
-
-    use engine::CheckpointPolicy;
 
     use super::*;
 
@@ -96,11 +104,18 @@ mod tests {
         write("proc/self", "cgroup", "0::/\n");
         write("sys/fs/cgroup", "memory.max", "max\n");
         write("sys/fs/cgroup", "memory.current", "2147483648\n");
-        for (percent, dirty_bytes) in [(0, 1 << 30), (5, 32 << 20)] {
+        let mut follower = MemoryFollower::new(|| 64 << 30).with_checkpoints();
+        follower.root = root.path().to_owned();
+        let mut now = Instant::now();
+        for (percent, dirty_bytes, is_early) in
+            [(0, 32 << 20, false), (5, 31 << 20, false), (5, 32 << 20, true), (0, 32 << 20, false)]
+        {
             let means = format!("avg10={percent}.00 avg60=0.00 avg300=0.00 total=1");
             write("sys/fs/cgroup", "memory.pressure", &format!("some {means}\nfull {means}\n"));
-            let bytes = usable_bytes(64 << 30, &Cgroups::below(root.path()));
-            assert_eq!(CheckpointPolicy::dirty_bytes_for(bytes), dirty_bytes);
+            now += READ_INTERVAL;
+            assert_eq!(follower.poll(now, dirty_bytes), Some(64 << 30), "no limit follows the estimate");
+            assert_eq!(follower.read_now(), 64 << 30);
+            assert_eq!(follower.wants_checkpoint(dirty_bytes), is_early, "{percent} %, {dirty_bytes}");
         }
     }
 }

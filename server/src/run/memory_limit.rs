@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use base::host::Cgroups;
 use net::front::grpc::MemoryBudget;
 use replication::Proposer;
 use state::memory::{self, MemoryFollower};
@@ -25,7 +24,7 @@ pub(super) fn follower(
         }
         budget.change_limit(response_memory_limit(response_bytes, bytes));
         proposer.get().inspect(|proposer| proposer.set_process_memory(bytes));
-        memory::usable_bytes(bytes, &Cgroups::own())
+        bytes
     });
     if config.storage.checkpoint_bytes_is_default { follower.with_checkpoints() } else { follower }
 }

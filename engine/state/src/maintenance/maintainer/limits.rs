@@ -16,7 +16,7 @@ impl Maintainer {
 
     pub(crate) fn adjust_to_memory(&mut self, store: &Store, now: Instant) -> Result<(), engine::Error> {
         let Some(follower) = &mut self.memory_follower else { return Ok(()) };
-        let Some(bytes) = follower.poll(now) else { return Ok(()) };
+        let Some(bytes) = follower.poll(now, store.checkpoint_backlog().dirty_bytes) else { return Ok(()) };
         store.set_process_memory(bytes);
         if !follower.sets_checkpoints {
             return Ok(());
@@ -39,6 +39,12 @@ impl Maintainer {
         self.schedules.checkpoints.set_dirty_bytes(dirty_bytes);
         self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
         Ok(())
+    }
+
+    /// See [`MemoryFollower::wants_checkpoint`].
+    pub(super) fn is_short_of_memory(&self, store: &Store) -> bool {
+        let follower = self.memory_follower.as_ref();
+        follower.is_some_and(|follower| follower.wants_checkpoint(store.checkpoint_backlog().dirty_bytes))
     }
 
     /// The dirty bytes at which writes are rejected.

@@ -55,8 +55,10 @@ impl Maintainer {
         self.adjust_to_memory(store, now)?;
         self.update_speed(store, now);
         self.background.observe_removal(store.compaction_pending(), || now);
-        let wants_checkpoint =
-            wants_checkpoint || self.log_waits_for_checkpoint() || self.is_replay_long(store);
+        let wants_checkpoint = wants_checkpoint
+            || self.log_waits_for_checkpoint()
+            || self.is_replay_long(store)
+            || self.is_short_of_memory(store);
         if let Some(written) = written {
             self.written = Some(self.schedules.complete_write(store, written, now)?);
         }
