@@ -152,7 +152,7 @@ impl Storage {
         let last_index = batch.last_index();
         let has_segment = space::cost(batch.bytes) <= wal.headroom() && batch.bytes <= self.append_bytes;
         self.written_since_tick = true;
-        if has_segment && !self.must_retry && !wal.has_paused() {
+        if has_segment && !self.must_retry {
             match wal.prepare_shared(&batch.entries, batch.to_wal().hard_state) {
                 Ok(Some(write)) => {
                     self.batches.start_next();

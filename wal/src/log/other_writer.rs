@@ -7,7 +7,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::Wal;
 use crate::error::Error;
@@ -24,21 +24,33 @@ const REASON: &str =
     "the log has changed since this process last wrote it, as after a restore of the process's memory";
 
 impl Wal {
-    /// Whether the next write first reads two blocks of the log, and waits for them. That includes [`Wal::prepare`].
-    pub fn has_paused(&self) -> bool {
-        let Some((now, last)) = self.io.wall_time().zip(self.written_at) else { return false };
-        now.duration_since(last).unwrap_or_else(|backward| backward.duration()) >= MIN_PAUSE
+    /// Records that a write begins now, and returns `true`. After a pause it records nothing, so that the pause shows
+    /// until [`Wal::check_no_other_writer`] has run.
+    pub(super) fn continues_without_pause(&mut self) -> bool {
+        self.record_unless_paused(self.io.wall_time())
     }
 
     /// Call it before any change of the files, while no write is in flight. A difference poisons the log.
     pub(super) fn check_no_other_writer(&mut self) -> Result<(), Error> {
-        if self.has_paused()
-            && let Some(path) = self.continued_tail().or_else(|| self.started_next_segment())
-        {
+        let now = self.io.wall_time();
+        if self.record_unless_paused(now) {
+            return Ok(());
+        }
+        if let Some(path) = self.continued_tail().or_else(|| self.started_next_segment()) {
             return Err(self.poison_with(Error::io("compare", &path, io::Error::other(REASON))));
         }
-        self.written_at = self.io.wall_time();
+        self.written_at = now;
         Ok(())
+    }
+
+    fn record_unless_paused(&mut self, now: Option<SystemTime>) -> bool {
+        if let Some((now, last)) = now.zip(self.written_at)
+            && now.duration_since(last).unwrap_or_else(|backward| backward.duration()) >= MIN_PAUSE
+        {
+            return false;
+        }
+        self.written_at = now;
+        true
     }
 
     /// The tail segment, if it has a frame where the next one belongs. A closed segment may have a torn one there. A
@@ -55,15 +67,21 @@ impl Wal {
         FrameHeader::decode(bytes, self.tail.id, position).is_ok().then(|| self.tail.path.clone())
     }
 
-    /// The preallocated segment, if it has a header or is gone.
+    /// The preallocated segment, if it has a header. If it is gone, a later one. Its absence alone proves nothing,
+    /// because someone may have deleted it or moved the directory.
     fn started_next_segment(&self) -> Option<PathBuf> {
         if !self.maintainer.is_ready() {
             return None;
         }
-        let path = Name::Segment(self.tail.id + 1).in_dir(self.tail.path.parent()?);
+        let (dir, next) = (self.tail.path.parent()?, self.tail.id + 1);
+        let path = Name::Segment(next).in_dir(dir);
         let file = match self.io.open(&path, Access::Read, self.options.method) {
             Ok(file) => file,
-            Err(error) => return (error.kind() == io::ErrorKind::NotFound).then_some(path),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let is_later = |name: &String| matches!(Name::parse(name), Name::Segment(id) if id > next);
+                return self.io.list(dir).ok()?.into_iter().find(is_later).map(|name| dir.join(name));
+            }
+            Err(_) => return None,
         };
         let mut block = AlignedBuffer::new(BLOCK);
         file.read_at(0, block.as_mut()).ok()?;
@@ -73,12 +91,28 @@ impl Wal {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
     use std::sync::Arc;
 
     use super::*;
     use crate::{Batch, Entry, Fill, Maintenance, Metadata, Method, Options, OsIo, Start};
 
     type Operation = fn(&mut Wal) -> Result<(), Error>;
+
+    fn options() -> Options {
+        Options {
+            segment_bytes: 8192,
+            method: Method::Fdatasync,
+            upkeep: Maintenance::Inline,
+            fill: Fill::Allocate,
+            ..Options::default()
+        }
+    }
+
+    fn create(dir: &Path) -> Wal {
+        Wal::create(dir, Arc::new(OsIo::new()), Metadata::default(), Start::default(), options()).unwrap()
+    }
 
     fn entry(index: u64, bytes: usize) -> Entry {
         Entry { index, term: 1, kind: 0, data: vec![7; bytes].into() }
@@ -109,21 +143,12 @@ mod tests {
             Wal::release_all,
             Wal::shrink,
         ];
-        let options = Options {
-            segment_bytes: 8192,
-            method: Method::Fdatasync,
-            upkeep: Maintenance::Inline,
-            fill: Fill::Allocate,
-            ..Options::default()
-        };
         for (later_write, first_write) in
             later_writes.into_iter().flat_map(|it| first_writes.map(|first| (it, first)))
         {
             let dir = tempfile::tempdir().unwrap();
-            let open = || Wal::open(dir.path(), Arc::new(OsIo::new()), options.clone()).unwrap();
-            let io = Arc::new(OsIo::new());
-            let mut image =
-                Wal::create(dir.path(), io, Metadata::default(), Start::default(), options.clone()).unwrap();
+            let open = || Wal::open(dir.path(), Arc::new(OsIo::new()), options()).unwrap();
+            let mut image = create(dir.path());
             image.allow_longer_segments();
             // Without another writer, a pause changes nothing.
             for _ in 0..8 {
@@ -140,5 +165,44 @@ mod tests {
             drop(image);
             assert_eq!(open().1.entries, acknowledged);
         }
+    }
+
+    #[test]
+    fn a_deleted_next_segment_or_a_moved_directory_is_no_other_writer() {
+        let parent = tempfile::tempdir().unwrap();
+        let [dir, moved] = ["log", "moved"].map(|name| parent.path().join(name));
+        fs::create_dir(&dir).unwrap();
+        let mut wal = create(&dir);
+        append(&mut wal, 10).unwrap();
+        wal.await_segment().unwrap();
+
+        fs::remove_file(Name::Segment(wal.tail.id + 1).in_dir(&dir)).unwrap();
+        pause(&mut wal);
+        append(&mut wal, 10).unwrap();
+
+        fs::rename(&dir, &moved).unwrap();
+        pause(&mut wal);
+        append(&mut wal, 10).unwrap();
+    }
+
+    #[test]
+    fn a_batch_during_a_write_prevents_a_pause_but_hides_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut wal = create(dir.path());
+        let write = wal.prepare(&Batch { entries: &[entry(1, 10)], hard_state: None }).unwrap().unwrap();
+        let second = Arc::new(vec![entry(2, 10)]);
+
+        let ahead = Some(SystemTime::now() + MIN_PAUSE / 2);
+        wal.written_at = ahead;
+        assert!(wal.prepare_shared(&second, None).unwrap().is_none(), "the depth is 1");
+        assert_ne!(wal.written_at, ahead);
+
+        wal.written_at = Some(SystemTime::UNIX_EPOCH);
+        assert!(wal.prepare_shared(&second, None).unwrap().is_none());
+        wal.complete(write).unwrap();
+        assert!(wal.prepare_shared(&second, None).unwrap().is_none(), "only `append` may wait for reads");
+        assert_eq!(wal.written_at, Some(SystemTime::UNIX_EPOCH));
+        append(&mut wal, 10).unwrap();
+        assert_ne!(wal.written_at, Some(SystemTime::UNIX_EPOCH));
     }
 }
