@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::host::{self, CpuInfo, Io, Meminfo, Stat};
+use base::host::{self, CpuInfo, Io, Stat};
 use serde::{Deserialize, Serialize};
 
 pub use crate::measure::disks::WriteCache;
@@ -61,7 +61,7 @@ impl Machine {
 
 /// The total memory in bytes, or 0 if it is unknown.
 pub fn memory_bytes() -> u64 {
-    host::read::<Meminfo>("/proc/meminfo").map_or(0, |info| info.mem_total)
+    host::total_memory(Path::new("/")).unwrap_or(0)
 }
 
 /// The block device that holds a directory.

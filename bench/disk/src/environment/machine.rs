@@ -1,6 +1,6 @@
 //! Facts about the machine: virtualization, processors, memory and kernel.
 
-use base::host::{self, CpuInfo, CpuTicks, Meminfo};
+use base::host::{self, CpuInfo, CpuTicks};
 use bench::measure::Root;
 use bench::measure::units::{bytes, percent};
 
@@ -73,9 +73,9 @@ fn steal(root: &Root) -> Option<Fact> {
 }
 
 fn memory(root: &Root) -> Option<Fact> {
-    let info: Meminfo = host::read(root.path("proc/meminfo"))?;
+    let total = host::total_memory(&root.0)?;
     let why = "Memory caches the database's pages. Pages that do not fit are read from disk again.";
-    Some(Fact::new("memory", bytes(info.mem_total), Level::Fine, why))
+    Some(Fact::new("memory", bytes(total), Level::Fine, why))
 }
 
 fn kernel(root: &Root) -> Option<Fact> {

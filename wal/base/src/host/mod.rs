@@ -13,7 +13,7 @@ use std::time::Duration;
 pub use procfs_core::net::{TcpNetEntries, TcpState};
 use procfs_core::process::Schedstat;
 pub use procfs_core::process::{Io, Stat, Status};
-pub use procfs_core::{CpuInfo, KernelStats, LockType, Locks, Meminfo};
+pub use procfs_core::{CpuInfo, KernelStats, LockType, Locks};
 use procfs_core::{ExplicitSystemInfo, FromRead, FromReadSI};
 
 use crate::files::open_to_read;
@@ -49,6 +49,14 @@ fn read_text(path: &Path) -> Option<String> {
     let mut bytes = Vec::with_capacity(4096);
     open_to_read(path).ok()?.read_to_end(&mut bytes).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The machine's memory in bytes. `root` is `/`, except in tests. A sandbox omits fields of `/proc/meminfo` that the
+/// parser of `procfs-core` requires.
+pub fn total_memory(root: &Path) -> Option<u64> {
+    let text = read_text(&root.join("proc/meminfo"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// The time for which the calling thread has waited for a CPU, if the kernel counts it.
@@ -151,5 +159,12 @@ mod tests {
             assert!(context_switches("/proc/thread-self/status").is_some());
         });
         thread.join().unwrap();
+    }
+
+    #[test]
+    fn the_total_memory_needs_no_other_field() {
+        let root = machine(&[("proc/meminfo", "MemTotal:    2048 kB\nMemFree:     1024 kB\n")]);
+        assert_eq!(total_memory(root.path()), Some(2 << 20));
+        assert_eq!(total_memory(machine(&[]).path()), None);
     }
 }
