@@ -325,12 +325,24 @@ impl Error {
 
     /// For a rejection whose error needs no facts of the store.
     pub(crate) fn rejected(why: Rejection) -> Error {
-        match why {
-            Rejection::EmptyKey => Error::EmptyKey,
-            Rejection::LeaseNotFound => Error::LeaseNotFound,
-            Rejection::Corrupt => Error::Rejected { reason: "corrupt cluster".to_owned() },
-            _ => Error::Rejected { reason: format!("the request is invalid: {why:?}") },
-        }
+        let reason = match why {
+            Rejection::EmptyKey => return Error::EmptyKey,
+            Rejection::LeaseNotFound => return Error::LeaseNotFound,
+            Rejection::Corrupt => "corrupt cluster",
+            Rejection::DuplicateKey => "it changes the same key more than once",
+            Rejection::KeyNotFound => "the key does not exist",
+            Rejection::ValueProvided => "a put has a value, and also keeps the previous one",
+            Rejection::LeaseProvided => "a put has a lease, and also keeps the previous one",
+            Rejection::TooManyOps => "it has too many operations",
+            Rejection::RequestTooLarge => "it is too large",
+            Rejection::TooManyDeletions { .. } => "the disk is too full to delete so many keys at once",
+            Rejection::LeaseExists => "the lease already exists",
+            Rejection::LeaseTtlTooLarge => "the lease's time to live is too long",
+            Rejection::Malformed | Rejection::TooDeep | Rejection::UndecodableEntry => "it cannot be decoded",
+            // The others concern requests that only a server takes.
+            _ => "the request is invalid",
+        };
+        Error::Rejected { reason: reason.to_owned() }
     }
 
     pub(crate) fn io(path: PathBuf, cause: &(dyn std::error::Error + 'static)) -> Error {
@@ -346,4 +358,19 @@ fn with_path(path: &Path, reason: &str) -> String {
     // A path without a slash could match a word of the message by chance.
     let has_path = path.contains('/') && reason.contains(&path);
     if has_path { reason.to_owned() } else { format!("{path}: {reason}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejection_is_a_plain_sentence() {
+        for (why, reason) in [
+            (Rejection::DuplicateKey, "it changes the same key more than once"),
+            (Rejection::UnknownAlarmType(7), "the request is invalid"),
+        ] {
+            assert_eq!(Error::rejected(why).to_string(), format!("the write was rejected: {reason}"));
+        }
+    }
 }
