@@ -46,7 +46,9 @@ pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 pub use overload::Overload;
 pub use peer_probe::{PeerProbe, PeerState};
-pub use previous_release::{add_previous_form, read_previous_facts, read_previous_report};
+pub use previous_release::{
+    add_previous_form, is_previous_snapshot_error, read_previous_facts, read_previous_report,
+};
 pub use replica::{age_of_data, lag_text, replica_facts};
 pub use scrape::Scrape;
 pub use troubles::Trouble;

@@ -62,6 +62,11 @@ pub fn read_previous_report(report: &mut MemberReport) {
     }
 }
 
+/// Whether a learner of 0.6.0 has rejected a call because it waits for a snapshot. Only its error says so.
+pub fn is_previous_snapshot_error(error: &str) -> bool {
+    error.contains("it is receiving the leader's data")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,5 +129,13 @@ mod tests {
             read_previous_report(&mut report);
             assert_eq!(report.probe(), probe, "{error}");
         }
+    }
+
+    #[test]
+    fn a_learner_of_the_previous_release_names_its_snapshot_in_the_error() {
+        assert!(is_previous_snapshot_error(
+            "etcdserver: this learner is not ready: it is receiving the leader's data; use another member"
+        ));
+        assert!(!is_previous_snapshot_error("etcdserver: rpc not supported for learner"));
     }
 }

@@ -139,7 +139,9 @@ impl Probe {
             Err(status) => status,
         };
         if !is_about_permission(rejection.message()) {
-            if self.receives_snapshot(channel).await {
+            if diagnosis::is_previous_snapshot_error(rejection.message())
+                || self.receives_snapshot(channel).await
+            {
                 self.diagnosis = Some(Endpoint::ReceivesSnapshot(self.address().to_owned()));
             }
             return Err(connection.rejection().unwrap_or_else(|| CallError::from(rejection).to_string()));
