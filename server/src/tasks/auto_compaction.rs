@@ -36,11 +36,7 @@ impl AutoCompactor {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader().view().revision();
         if let Some(outcome) = member.compactions().take() {
-            let outcome = match outcome {
-                Err(status) if status != grpc::COMPACTED => Err(status.message.into()),
-                _ => Ok(()),
-            };
-            compactor.ended(now, revision(), outcome);
+            compactor.ended(now, revision(), for_compactor(outcome));
         }
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
             && let Some(at) = compactor.check(now, revision(), member.status.is_leader())
@@ -48,6 +44,14 @@ impl AutoCompactor {
             propose(member, at);
         }
         compactor.time_to_next_check(now).unwrap_or(POLL_INTERVAL)
+    }
+}
+
+/// "Already compacted" counts as success, because a client may have compacted further.
+fn for_compactor(outcome: Result<(), grpc::Status>) -> Result<(), String> {
+    match outcome {
+        Err(status) if status != grpc::COMPACTED => Err(status.message.into()),
+        _ => Ok(()),
     }
 }
 
@@ -59,5 +63,17 @@ fn propose(member: &Member, revision: i64) {
     let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
     if let Err(rejected) = member.writes.proposer().propose(proposal, ticket, operation.space_effect()) {
         member.compactions().set(Err(rejection(rejected.why)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn already_compacted_counts_as_success() {
+        assert_eq!(for_compactor(Ok(())), Ok(()));
+        assert_eq!(for_compactor(Err(grpc::COMPACTED)), Ok(()));
+        assert_eq!(for_compactor(Err(grpc::STOPPED)), Err(grpc::STOPPED.message.into_owned()));
     }
 }
