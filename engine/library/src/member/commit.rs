@@ -38,8 +38,7 @@ use crate::options::WriteMode;
 use group::Group;
 pub(super) use key_leases::KeyLeases;
 pub(crate) use key_writer::KeyWriter;
-pub(crate) use route::Routes;
-pub(super) use route::{Route, Write};
+pub(super) use route::{Route, Routes, Write};
 
 /// The log and the state machine. One thread at a time has them.
 pub(super) struct Committer {
