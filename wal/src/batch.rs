@@ -1,4 +1,6 @@
-//! The data that the log stores.
+//! The data that the log stores, and what recovery returns of it.
+
+use std::path::PathBuf;
 
 use bytes::Bytes;
 
@@ -75,4 +77,32 @@ const STAMP_OVERHEAD_DIVISOR: u64 = 32;
 #[inline]
 pub fn append_cost(bytes: u64) -> u64 {
     bytes + bytes / STAMP_OVERHEAD_DIVISOR + FRAME_OVERHEAD_BYTES
+}
+
+// The result of recovery.
+
+/// The contents of a log when it was opened.
+#[derive(Clone, Debug)]
+pub struct Recovered {
+    /// As given when the log was created.
+    pub metadata: Metadata,
+    /// The newest hard state.
+    pub hard_state: Option<HardState>,
+    /// All entries that are still in the log, consecutive, the first right after `start`.
+    pub entries: Vec<Entry>,
+    /// The last write, if it was torn.
+    pub torn_tail: Option<TornTail>,
+    /// The position before the first entry.
+    pub start: Start,
+}
+
+/// An incomplete write at the end, with any later ones. They were never acknowledged and are not part of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TornTail {
+    /// The segment.
+    pub file: PathBuf,
+    /// File offset at which it begins.
+    pub offset: u64,
+    /// Its length, as far as it is known.
+    pub bytes: u64,
 }

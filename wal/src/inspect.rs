@@ -7,11 +7,10 @@ use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::batch::{Entry, HardState, Metadata, Start};
+use crate::batch::{Entry, HardState, Metadata, Start, TornTail};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::reader::EntryReader;
-use crate::recovered::TornTail;
 use crate::recovery::reading::ReadRequest;
 use crate::recovery::scan::{Frame, Successor, valid_frames};
 use crate::recovery::{Keep, RecoveredState, Recovery};

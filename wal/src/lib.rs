@@ -174,7 +174,6 @@ mod options;
 mod poison;
 mod probe;
 mod reader;
-mod recovered;
 mod recovery;
 mod scrub;
 mod segment;
@@ -184,31 +183,26 @@ mod tail;
 mod terms;
 mod write;
 
-pub use batch::append_cost;
-pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
+pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, Start, TornTail, append_cost};
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 pub use compression_policy::{CompressionPolicy, CpuShortage};
-pub use depth::{DepthPolicy, Overlap};
-pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
+pub use depth::{DepthPolicy, MAX_WRITES_IN_FLIGHT, Overlap, WriteDepth};
 pub use error::{Corruption, Error, Evidence};
 pub use inspect::{
     FrameReport, Inspection, SegmentContent, SegmentReport, Summary, WalkResult, inspect, inspect_segment,
     walk,
 };
-pub use io::UnsyncedFile;
 pub use io::{
     Access, AlignedBuffer, AsyncWrite, Directory, EarlierWriters, EffectiveMethod, File, Io, Method, OsIo,
-    Overwriting, Unavailable, await_earlier_writes,
+    Overwriting, Unavailable, UnsyncedFile, await_earlier_writes,
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
-pub use log::{CommitFile, Erasure, UnopenedLog, UnsyncedEntries};
-pub use log::{Wal, exists, metadata};
+pub use log::{CommitFile, Erasure, UnopenedLog, UnsyncedEntries, Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};
 pub use reader::{EntryReader, Follower};
-pub use recovered::{Recovered, TornTail};
 pub use recovery::streaming::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};

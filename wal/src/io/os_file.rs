@@ -10,8 +10,7 @@ use rustix::io::{Errno, retry_on_intr};
 use super::descriptor::Descriptor;
 use super::ring::{IdleRing, Ring};
 use super::system::{self, write_dsync};
-use super::write_all::write_all;
-use super::{AlignedBuffer, AsyncWrite, EffectiveMethod, File, Method, Overwriting};
+use super::{AlignedBuffer, AsyncWrite, EffectiveMethod, File, Method, Overwriting, write_all};
 use crate::segment::sector::SECTOR;
 use crate::sync::lock;
 

@@ -13,8 +13,7 @@ use rustix::io::Errno;
 
 use super::descriptor::Descriptor;
 use super::system::write_dsync;
-use super::write_all::write_all;
-use super::{AlignedBuffer, AsyncWrite, Unavailable};
+use super::{AlignedBuffer, AsyncWrite, Unavailable, write_all};
 use crate::sync::lock;
 
 /// The kernel's `RWF_DSYNC`: the write is durable when it completes.

@@ -3,7 +3,6 @@
 mod append;
 mod commit_file;
 mod erase;
-mod extend;
 mod grow;
 mod in_flight;
 mod older_entries;
@@ -11,9 +10,7 @@ mod open;
 mod other_writer;
 mod prepare;
 mod release;
-mod reset;
 mod rotate;
-mod two_passes;
 mod unopened;
 mod unsynced;
 
@@ -22,6 +19,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
+
+use append::Begun;
+pub use commit_file::CommitFile;
+pub use erase::Erasure;
+use in_flight::InFlight;
+pub use open::{exists, metadata};
+pub use unopened::UnopenedLog;
+pub use unsynced::UnsyncedEntries;
 
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::compression::CompressionFilter;
@@ -38,14 +43,6 @@ use crate::stats::{Histogram, NextSegment, Stats};
 use crate::sync::lock;
 use crate::tail::Tail;
 use crate::terms::Terms;
-
-use append::Begun;
-pub use commit_file::CommitFile;
-pub use erase::Erasure;
-use in_flight::InFlight;
-pub use open::{exists, metadata};
-pub use unopened::UnopenedLog;
-pub use unsynced::UnsyncedEntries;
 
 /// A write-ahead log, open for appending. See the crate's documentation.
 ///

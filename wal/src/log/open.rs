@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::mutants::fault;
 
 use super::{Counters, UnopenedLog, Wal};
-use crate::batch::{Metadata, Start};
+use crate::batch::{Metadata, Recovered, Start};
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
@@ -16,7 +16,6 @@ use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Failure, Maintainer, Preallocated, SegmentAllocator, Worker as _};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
-use crate::recovered::Recovered;
 use crate::recovery::headers::NextFile;
 use crate::recovery::scan::Scanned;
 use crate::recovery::streaming::RecoveredBatch;

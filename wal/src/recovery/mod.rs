@@ -20,10 +20,9 @@ pub(crate) use replay::{Keep, SegmentInfo};
 use scan::{Scanned, Successor};
 use streaming::BatchConsumer;
 
-use crate::batch::{Entry, HardState, Metadata, Position};
+use crate::batch::{Entry, HardState, Metadata, Position, TornTail};
 use crate::error::Error;
 use crate::io::{Access, Io};
-use crate::recovered::TornTail;
 use crate::segment::header::SegmentHeader;
 use crate::terms::Terms;
 
