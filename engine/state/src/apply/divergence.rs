@@ -1,4 +1,4 @@
-//! Finds entries that this member rejects and an etcd member may have applied. `cluster/etcd_release.rs` lists the
+//! Finds entries that this member rejects and an etcd member may have applied. `cluster/versions.rs` lists the
 //! releases. The result of the entry does not depend on anything here.
 
 use api::Rejection;

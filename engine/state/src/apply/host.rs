@@ -1,10 +1,11 @@
 //! What the state machine tells the program that runs it, and what it needs from that program.
 
+use std::io;
 use std::sync::Arc;
 
 use api::authpb::Permission;
 use api::etcdserverpb::{AlarmMember, RangeRequest};
-use engine::{Contents, Item};
+use engine::{Contents, Item, Store};
 
 use crate::auth::AuthPolicy;
 
@@ -118,3 +119,13 @@ pub trait Host: Send + Sync {
 
 /// Uses the defaults.
 impl Host for () {}
+
+/// A received snapshot that is ready to install.
+///
+/// A store that is durable under a temporary name, which a restart ignores. Dropping it removes the file.
+pub struct Received {
+    /// The received database, with the snapshot's applied index and membership.
+    pub store: Store,
+    /// Makes it the member's database, in one durable step.
+    pub keep: Box<dyn FnOnce() -> io::Result<()> + Send>,
+}

@@ -44,7 +44,6 @@
 
 mod alarm;
 mod auth;
-mod auth_log;
 mod delete;
 mod divergence;
 mod errors;
@@ -54,7 +53,6 @@ mod lease;
 mod machine;
 mod membership;
 mod put;
-mod received_snapshot;
 mod simple_write;
 mod spills;
 mod txn;
@@ -62,10 +60,9 @@ mod txn;
 pub use auth::AuthApplier;
 pub use divergence::may_have_diverged;
 pub use errors::{ApplyError, InstallError};
-pub use host::{ApplyResult, Host, Reporter};
+pub use host::{ApplyResult, Host, Received, Reporter};
 pub use inspect::ProposalInspector;
 pub use lease::stored as stored_leases;
 pub use machine::{Caller, Parts, Published, StateMachine};
-pub use received_snapshot::Received;
 pub use simple_write::{SimpleResult, prepare_writes};
 pub use spills::{MustStop, Overflow};

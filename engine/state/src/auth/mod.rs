@@ -4,25 +4,22 @@
 //! and a restart loads the policy from the store. The server assigns tokens and computes password hashes; nothing here
 //! does.
 
-mod access;
 mod changes;
 mod key_ranges;
-mod login_attempt;
 mod password_cache;
-mod password_state;
 mod policy;
 #[cfg(test)]
 mod policy_tests;
 
-pub use access::Access;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest};
 pub(crate) use changes::Change;
 pub use changes::{check_name, check_role_add};
 use engine::Contents;
-pub use login_attempt::LoginAttempt;
-pub use password_cache::PasswordCache;
+pub use password_cache::{LoginAttempt, PasswordCache};
 pub use policy::{AuthPolicy, Principal, ROOT, User};
 
-use crate::kv::{Failure, Header};
+use crate::kv::{Failure, Header, Txn};
 
 /// Authorizes an entry during apply, against the unpublished store.
 pub fn authorize(
@@ -33,4 +30,48 @@ pub fn authorize(
 ) -> Result<(), Failure> {
     let principal = Principal { name: header.username, revision: header.auth_revision };
     policy.authorize(principal, access, &|| contents)
+}
+
+/// The permission that a request needs.
+///
+/// What a request accesses.
+#[derive(Clone, Copy, Debug)]
+pub enum Access<'r> {
+    /// Reads keys.
+    Range(&'r RangeRequest),
+    /// Watches keys.
+    Watch(&'r WatchCreateRequest),
+    /// Writes a key, and reads it if `prev_kv` is set.
+    Put(&'r PutRequest),
+    /// Deletes keys, and reads them if `prev_kv` is set.
+    DeleteRange(&'r DeleteRangeRequest),
+    /// All compares and all operations of both branches, at any depth.
+    Txn(&'r Txn),
+    /// Writes every key attached to a lease.
+    Attached(i64),
+    /// Like `Attached`, and needs authentication even if the lease has no keys.
+    Lease(i64),
+    /// Needs authentication, and reads the keys attached to a lease.
+    LeaseKeys(i64),
+    /// Like `LeaseKeys`, for every lease.
+    AllLeases,
+    /// Needs authentication.
+    Identity,
+    /// Needs the root role.
+    Admin,
+    /// Needs to be this user, or to have the root role.
+    User(&'r str),
+    /// Needs this role or the root role.
+    Role(&'r str),
+    /// Needs no token, but rejects an invalid one.
+    Guest,
+    /// Needs nothing.
+    Open,
+}
+
+impl Access<'_> {
+    /// Any authenticated user may list alarms.
+    pub fn alarm(request: &AlarmRequest) -> Access<'_> {
+        if request.action == AlarmAction::Get as i32 { Access::Identity } else { Access::Admin }
+    }
 }

@@ -5,12 +5,12 @@
 //! and for all other addresses together. So an attacker elsewhere cannot lock the user out.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use subtle::ConstantTimeEq;
-
-use super::login_attempt::LoginAttempt;
 
 /// How long a wrong password disables the cache.
 const BYPASS_AFTER_FAILURE: Duration = Duration::from_millis(200);
@@ -53,6 +53,58 @@ impl PasswordCache {
         }
         self.learn(attempt);
         true
+    }
+}
+
+/// What a member remembers about a user's password until it changes.
+#[derive(Debug)]
+pub(super) struct PasswordState {
+    /// Unique within the process.
+    pub(super) number: u64,
+    cache: Mutex<PasswordCache>,
+}
+
+impl Default for PasswordState {
+    fn default() -> PasswordState {
+        static NUMBERS: AtomicU64 = AtomicU64::new(1);
+        PasswordState { number: NUMBERS.fetch_add(1, Ordering::Relaxed), cache: Mutex::default() }
+    }
+}
+
+impl PasswordState {
+    pub(super) fn cache(&self) -> MutexGuard<'_, PasswordCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Keeps the first 64 bits of an IPv6 address.
+const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
+
+/// A login, as the password cache and the rate limit see it.
+///
+/// A login's user, source address and password.
+#[derive(Clone, Debug)]
+pub struct LoginAttempt {
+    /// The name that was given.
+    pub user: Arc<str>,
+    /// The client's address, if it has one.
+    pub from: Option<IpAddr>,
+    /// A keyed hash of the user and the password.
+    pub fingerprint: [u8; 32],
+}
+
+impl LoginAttempt {
+    /// The key of the rate limit for one user at one address.
+    pub fn user_at_address(&self) -> (Arc<str>, Option<IpAddr>) {
+        (Arc::clone(&self.user), self.source())
+    }
+
+    /// The address that limits apply to. For IPv6 it is the /64 network, because one host controls all of that.
+    pub fn source(&self) -> Option<IpAddr> {
+        self.from.map(|from| match from {
+            IpAddr::V4(_) => from,
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & IPV6_NETWORK_MASK).into(),
+        })
     }
 }
 

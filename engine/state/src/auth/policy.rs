@@ -15,10 +15,9 @@ use bytes::Bytes;
 use engine::{Contents, KeyRange, SystemBucket};
 use prost::Message;
 
-use super::access::Access;
+use super::Access;
 use super::key_ranges::KeyRanges;
-use super::password_cache::PasswordCache;
-use super::password_state::PasswordState;
+use super::password_cache::{PasswordCache, PasswordState};
 use crate::kv::{Failure, Op, Txn};
 
 /// The name of the user and of the role that have all permissions.

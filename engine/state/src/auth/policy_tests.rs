@@ -15,7 +15,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::access::Access;
+use super::Access;
 use super::policy::{AuthPolicy, Principal, User};
 use crate::kv::{Failure, Txn};
 

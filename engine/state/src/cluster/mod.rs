@@ -3,26 +3,22 @@
 
 mod changes;
 mod corruption;
-mod etcd_release;
 pub mod json;
 mod learner_limits;
 mod members;
 mod options;
-mod strict_reconfig;
 mod versions;
 mod witness;
 
-pub use changes::{Effect, promotion_context, store_change, validate};
+pub use changes::{Connections, Effect, is_caught_up, promotion_context, store_change, validate};
 pub use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
-pub use etcd_release::{EtcdRelease, GRAVEN_HEADER};
 pub use learner_limits::{LearnerLimits, learner_context};
 pub use members::{
     Members, Membership, conf_state, listed, members_from_json, members_to_json, store_attributes,
     store_conf_state, store_downgrade, store_version,
 };
 pub use options::{ClusterOptions, ETCD_VERSION};
-pub use strict_reconfig::{Connections, is_caught_up};
-pub use versions::Version;
+pub use versions::{EtcdRelease, GRAVEN_HEADER, Version};
 pub use witness::{Witness, check_room, validate_with_witness};
 
 pub use crate::snapshot::{cluster_id, encode_member, member_id};

@@ -49,7 +49,6 @@ mod owner;
 #[cfg(test)]
 mod power_cut_tests;
 mod read_only;
-mod shared;
 #[cfg(test)]
 mod tests;
 

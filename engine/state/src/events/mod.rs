@@ -2,7 +2,7 @@
 //! `tests/system/cluster/log_lines.rs` compares the lines with etcd's. Fields that etcd lacks come last.
 //!
 //! Raft's lines are in the crate `replication`, and the transport's in `peers`. The lines about one request are in
-//! `server/src/kv/request_log.rs`, and those about a change of users in `apply/auth_log.rs`.
+//! `server/src/kv/request_log.rs`, and those about a change of users in `apply/auth.rs`.
 
 pub mod cluster;
 pub mod snapshot;

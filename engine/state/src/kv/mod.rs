@@ -9,7 +9,7 @@
 //! | estimate the data that it adds | `quota.rs` |
 //! | encode it as a log entry | `canonical.rs`, `proposal.rs`, `wrapped.rs` |
 //! | decide whether the entry may be compressed | `secrets.rs` |
-//! | decode the committed entry | `simple_write.rs`, or else `proposal.rs`, `v2.rs` and `known_fields.rs` |
+//! | decode the committed entry | `simple_write.rs`, or else `proposal.rs` and `known_fields.rs` |
 //! | choose the branches of a transaction | `txn.rs`, `compare.rs` |
 //!
 //! The steps before the log run on one member, and may reject a request for local reasons. The steps after it run on
@@ -29,9 +29,7 @@ mod quota;
 mod request_ids;
 mod secrets;
 mod simple_write;
-mod sizes;
 pub mod txn;
-mod v2;
 mod validate;
 mod wrapped;
 
@@ -39,7 +37,6 @@ mod wrapped;
 mod tests;
 
 use api::Rejection;
-
 pub use canonical::Canonical;
 pub use compare::{all_succeed, succeeds_among};
 pub use describe::{Describe, describe};
@@ -48,11 +45,10 @@ pub use hash::{CompactionHashes, hash_after_compaction, hash_kv};
 pub use operation::Operation;
 pub use overlap::check_kept_keys;
 pub use proposal::{Header, Proposal, ProposalDecodeError};
-pub use quota::{Quota, QuotaCost};
+pub use quota::{Quota, QuotaCost, StoreSizes};
 pub use request_ids::RequestIds;
 pub use secrets::entry_filter;
 pub(crate) use simple_write::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite};
-pub use sizes::StoreSizes;
 pub use txn::{Path, Step, check_revision};
 pub use validate::{
     check_delete, check_put, check_range, check_range_stream, check_txn, has_revision_filters,

@@ -10,7 +10,7 @@
 //!
 //! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
 //! `member/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
-//! `server/src/tasks/lease_expiry.rs`.
+//! `server/src/tasks/leases.rs`.
 
 mod checkpoint;
 mod deadlines;
