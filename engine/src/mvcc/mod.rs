@@ -13,7 +13,6 @@ mod export;
 mod inconsistencies;
 mod layout;
 mod logged_spills;
-mod publisher;
 mod read;
 mod reporter;
 mod reserve;

@@ -12,11 +12,10 @@ use super::compression::{Compressor, Retained};
 use super::exclusive_write::ExclusiveWrite;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::state::State;
-use super::publisher::Publisher;
 use super::read::contents::Contents;
 use super::read::data_bytes::count_history_bytes;
 use super::read::records;
-use super::read::view::Reader;
+use super::read::view::{Reader, View};
 use super::reporter::Reporter;
 use super::write::WriteState;
 use super::{Applied, Revision, StoreEvent, SystemBucket, Write};
@@ -358,4 +357,44 @@ fn newest_revision(tree: &Tree) -> Result<i64, Error> {
     let extent = records::extent(bucket, found)?;
     let last = extent.last().ok_or_else(|| malformed_extent(extent.first))?;
     Ok(last.main)
+}
+
+/// Passes the writer's state to the readers.
+///
+/// The newest view. The writer has its own copy of the counters, so that it reads them without taking a view.
+pub(super) struct Publisher {
+    reader: Reader,
+    state: State,
+}
+
+impl Publisher {
+    /// Publishes the first view of a tree.
+    pub(super) fn new(tree: &mut Tree, state: State) -> Publisher {
+        Publisher { reader: Reader::new(View::new(tree.publish(), state)), state }
+    }
+
+    #[inline]
+    pub(super) fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// The counters of the newest view.
+    #[inline]
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    #[inline]
+    pub(super) fn publish(&mut self, tree: &mut Tree, state: &State) {
+        self.state = *state;
+        let txn = tree.publish();
+        self.reader.publish(View::new(txn, *state));
+        tree.after_publish();
+    }
+
+    /// Switches the readers of a replaced store to this one. They hold clones of its handle, so that handle stays.
+    pub(super) fn inherit(&mut self, replaced: Publisher) {
+        let own_reader = std::mem::replace(&mut self.reader, replaced.reader);
+        self.reader.publish(own_reader.view());
+    }
 }

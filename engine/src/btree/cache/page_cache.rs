@@ -10,7 +10,7 @@
 //! threads, and reads exactly its range. Reads that a thread waits for together use io_uring if the file allows it.
 //! `scan_pages` limits the memory that scans take.
 //!
-//! All of this is on in a cold file (`cold_file`), and in any file that was opened with `OsFile::with_cache_checks`.
+//! All of this is on in a cold file (`read_mode`), and in any file that was opened with `OsFile::with_cache_checks`.
 //! Without the permission to call `mincore`, a page counts as missing unless it was just read. A wrong guess only costs
 //! time.
 

@@ -24,8 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base::mutants::fault;
 
 use crate::btree::UserMeta;
-use crate::btree::page::bytes::{put_u32, put_u64, u32_at, u64_at};
-use crate::btree::page::{Checksum, PageRef, Root, Roots};
+use crate::btree::page::{Checksum, PageRef, Root, Roots, put_u32, put_u64, u32_at, u64_at};
 use crate::btree::pager::new_buffer;
 use crate::btree::space::free_map::FreeMapRef;
 use crate::error::Error;

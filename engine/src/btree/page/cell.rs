@@ -17,11 +17,10 @@
 
 use std::hint::select_unpredictable;
 
-use super::bytes::{put_u16, put_u32};
 use super::header::HEADER_BYTES;
 use super::parts::{field, slice, u16_field};
 use super::reference::{CHILD_BYTES, CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{Child, FileRun, Page, PageRef, RunRef};
+use super::{Child, FileRun, Page, PageRef, RunRef, put_u16, put_u32};
 use crate::btree::Weight;
 use crate::limits::PAGE_BYTES;
 use crate::short_bytes::copy_short;

@@ -4,11 +4,10 @@
 
 use super::build::Entry;
 use super::cell::{self, FIXED_OFFSET, LEAF_SUFFIX_OFFSET, POINTER_BYTES, key_prefix};
-use super::checksum::COVERED_OFFSET;
 use super::header::{self, HEADER_BYTES};
 use super::parts::slice;
 use super::reference::{CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{Lines, Page, PageRef, RunRef, ValueWord, patches};
+use super::{COVERED_OFFSET, Lines, Page, PageRef, RunRef, ValueWord, patches};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 use crate::short_bytes::{copy_short, strip_prefix};

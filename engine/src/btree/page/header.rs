@@ -15,10 +15,8 @@
 //!
 //! The getters are methods of [`Page`]. The setters take bytes that begin with the header.
 
-use super::bytes::{put_u16, put_u64};
-use super::checksum::COVERED_OFFSET;
 use super::parts::field;
-use super::{Checksum, Page};
+use super::{COVERED_OFFSET, Checksum, Page, put_u16, put_u64};
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
 use crate::mmap::{FilePage, LINE_BYTES, PageBytes};
 use crate::schema::Bucket;

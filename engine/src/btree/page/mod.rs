@@ -30,14 +30,11 @@
 //! `patches` give them, whatever their arguments are.
 
 pub(super) mod build;
-pub(super) mod bytes;
 pub(super) mod cell;
-mod checksum;
 pub(super) mod edit;
 pub(super) mod extension;
 pub(super) mod header;
 mod lines;
-mod numeric_keys;
 mod parts;
 pub(super) mod patches;
 mod reference;
@@ -45,11 +42,86 @@ pub(super) mod run;
 mod search;
 mod validate;
 
+use std::fmt;
+
 pub(crate) use cell::{Value, ValueWord};
-pub(crate) use checksum::Checksum;
 pub(crate) use header::{HeaderOffset, Shape};
 pub(crate) use lines::Lines;
 pub(crate) use parts::Page;
 pub(crate) use patches::NEWEST_EPOCH;
 pub(crate) use reference::{ArenaRun, Child, ExpectedPage, FileRun, PageRef, Root, Roots, RunRef};
 pub(crate) use validate::{validate, validate_header};
+
+use crate::mmap::FilePage;
+
+// Little-endian numbers in a slice of bytes. Each function panics if the number does not lie in the slice.
+
+#[inline]
+pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(*bytes[at..].first_chunk().expect("four bytes"))
+}
+
+#[inline]
+pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(*bytes[at..].first_chunk().expect("eight bytes"))
+}
+
+/// Writes an offset, a length or a count within one page.
+#[inline]
+pub(crate) fn put_u16(bytes: &mut [u8], at: usize, number: usize) {
+    let number = u16::try_from(number).expect("offsets in a page fit 16 bits");
+    bytes[at..at + 2].copy_from_slice(&number.to_le_bytes());
+}
+
+#[inline]
+pub(crate) fn put_u32(bytes: &mut [u8], at: usize, number: u32) {
+    bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
+}
+
+#[inline]
+pub(crate) fn put_u64(bytes: &mut [u8], at: usize, number: u64) {
+    bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
+}
+
+// The checksum with which every leaf, branch, run and page of the free map begins.
+
+const CHECKSUM_OFFSET: usize = 0;
+/// The checksum covers all bytes from here on.
+const COVERED_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
+/// The seed is this number combined with the page's own, so that a page is valid only at the place where it was
+/// written.
+const SEED: u32 = u32::from_be_bytes(*b"grvn");
+
+/// The CRC-32 of a page or run in the file. The reference to the page repeats it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Checksum(pub(crate) u32);
+
+impl Checksum {
+    /// Computes the checksum of a page, or of all pages of a run, that begins at `page`.
+    pub(crate) fn of(bytes: &[u8], page: FilePage) -> Checksum {
+        Checksum(SEED ^ page.0).continued(&bytes[COVERED_OFFSET..])
+    }
+
+    /// The checksum of the same bytes, followed by `more`.
+    pub(crate) fn continued(self, more: &[u8]) -> Checksum {
+        let mut hasher = crc32fast::Hasher::new_with_initial(self.0);
+        hasher.update(more);
+        Checksum(hasher.finalize())
+    }
+
+    /// Reads the checksum that a page or run stores.
+    #[inline]
+    pub(crate) fn stored_in(bytes: &[u8]) -> Checksum {
+        Checksum(u32_at(bytes, CHECKSUM_OFFSET))
+    }
+
+    pub(crate) fn store_in(self, bytes: &mut [u8]) {
+        put_u32(bytes, CHECKSUM_OFFSET, self.0);
+    }
+}
+
+impl fmt::Display for Checksum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}

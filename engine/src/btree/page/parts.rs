@@ -4,9 +4,8 @@
 use std::ops::Range;
 
 use super::cell::POINTER_BYTES;
-use super::checksum::COVERED_OFFSET;
 use super::header::HEADER_BYTES;
-use super::{HeaderOffset, NEWEST_EPOCH, patches};
+use super::{COVERED_OFFSET, HeaderOffset, NEWEST_EPOCH, patches};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{PageBytes, SharedPage, WriterPage};
 

@@ -29,10 +29,8 @@ use std::ops::Range;
 
 use base::mutants::fault;
 
-use super::bytes::{put_u16, put_u64};
-use super::checksum::CHECKSUM_OFFSET;
 use super::parts::{field, slice, u16_field};
-use super::{Checksum, HeaderOffset, Page, ValueWord};
+use super::{CHECKSUM_OFFSET, Checksum, HeaderOffset, Page, ValueWord, put_u16, put_u64};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{ArenaSlot, ArenaWriter, PageBytes, SharedPage};
 use crate::short_bytes::copy_short;

@@ -13,8 +13,7 @@
 //! a reference. So a reference counts as one to the arena only if its other field agrees. Otherwise it is a reference
 //! to a page beyond the end of the file, and following it is an error.
 
-use super::bytes::{put_u32, put_u64, u32_at};
-use super::{Checksum, HeaderOffset, Shape, run};
+use super::{Checksum, HeaderOffset, Shape, put_u32, put_u64, run, u32_at};
 use crate::limits::MAX_PAGES;
 use crate::mmap::{ArenaSlot, FilePage, PageRange, SlotRange};
 use crate::schema::{BUCKETS, Bucket};

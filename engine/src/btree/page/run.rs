@@ -9,7 +9,7 @@
 //!
 //! In the arena, the checksum and the generation have no meaning. The functions take bytes that begin with the header.
 
-use super::bytes::{put_u32, put_u64, u32_at, u64_at};
+use super::{put_u32, put_u64, u32_at, u64_at};
 use crate::limits::PAGE_BYTES;
 
 const LEN_OFFSET: usize = 4;

@@ -8,17 +8,15 @@
 //! | 0, a *bitmap* | words of 8 bytes, with a set bit for every free page. One page covers 127 MiB of the file |
 //! | above, a *directory* | for each page of the level below: its number 4, its checksum 4 |
 
+use super::freelist::Freelist;
 use crate::btree::checkpoint::meta::META_PAGE_COUNT;
-use crate::btree::page::bytes::{put_u32, u32_at};
 use crate::btree::page::header::{self, HEADER_BYTES, Kind};
-use crate::btree::page::{Checksum, Page, Shape};
+use crate::btree::page::{Checksum, Page, Shape, put_u32, u32_at};
 use crate::btree::pager::Pager;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBytes, PageNumber, PageRange};
 use crate::schema::Bucket;
-
-use super::freelist::Freelist;
 
 const BODY_BYTES: usize = PAGE_BYTES - HEADER_BYTES;
 /// The length of a word of a bitmap, and of an entry of a directory.

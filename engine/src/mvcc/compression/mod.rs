@@ -19,7 +19,6 @@
 mod dictionaries;
 mod encoder;
 mod job;
-mod progress;
 mod retained;
 mod schedule;
 mod sequences;
@@ -34,10 +33,11 @@ use std::sync::Arc;
 use base::mutants::fault;
 pub(crate) use dictionaries::{LastDictionary, Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
-pub(crate) use progress::Progress;
 pub(crate) use retained::Retained;
 pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, OldDictionaries};
 pub use value::StoredRecord;
+
+use crate::mvcc::Revision;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.
 const MIN_VALUE_BYTES: usize = 320;
@@ -82,5 +82,46 @@ impl Compression {
         fault!(EngineFault::SecretSampled, return value_bytes >= MIN_VALUE_BYTES);
         value_bytes >= MIN_VALUE_BYTES
             && !self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+}
+
+// The position of the compression jobs, which is stored in the meta page as a part of the state.
+
+/// Where the jobs resume after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Jobs have visited all extents before this key.
+    from: Revision,
+    pass: Pass,
+    /// Jobs continue no dictionary with a lower id.
+    min_dictionary: u64,
+}
+
+/// What the jobs are doing. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pass {
+    NewHistory = 0,
+    CompressingRewrite = 1,
+    DecompressingRewrite = 2,
+}
+
+impl Progress {
+    pub(crate) const NONE: Progress =
+        Progress { from: Revision { main: 0, sub: 0 }, pass: Pass::NewHistory, min_dictionary: 0 };
+
+    pub(crate) fn encode(self) -> [u64; 4] {
+        [self.from.main as u64, self.from.sub as u64, self.pass as u64, self.min_dictionary]
+    }
+
+    /// `None` if a word is out of range.
+    pub(crate) fn decode([main, sub, pass, min_dictionary]: [u64; 4]) -> Option<Progress> {
+        let from = Revision::new(main.try_into().ok()?, sub.try_into().ok()?);
+        let pass = match pass {
+            0 => Pass::NewHistory,
+            1 => Pass::CompressingRewrite,
+            2 => Pass::DecompressingRewrite,
+            _ => return None,
+        };
+        (min_dictionary < u64::MAX).then_some(Progress { from, pass, min_dictionary })
     }
 }

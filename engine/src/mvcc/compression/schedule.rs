@@ -11,8 +11,7 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::encoder::Encoder;
-use super::progress::{Pass, Progress};
-use super::{Compression, Job, JobDone, MIN_VALUE_BYTES};
+use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
 use crate::btree::DiskState;
 use crate::error::Error;
 use crate::mvcc::compaction::repack::Group;
