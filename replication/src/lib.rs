@@ -18,7 +18,7 @@
 //! | the routes of a write, and what selects them | `policy.rs` |
 //! | which thread does what | `driver/`, `queue/handoff.rs` |
 //! | what holds after every step | `raft_core/invariants.rs` |
-//! | proposals | `queue/`, `raft_core/proposals.rs`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
+//! | proposals | `queue/`, `raft_core/proposals.rs`, `raft_core/propose.rs`, `proposals/` |
 //! | forwarding to the leader | `raft_core/forward.rs`, `raft_core/resend.rs` |
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | committing at a follower | `node/announce.rs` |
@@ -107,8 +107,7 @@ pub use queue::buffer::ProposalBuffer;
 pub use queue::peer_inbox::PeerInbox;
 pub use queue::proposer::{Proposer, Rejected};
 pub use raft_core::concurrent::ConcurrentJob;
-pub use read_index::ReadIndexResult;
-pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
+pub use read_index::{ReadGate, ReadIndexResult, ReadWaiter, Reads};
 pub use stepper::Stepper;
 pub use storage::job::LogWrite;
 pub use transport::{DiskCatchUp, Flush, Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | inline write | an idle sole member gets one small proposal from a loop with one client | `driver/pool.rs` |
 //! | early apply | a sole member writes `entries::MIN_EARLY_APPLY_BYTES` | `raft_core/apply.rs` |
-//! | held proposals | the log or the leader is busy with earlier ones | `raft_core/batching.rs` |
+//! | held proposals | the log or the leader is busy with earlier ones | `raft_core/propose.rs` |
 //! | postponed apply | no caller waits for it, and a `SHORT_WRITE` is due | `driver/jobs.rs` |
 //! | prepared entries | a batch has `MIN_PREPARED_ENTRIES`; with few cores, only in a large store | `preparation.rs` |
 //! | deferred commit index or heartbeat | appends or reads follow each other closely | `raft_core/deferred.rs` |

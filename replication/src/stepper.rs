@@ -15,7 +15,7 @@ use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::raft_core::concurrent::ConcurrentJob;
 use crate::raft_core::{RaftCore, StepCause};
-use crate::read_index::gate::Reads;
+use crate::read_index::Reads;
 use crate::storage::job::LogWrite;
 use crate::transport::Transport;
 

@@ -27,7 +27,7 @@ use crate::policy::WritePolicy;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::raft_core::StepCause;
-use crate::read_index::gate::Reads;
+use crate::read_index::Reads;
 use crate::stepper::Stepper;
 use crate::sync::{self, JoinHandle, ThreadPool};
 use crate::transport::Transport;

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | announce-durable | The leader announces, in a notice, how far its own log is durable. |
 //! | announce-to-quorum | It does so only to a voter that is a quorum with it, and not while its log has a membership change that it has not applied. |
-//! | announce-if-distant | It does so only where that saves more time than the message costs (`raft_core/distance.rs`). |
+//! | announce-if-distant | It does so only where that saves more time than the message costs (`raft_core/outgoing.rs`). |
 //! | commit-own-durable | The follower commits up to the lower of that index and its own durable one, unless it has lost its log. |
 //! | commit-in-leader-term | It does so only at an entry of the leader's term, which also shows that the two logs match. |
 //! | read-covers-announced | The follower may acknowledge such an entry before the leader has committed it. So every read index covers all that was announced. |

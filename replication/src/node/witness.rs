@@ -14,7 +14,6 @@ mod copies;
 mod peer_monitor;
 mod removal;
 mod requests;
-mod votes;
 
 use base::mutants::fault;
 use entries::Position;

@@ -26,7 +26,7 @@ use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::queue::handoff::{Handoff, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;
-use crate::read_index::gate::{ReadCallback, ReadQueue};
+use crate::read_index::{ReadCallback, ReadQueue};
 
 /// Inputs queued since the last step.
 pub(crate) struct Inputs<T> {
@@ -45,7 +45,7 @@ pub(crate) struct Inputs<T> {
     spare_callers: Vec<VecDeque<Caller<T>>>,
 }
 
-/// The inputs that need no step of their own; see `raft_core/batching.rs`.
+/// The inputs that need no step of their own; see `raft_core/propose.rs`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hold {
     pub(crate) proposals: Due,

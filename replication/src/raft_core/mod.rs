@@ -1,7 +1,7 @@
 //! The deterministic core of a member, without a clock or a thread.
 //!
 //! [`RaftCore`] consists of parts that own their state. Its own methods are the decisions that need several parts. One
-//! step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request,
+//! step takes peer messages (`messages`), proposes (`propose`, `forward`), starts a ReadIndex request,
 //! handles the node's outputs (`persist`), and checks the `invariants`. It leaves jobs for the log (`persist`,
 //! `catch_up`) and the state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step.
 //!
@@ -10,18 +10,14 @@
 //! acknowledgments in `outgoing`, and responses to callers in `apply`. The crate's front page lists these invariants.
 
 mod apply;
-mod batching;
-mod cancel;
 mod catch_up;
 mod clock;
 pub(crate) mod concurrent;
 mod deferred;
-mod distance;
 mod divergence;
 mod forward;
 mod held_changes;
 mod idle;
-mod incoming;
 mod invariants;
 mod lag;
 mod leader_transfer;
@@ -52,10 +48,10 @@ use self::clock::Clock;
 use self::concurrent::ConcurrentJobs;
 use self::divergence::OwnHistory;
 use self::idle::IdleTimer;
-use self::incoming::Incoming;
 use self::invariants::LogRules;
 use self::lag::LagTracker;
 use self::leader_transfer::TransferTimers;
+use self::messages::Incoming;
 use self::outgoing::Outgoing;
 use self::proposals::Proposals;
 use self::quorum_space::QuorumSpace;
@@ -66,7 +62,7 @@ use crate::node::{Node, NodeConfig};
 use crate::policy::WritePolicy;
 use crate::proposals::relay::Relay;
 use crate::queue::{Inputs, Queue};
-use crate::read_index::gate::LocalReads;
+use crate::read_index::LocalReads;
 use crate::read_index::pending::PendingReads;
 use crate::startup;
 use crate::storage::Storage;

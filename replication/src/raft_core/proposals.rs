@@ -1,5 +1,5 @@
 //! The proposals of this member's callers, from the queue until the apply stage gets their tickets. A ticket that gets
-//! no entry leaves by `reject.rs` or `cancel.rs`, or waits again by `resend.rs`.
+//! no entry leaves by `reject.rs`, or waits again by `resend.rs`.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;

@@ -1,9 +1,12 @@
-//! Rejects proposals that time out or cannot be completed.
+//! Ends proposals early: those that time out or cannot be completed, and those whose callers have left.
+
+use std::mem;
 
 use entries::{Inspect, RejectReason, ReplicatedState};
 
 use super::clock::Clock;
 use super::proposals::{Proposals, WaitingChange};
+use super::state::State;
 use crate::proposals::batch::{Filtered, ProposalBatch};
 use crate::proposals::pending::{AppendedBatch, SentAt};
 
@@ -119,5 +122,56 @@ impl<S: ReplicatedState> Proposals<S> {
                 self.reject_one(rejected.ticket, rejected.bytes, RejectReason::NoSpace);
             }
         }
+    }
+}
+
+/// Drops proposals whose callers have left, unless raft already has them. Those are not resent.
+///
+/// A cancellation is queued after its proposal, and a step takes all queued proposals. So the
+/// proposal is in `waiting` by then, or it is too late. Waiting batches are filtered when they are staged, and once a
+/// tick, so that many cancellations do not cost a pass each.
+impl<S: ReplicatedState> Proposals<S> {
+    /// Call this after the new proposals and membership changes have joined the waiting ones.
+    pub(super) fn cancel(&mut self, callers: impl Iterator<Item = u128>, state: &State<S>) {
+        self.canceled.extend(callers);
+        for waiting in mem::take(&mut self.changes) {
+            if self.is_canceled(&waiting.ticket, state) {
+                self.reject_change(waiting, RejectReason::NoLeader);
+            } else {
+                self.changes.push_back(waiting);
+            }
+        }
+    }
+
+    fn is_canceled(&self, ticket: &S::Ticket, state: &State<S>) -> bool {
+        state.caller_id(ticket).is_some_and(|caller| self.canceled.contains(&caller))
+    }
+
+    /// Rejects the canceled proposals, and returns the rest.
+    pub(super) fn reject_canceled(
+        &mut self,
+        batch: ProposalBatch<S::Ticket>,
+        state: &State<S>,
+    ) -> Option<ProposalBatch<S::Ticket>> {
+        if self.canceled.is_empty() || !batch.tickets().any(|ticket| self.is_canceled(ticket, state)) {
+            return Some(batch);
+        }
+        let filtered = batch.retain(|_, _, ticket| !self.is_canceled(ticket, state));
+        self.reject_removed(filtered, RejectReason::NoLeader)
+    }
+
+    /// Runs every tick.
+    pub(super) fn purge_canceled(&mut self, state: &State<S>) {
+        if self.canceled.is_empty() {
+            return;
+        }
+        for (tick, batch) in mem::take(&mut self.waiting) {
+            if let Some(kept) = self.reject_canceled(batch, state) {
+                self.waiting.push_back((tick, kept));
+            }
+        }
+        self.pending
+            .forbid_resending(|ticket| state.caller_id(ticket).is_some_and(|id| self.canceled.contains(&id)));
+        self.canceled.clear();
     }
 }

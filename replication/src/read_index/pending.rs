@@ -7,8 +7,7 @@ use std::time::Duration;
 use entries::RejectReason;
 
 use crate::due::Due;
-use crate::read_index::ReadIndexResult;
-use crate::read_index::gate::ReadCallback;
+use crate::read_index::{ReadCallback, ReadIndexResult};
 
 /// A ReadIndex request in flight.
 struct Request {
