@@ -12,9 +12,8 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use super::event_loop::EventLoop;
+use super::event_loop::{ConnectionWaker, EventLoop};
 use super::method::Method;
-use super::wakers::ConnectionWaker;
 
 const MAX_DELAY: Duration = Duration::from_micros(100);
 /// After two ranges within `MAX_DELAY`, this many are batched. The first of each round follows no other closely.

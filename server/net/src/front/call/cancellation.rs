@@ -12,7 +12,7 @@
 //! A call is known only while a `Cancellation` of it exists. So take the first one in the call's handler, where the
 //! call cannot end, and hold it until the next step has taken its own. Then no step can miss the end of the call.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
@@ -122,6 +122,30 @@ impl Drop for State {
         if calls.is_empty() {
             calls.shrink_to(KEPT_CALLS);
         }
+    }
+}
+
+/// Nothing removes the entry of a call that has ended or is not logged, so the oldest entries make room.
+const MAX_ENTRIES: usize = 4096;
+
+/// The revisions of writes that were executed, but whose callers get an error because the response is too large. A
+/// `Status` has no place for a revision, so the call's log takes it from here.
+#[derive(Default)]
+pub(crate) struct ExecutedWrites(Mutex<VecDeque<(CallId, i64)>>);
+
+impl ExecutedWrites {
+    pub(crate) fn insert(&self, id: CallId, revision: i64) {
+        let mut entries = lock(&self.0);
+        if entries.len() == MAX_ENTRIES {
+            entries.pop_front();
+        }
+        entries.push_back((id, revision));
+    }
+
+    pub(crate) fn take(&self, id: CallId) -> Option<i64> {
+        let mut entries = lock(&self.0);
+        let at = entries.iter().rposition(|(own, _)| *own == id)?;
+        entries.remove(at).map(|(_, revision)| revision)
     }
 }
 

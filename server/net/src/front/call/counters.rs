@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use server_base::grpc::{Code, Status};
 
-use self::durations::Durations;
 use super::budget::MemoryBudget;
 use super::inbox::LoopId;
 use super::metadata::Metadata;
 use super::method::Method;
-
-mod durations;
 
 const METHODS: usize = Method::ALL.len();
 const CODES: usize = Code::ALL.len();
@@ -207,7 +204,7 @@ fn render(shards: &[&GrpcShard], requests: &ClientRequests, out: &mut String) {
     requests.render(out);
 
     let durations: Vec<&Durations> = shards.iter().filter_map(|shard| shard.durations.as_deref()).collect();
-    durations::render(&durations, out);
+    render_durations(&durations, out);
 
     type Cell = fn(&MethodCells) -> &AtomicU64;
     let families: [(&str, &str, Cell); 3] = [
@@ -320,6 +317,67 @@ impl ClientCounter {
     }
 }
 
+// `grpc_server_handling_seconds`: call durations by method. Enabled by `--metrics extensive`.
+
+const NAME: &str = "grpc_server_handling_seconds";
+
+/// Bucket upper bounds in milliseconds: the defaults of the Prometheus client libraries.
+const BOUNDS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
+
+struct Durations {
+    methods: [Cells; METHODS],
+}
+
+#[derive(Default)]
+struct Cells {
+    /// The last bucket is `+Inf`.
+    buckets: [AtomicU64; BOUNDS.len() + 1],
+    nanos: AtomicU64,
+}
+
+impl Default for Durations {
+    fn default() -> Durations {
+        Durations { methods: std::array::from_fn(|_| Cells::default()) }
+    }
+}
+
+impl Durations {
+    fn add(&self, method: Method, elapsed: Duration) {
+        let cells = &self.methods[method as usize];
+        add(&cells.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < elapsed)], 1);
+        add(&cells.nanos, u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
+    }
+}
+
+/// Writes the metric family, unless durations are disabled.
+fn render_durations(loops: &[&Durations], out: &mut String) {
+    if loops.is_empty() {
+        return;
+    }
+    let _ = writeln!(
+        out,
+        "# HELP {NAME} Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.\n\
+         # TYPE {NAME} histogram"
+    );
+    for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
+        let cells = || loops.iter().map(|durations| &durations.methods[method as usize]);
+        let (name, service, kind) = (method.name(), method.service(), method.kind().label());
+        let labels = format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");
+        let mut cumulative = 0;
+        for bucket in 0..=BOUNDS.len() {
+            cumulative += cells().map(|cells| cells.buckets[bucket].load(Ordering::Relaxed)).sum::<u64>();
+            let bound = match BOUNDS.get(bucket) {
+                Some(millis) => Duration::from_millis(*millis).as_secs_f64().to_string(),
+                None => "+Inf".to_owned(),
+            };
+            let _ = writeln!(out, "{NAME}_bucket{{{labels},le=\"{bound}\"}} {cumulative}");
+        }
+        let nanos = cells().map(|cells| cells.nanos.load(Ordering::Relaxed)).sum();
+        let sum = Duration::from_nanos(nanos).as_secs_f64();
+        let _ = writeln!(out, "{NAME}_sum{{{labels}}} {sum}\n{NAME}_count{{{labels}}} {cumulative}");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -342,5 +400,24 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "missing: {line}\n{text}");
         }
+    }
+
+    #[test]
+    fn buckets_are_cumulative_over_all_loops() {
+        let loops = [Durations::default(), Durations::default()];
+        loops[0].add(Method::Put, Duration::from_millis(5));
+        loops[0].add(Method::Put, Duration::from_micros(5001));
+        loops[1].add(Method::Put, Duration::from_secs(11));
+        let mut text = String::new();
+        render_durations(&[&loops[0], &loops[1]], &mut text);
+        let labels = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
+        for (bound, count) in [("0.005", 1), ("0.01", 2), ("2.5", 2), ("10", 2), ("+Inf", 3)] {
+            let line = format!("{NAME}_bucket{{{labels},le=\"{bound}\"}} {count}");
+            assert!(text.lines().any(|found| found == line), "missing: {line}\n{text}");
+        }
+        assert!(text.contains(&format!("{NAME}_sum{{{labels}}} 11.010001\n{NAME}_count{{{labels}}} 3\n")));
+        let mut text = String::new();
+        render_durations(&[], &mut text);
+        assert_eq!(text, "");
     }
 }

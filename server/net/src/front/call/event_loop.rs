@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -11,19 +12,17 @@ use server_base::grpc;
 use tokio::sync::Notify;
 
 use super::batch::Batch;
-use super::buffers::Buffers;
 use super::counters::{Counters, GrpcShard};
 use super::inbox::{Completion, Inbox, InboxContents, InboxItem, Inboxes, LoopId};
 use super::method::Method;
 use super::observer::ConnectionObserver;
 use super::options::Options;
 use super::service::{CallId, Services};
-use super::single_client::SingleClientDetector;
-use super::standby::Standby;
-use super::wakers::ConnectionWaker;
+use super::single_client::{SingleClientDetector, Standby};
 use super::work::{ConnectionWork, LoopWork};
 use crate::front::listener::IncomingConnection;
 use crate::front::net::Origin;
+use crate::http2::server::{Connection as Protocol, Fields};
 
 pub(crate) struct EventLoop {
     pub(crate) id: LoopId,
@@ -305,5 +304,61 @@ impl Drop for ConnectionGuard {
         }
         event_loop.open.set(event_loop.open.get() - 1);
         event_loop.inbox.connection_ended();
+    }
+}
+
+/// The buffers of a loop, which an HTTP/2 connection borrows for one turn.
+#[derive(Default)]
+pub(crate) struct Buffers {
+    pub(crate) input: BytesMut,
+    pub(crate) encrypted_input: Vec<u8>,
+    output: Vec<u8>,
+    pub(crate) fields: Fields,
+}
+
+impl Buffers {
+    pub(crate) fn lend_output(&mut self, protocol: &mut Protocol) {
+        protocol.swap_buffer(&mut self.output);
+    }
+
+    /// A connection whose socket is full keeps the buffer until a later turn.
+    pub(crate) fn take_output_back(&mut self, protocol: &mut Protocol) {
+        let mut returned = Vec::new();
+        protocol.swap_buffer(&mut returned);
+        if returned.capacity() > self.output.capacity() {
+            self.output = returned;
+        }
+    }
+}
+
+/// Wakes a connection's task from its own loop, once for any number of events.
+#[derive(Default)]
+pub(crate) struct ConnectionWaker {
+    task: RefCell<Option<Waker>>,
+    /// The task sleeps, and has not been woken yet.
+    is_waiting: Cell<bool>,
+}
+
+impl ConnectionWaker {
+    /// The next `wake_connection` wakes `task`.
+    pub(crate) fn wait(&self, task: &Waker) {
+        let mut known = self.task.borrow_mut();
+        if !known.as_ref().is_some_and(|known| known.will_wake(task)) {
+            *known = Some(task.clone());
+        }
+        self.is_waiting.set(true);
+    }
+
+    /// The task is running, and checks its mailbox before it waits again.
+    pub(crate) fn set_awake(&self) {
+        self.is_waiting.set(false);
+    }
+
+    pub(crate) fn wake_connection(&self) {
+        if self.is_waiting.replace(false)
+            && let Some(task) = &*self.task.borrow()
+        {
+            task.wake_by_ref();
+        }
     }
 }

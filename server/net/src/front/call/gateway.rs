@@ -18,11 +18,10 @@ use super::PREFIX_BYTES;
 use super::counters::ClientCounter;
 use super::errors::STOPPED;
 use super::frame::Frame;
-use super::gateway_codec::{GatewayCodec, GatewayRpc, NEEDS_WHOLE_MESSAGES};
+use super::gateway_codec::{GatewayCodec, GatewayRpc, LargeResponse, NEEDS_WHOLE_MESSAGES, PIECE_BYTES};
 use super::http_context::HttpContext;
 use super::http_message::{HttpRequest, HttpResponse};
 use super::inbox::InboxItem;
-use super::large_response::{LargeResponse, PIECE_BYTES};
 use super::lifecycle::{
     ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, UnaryOutcome, start_span,
 };

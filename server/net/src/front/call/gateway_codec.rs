@@ -1,12 +1,16 @@
 //! The interface through which the services define the JSON gateway.
 
-use bytes::{Bytes, BytesMut};
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes, BytesMut};
 use server_base::grpc::{Code, Status};
 
+use super::PREFIX_BYTES;
 use super::frame::Frame;
 use super::http_message::HttpResponse;
 use super::metadata::Metadata;
 use super::method::Method;
+use super::pieces::Pieces;
 
 pub(super) const NEEDS_WHOLE_MESSAGES: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: response is too large for the gateway");
@@ -49,4 +53,33 @@ pub trait GatewayCodec {
     /// Encodes the final status, which can be OK if the call sent no response. If the head was already sent, only the
     /// body is used.
     fn end(&mut self, status: &Status) -> HttpResponse;
+}
+
+// A large unary response on its way through the JSON gateway, which converts it one piece at a time.
+
+/// The bytes that are converted in one turn of the loop, if the message was built as a whole.
+pub(super) const PIECE_BYTES: usize = 256 << 10;
+
+pub(super) struct LargeResponse {
+    built: [Bytes; 2],
+    pieces: Option<Box<Pieces>>,
+    /// Keeps the reservation of `built`.
+    _frame: Frame,
+}
+
+impl LargeResponse {
+    pub(super) fn new(mut frame: Frame) -> LargeResponse {
+        let pieces = frame.take_pieces();
+        let (mut head, tail) = frame.clone().into_parts();
+        head.advance(PREFIX_BYTES);
+        LargeResponse { built: [head, tail], pieces, _frame: frame }
+    }
+
+    /// The next piece, or `None` once the message is complete.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        if let Some(part) = self.built.iter_mut().find(|part| !part.is_empty()) {
+            return Poll::Ready(Ok(Some(part.split_to(part.len().min(PIECE_BYTES)))));
+        }
+        self.pieces.as_mut().map_or(Poll::Ready(Ok(None)), |pieces| pieces.poll_next(cx))
+    }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Move {
 pub(crate) struct Registration(runtime::Id);
 
 impl Registration {
-    /// On the new loop, whose thread may have been replaced since the move began (`standby.rs`).
+    /// On the new loop, whose thread may have been replaced since the move began (`single_client.rs`).
     pub(crate) fn renew(self, stream: &mut NetStream) {
         if self.0 != Handle::current().id() {
             stream.register_here();

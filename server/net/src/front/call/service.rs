@@ -73,7 +73,7 @@ pub trait Services: Send + Sync + 'static {
         false
     }
 
-    /// Whether `work_alone` may wait for a disk. Only then does the loop prepare for a new thread (`call/standby.rs`).
+    /// Whether `work_alone` may wait for a disk. Only then does the loop prepare for a new thread (`single_client.rs`).
     fn may_block_alone(&self) -> bool {
         true
     }

@@ -21,7 +21,7 @@ use super::call_table::CallTable;
 use super::heads::Heads;
 use super::socket::Socket;
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
-use crate::front::call::timeout::parse_grpc;
+use crate::front::call::metadata::parse_grpc_timeout;
 use crate::front::call::{
     Buffers, ConnectionGuard, EventLoop, Mailbox, Move, Options, RequestBytes, Status, UnsentBytes,
 };
@@ -88,7 +88,9 @@ impl Connection {
         let turn = TimeSlice::start();
         let mut protocol = Protocol::new(config(&event_loop.options), turn.now);
         // The errors for an invalid or expired timeout need all headers.
-        protocol.recognize_other_timeouts(|value| parse_grpc(value).ok().filter(|limit| !limit.is_zero()));
+        protocol.recognize_other_timeouts(|value| {
+            parse_grpc_timeout(value).ok().filter(|limit| !limit.is_zero())
+        });
         // On such a port etcd serves gRPC through Go's net/http, to which the keepalive flags do not apply.
         if origin.secure && origin.serves.http {
             protocol.disable_keepalive_enforcement();

@@ -1,4 +1,4 @@
-//! Detaches a connection from its thread while that runs its write, and attaches it again. See `call/standby.rs`.
+//! Detaches a connection from its thread while that runs its write, and attaches it again. See `call/single_client.rs`.
 //!
 //! The parts that are not `Send` stay on the thread, and the detached connection has copies of them.
 

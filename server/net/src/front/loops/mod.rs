@@ -18,14 +18,13 @@ use self::running::LoopThreads;
 use crate::front::call::{CallId, Completion, Counters, Frame, InboxItem, Inboxes, Services, Status};
 
 mod balancer;
-mod measure;
 mod post;
 mod running;
 mod scaling;
 mod sniff;
 mod worker;
 
-pub use measure::MachineMeter;
+pub use balancer::MachineMeter;
 pub use post::{LoopInbox, PostQueue};
 
 pub use crate::front::call::{LoopId, Options};

@@ -246,7 +246,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A check replaces a thread whose write has taken this long.
 const MAX_WRITE_TIME: Duration = Duration::from_millis(100);
 
-/// The thread that replaces a loop's thread if an inline write takes long. See `call/standby.rs`.
+/// The thread that replaces a loop's thread if an inline write takes long. See `call/single_client.rs`.
 ///
 /// It starts with an inline write, and ends a few seconds after the last one. So an idle member has none.
 fn run_standby(shared: &Arc<LoopThreads>, index: usize, slot: &Mutex<WriteSlot>) {

@@ -15,7 +15,7 @@ use tokio::time::timeout_at;
 
 use super::balancer::{self, Command};
 use super::running::LoopThreads;
-use super::{measure, sniff};
+use super::sniff;
 use crate::front::call::{EventLoop, LoopId, is_thread_replaced, until_replaced};
 use crate::front::listener::Acceptor;
 
@@ -33,7 +33,7 @@ pub(super) fn start(
     builder.enable_io().enable_time();
     // Only the loop's current thread may say whether the loop is parked.
     builder.on_thread_park(move || {
-        measure::before_sleep();
+        balancer::before_sleep();
         if !is_thread_replaced() {
             idle.parking.before_park(|| idle.has_work());
         }
@@ -42,7 +42,7 @@ pub(super) fn start(
         if !is_thread_replaced() {
             unparked.after_unpark();
         }
-        measure::after_sleep();
+        balancer::after_sleep();
     });
     let (started_sender, started) = std::sync::mpsc::sync_channel(1);
     let thread = threads::spawn_numbered(threads::Kind::Loop, id.index(), move || {
