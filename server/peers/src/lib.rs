@@ -24,7 +24,6 @@
 //!
 //! This crate does not know the contents of entries or snapshots.
 
-mod admission;
 mod body;
 mod client;
 mod codec;

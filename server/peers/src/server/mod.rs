@@ -1,6 +1,5 @@
 //! Accepts and serves connections on the peer listeners.
 
-mod authorize;
 pub(crate) mod pages;
 mod routes;
 

@@ -1,6 +1,6 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`),
+//! Under its lock, raft only queues messages. A flush then encodes them into one chunk (`chunks.rs`),
 //! which is compressed unless no core is free and the link is faster (`chunks.rs`). If nothing is unsent, the
 //! flushing thread writes that with one non-blocking system call, without waking another thread. The connection's task
 //! writes the rest (`socket.rs`).
@@ -11,13 +11,14 @@
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
 mod chunks;
-mod queue;
 mod socket;
 
 use std::future::poll_fn;
+use std::mem;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use base::mutants::fault;
 use base::threads::{Kind, Pool};
 use net::front::NetStream;
 use prometheus::IntCounter;
@@ -26,7 +27,6 @@ use tokio::time;
 
 pub(crate) use self::chunks::StreamCompression;
 use self::chunks::{ChunkEncoder, LinkSpeed, SentChunk};
-use self::queue::SendQueue;
 use self::socket::{Socket, Unsent};
 use crate::codec::{Output, StreamKind};
 use crate::error::Error;
@@ -279,8 +279,87 @@ fn next_heartbeat(now: Instant) -> Instant {
     now.max(*FIRST) + (LINK_HEARTBEAT_INTERVAL - Duration::from_nanos(past as u64))
 }
 
+/// About the encoded size of a message, or of an entry, without its data.
+const FRAMING_BYTES: usize = 32;
+
+/// The messages of a stream that are not encoded yet, and which thread encodes them.
+///
+/// One thread at a time flushes a stream, which keeps its messages in order. Another thread that finds it busy returns
+/// at once, so the flushing thread checks for new messages before it stops.
+struct SendQueue {
+    messages: Vec<Message>,
+    /// The bytes of `messages`, of those that are being encoded, and of those that wait for the socket.
+    queued_bytes: usize,
+    taken_bytes: usize,
+    unsent_bytes: usize,
+    max_bytes: usize,
+    is_flushing: bool,
+}
+
+impl SendQueue {
+    fn new(max_bytes: usize) -> SendQueue {
+        SendQueue {
+            messages: Vec::new(),
+            queued_bytes: 0,
+            taken_bytes: 0,
+            unsent_bytes: 0,
+            max_bytes,
+            is_flushing: false,
+        }
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    /// Takes messages until the limit is reached. Returns whether the caller must flush: otherwise the sender of an
+    /// earlier message does.
+    fn push(&mut self, messages: &mut impl Iterator<Item = Message>) -> bool {
+        let was_empty = self.messages.is_empty();
+        while self.queued_bytes + self.taken_bytes + self.unsent_bytes < self.max_bytes
+            && let Some(message) = messages.next()
+        {
+            let entries: usize = message.entries.iter().map(|entry| FRAMING_BYTES + entry.data.len()).sum();
+            self.queued_bytes += FRAMING_BYTES + entries + message.context.len();
+            self.messages.push(message);
+        }
+        was_empty && !self.messages.is_empty()
+    }
+
+    /// Whether the caller is now the flusher. It then calls `take` and `continues_flush` until that returns false.
+    fn begin_flush(&mut self) -> bool {
+        let begins = !self.is_flushing && !self.messages.is_empty();
+        self.is_flushing |= begins;
+        begins
+    }
+
+    fn take(&mut self) -> Vec<Message> {
+        self.taken_bytes = mem::take(&mut self.queued_bytes);
+        mem::take(&mut self.messages)
+    }
+
+    /// Call it once the taken messages count as unsent.
+    fn continues_flush(&mut self) -> bool {
+        self.taken_bytes = 0;
+        let has_more = !self.messages.is_empty();
+        fault!(DriverFault::LeavesQueuedMessages, let has_more = false);
+        self.is_flushing = has_more;
+        has_more
+    }
+
+    fn clear(&mut self) {
+        self.queued_bytes = 0;
+        self.messages.clear();
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use base::mutants::DriverFault;
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+    use replication::MessageKind;
+
     use super::*;
 
     #[test]
@@ -292,5 +371,46 @@ mod tests {
                 first + LINK_HEARTBEAT_INTERVAL
             );
         }
+    }
+
+    /// The next step of a thread. Each runs under one of the stream's locks.
+    #[derive(Clone, PartialEq)]
+    enum Step {
+        Push,
+        Begin,
+        Take,
+        Write(Vec<Message>),
+        Continue,
+    }
+
+    /// Runs 16 senders in a random order. Returns whether all messages were written in order.
+    fn writes_all_in_order(seed: u64) -> bool {
+        let (mut rng, mut queue) = (ChaCha8Rng::seed_from_u64(seed), SendQueue::new(usize::MAX));
+        let (mut threads, mut written) = (vec![Step::Push; 16], Vec::new());
+        let mut messages =
+            (0..100).map(|index| Message { index, ..Message::empty(MessageKind::Append) }).peekable();
+        while messages.peek().is_some() || threads.iter().any(|step| *step != Step::Push) {
+            let step = &mut threads[rng.random_range(0..16)];
+            let next_if = |continues: bool, next: Step| if continues { next } else { Step::Push };
+            *step = match mem::replace(step, Step::Push) {
+                Step::Push => next_if(queue.push(&mut messages.next().into_iter()), Step::Begin),
+                Step::Begin => next_if(queue.begin_flush(), Step::Take),
+                Step::Take => Step::Write(queue.take()),
+                Step::Write(taken) => {
+                    written.extend(taken.iter().map(|message| message.index));
+                    Step::Continue
+                }
+                Step::Continue => next_if(queue.continues_flush(), Step::Take),
+            };
+        }
+        written.into_iter().eq(0..100)
+    }
+
+    #[test]
+    fn every_schedule_writes_all_messages_in_order() {
+        harness::test_size::seeds(0..200).for_each(|seed| assert!(writes_all_in_order(seed), "seed {seed}"));
+        base::mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
+        assert!(!(0..200).all(writes_all_in_order), "the planted fault is not found");
+        base::mutants::plant_fault(None);
     }
 }
