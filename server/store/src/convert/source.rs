@@ -12,8 +12,7 @@ use rustix::buffer::spare_capacity;
 use state::bolt::{Entry, Reader, Source};
 use state::snapshot::{Compacted, InitialLog, Membership, NewMember};
 
-use crate::convert::Error;
-use crate::convert::members::record_of;
+use crate::convert::{Error, record_of};
 use crate::etcd::{Directory, State};
 
 /// Progress is reported once for this many bytes.

@@ -13,10 +13,8 @@ use engine::{Applied, OsFile, Store, SystemBucket};
 use replication::{EntryKind, Identity};
 use state::snapshot::{CONF_STATE_KEY, Membership};
 
-use crate::convert::members::record_of;
 use crate::convert::source::Database;
-use crate::convert::space::RequiredSpace;
-use crate::convert::{Directories, Error, Release, Swap};
+use crate::convert::{Directories, Error, Release, RequiredSpace, Swap, record_of};
 use crate::etcd;
 use crate::etcd::{Directory, HardState, RaftState, TornTail};
 

@@ -11,8 +11,7 @@ use prost::Message as _;
 use replication::{EntryKind, Identity, MarkerFile, MembershipChange};
 use wal::{Entry, Summary};
 
-use crate::convert::members::{member_of, record_of};
-use crate::convert::{Error, Release};
+use crate::convert::{Error, Release, member_of, record_of};
 use crate::etcd;
 use crate::etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
 

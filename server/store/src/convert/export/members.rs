@@ -7,8 +7,7 @@ use engine::Applied;
 use replication::witness::is_witness;
 
 use super::log::Log;
-use crate::convert::members::{member_of, record_of};
-use crate::convert::{Error, Release};
+use crate::convert::{Error, Release, member_of, record_of};
 use crate::etcd::{LogEntry, Members};
 
 /// The default of etcd's `--max-learners`, and the fixed limit of etcd 3.5.

@@ -5,10 +5,10 @@
 mod log;
 mod members;
 mod quota;
-mod target;
 #[cfg(test)]
 mod tests;
 
+use std::fs;
 use std::fs::{File, OpenOptions};
 use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::files;
-use base::files::OsDisk;
+use base::files::{Contents, OsDisk};
 use base::text::{Counted, Progress, ProgressReport};
 use engine::{Options, OsFile, Store, SystemBucket, View};
 use replication::witness::is_witness;
@@ -27,10 +27,7 @@ use self::log::Log;
 use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};
 use self::quota::Forecast;
 pub use self::quota::record_quota;
-use self::target::Target;
-use crate::convert::members::member_of;
-use crate::convert::space::RequiredSpace;
-use crate::convert::{Directories, Error, Release, Swap};
+use crate::convert::{Directories, Error, Release, RequiredSpace, Swap, member_of};
 use crate::etcd::{Cluster, LogStart, LogWriter, Position};
 
 /// etcd extends the last file of its log to 64 MB, and preallocates the next.
@@ -275,4 +272,74 @@ fn write_database(
         .map_err(|error| error.into_error())
         .and_then(|_| file.sync_all())
         .map_err(Error::io("write", &path))
+}
+
+/// Creates etcd's data directory atomically.
+///
+/// Builds `member.part` and finally renames it to `member`. Cleans up if dropped before [`Target::complete`].
+struct Target {
+    dir: PathBuf,
+    part: PathBuf,
+    /// Whether `dir` itself was created here.
+    is_new: bool,
+    is_complete: bool,
+}
+
+impl Target {
+    /// Fails if the directory holds a member's files. Other entries do not matter.
+    fn begin(dir: &Path) -> Result<Target, Error> {
+        let (is_new, part) = (dir.symlink_metadata().is_err(), dir.join("member.part"));
+        // A rename replaces only an empty directory.
+        let has_entries = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
+        let contents = Contents::of(dir, None).map_err(Error::io("list", &files::member(dir)))?;
+        if contents != Contents::Vacant || has_entries(&files::member(dir)) || part.exists() {
+            return Err(Error::NotEmpty(dir.to_owned()));
+        }
+        let target = Target { dir: dir.to_owned(), part, is_new, is_complete: false };
+        for dir in [target.snap(), target.wal()] {
+            files::create_dirs_on(&files::OsDisk, &dir).map_err(Error::io("create", &dir))?;
+        }
+        Ok(target)
+    }
+
+    fn snap(&self) -> PathBuf {
+        self.part.join("snap")
+    }
+
+    fn wal(&self) -> PathBuf {
+        self.part.join("wal")
+    }
+
+    /// Makes a temporary, writable copy of `file`.
+    fn scratch(&self, file: &Path) -> Result<PathBuf, Error> {
+        let copy = self.part.join("scratch");
+        fs::copy(file, &copy).map_err(Error::io("write", &copy))?;
+        Ok(copy)
+    }
+
+    /// Publishes the directory. After this, etcd can start on it.
+    fn complete(mut self) -> Result<(), Error> {
+        let scratch = self.part.join("scratch");
+        let finished = || {
+            if scratch.exists() {
+                fs::remove_file(&scratch)?;
+            }
+            [self.snap(), self.wal(), self.part.clone()].iter().try_for_each(|dir| files::sync_dir(dir))?;
+            files::rename_synced(&self.part, &self.dir.join("member"))
+        };
+        finished().map_err(Error::io("write", &self.dir))?;
+        self.is_complete = true;
+        Ok(())
+    }
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        if !self.is_complete {
+            let _ = fs::remove_dir_all(&self.part);
+            if self.is_new {
+                let _ = fs::remove_dir(&self.dir);
+            }
+        }
+    }
 }
