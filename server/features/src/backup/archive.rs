@@ -10,7 +10,6 @@ use crate::backup::backoff::RetryPolicy;
 use crate::backup::catalog::{Listed, fetch_each, histories};
 use crate::backup::changes::ChangeLog;
 use crate::backup::clock::{self, Clock};
-use crate::backup::error::{Error, Result};
 use crate::backup::history::{ClockJumps, History, HistoryRange};
 use crate::backup::key::Key;
 use crate::backup::location::Location;
@@ -18,6 +17,7 @@ use crate::backup::point::{Target, Time};
 use crate::backup::remote::Remote;
 use crate::backup::replay::{Replay, Restored};
 use crate::backup::verify::{Verified, verify};
+use crate::backup::{Error, Result};
 
 /// A restore retries each request for this long.
 pub(crate) const RETRY_PERIOD: Duration = Duration::from_secs(10 * 60);

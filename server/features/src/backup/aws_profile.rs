@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use server_base::encoding;
 
-use crate::backup::error::{Error, Result};
+use crate::backup::{Error, Result};
 
 const MAX_FILE_BYTES: u64 = 4 << 20;
 /// With any of these variables, the profile's credentials are not used.

@@ -2,11 +2,10 @@
 
 use chrono::NaiveDateTime;
 
-use crate::backup::error::Result;
 use crate::backup::head::{self, Head};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::{Remote, StoredObject};
-use crate::backup::{clock, object};
+use crate::backup::{Result, clock, object};
 
 const HISTORY_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// Limits on the objects fetched concurrently. A single object may exceed the byte limit.

@@ -8,10 +8,10 @@ use prost::Message as _;
 
 use crate::backup::catalog::{Listed, Name, fetch_each};
 use crate::backup::effects::{Effect, Entry, Source};
-use crate::backup::error::{Error, Result};
 use crate::backup::history::History;
 use crate::backup::point::Time;
 use crate::backup::remote::Remote;
+use crate::backup::{Error, Result};
 
 /// The log of one history. Unlike the cluster's history, it is not affected by compactions.
 pub struct ChangeLog<'a> {

@@ -7,10 +7,10 @@ use engine::{SystemBucket, View};
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::catalog::Name;
 use crate::backup::effects::{Effect, non_record_effects};
-use crate::backup::error::{Error, Result};
 use crate::backup::object::TARGET_OBJECT_BYTES;
 use crate::backup::point::Point;
 use crate::backup::timeline::Timeline;
+use crate::backup::{Error, Result};
 
 /// Passes the newest state to `put` in parts. Holds one view until the last part is stored or `put` fails.
 pub(crate) fn write(

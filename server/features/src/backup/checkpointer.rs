@@ -11,12 +11,11 @@ use std::time::{Duration, Instant};
 use tracing::{debug, info};
 
 use crate::backup::catalog::{Catalog, Checkpoint, Listed};
-use crate::backup::checkpoint;
 use crate::backup::clock::{Clock, micros};
-use crate::backup::error::{Error, Result};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::shared::{BackupState, Task, WriterSession};
+use crate::backup::{Error, Result, checkpoint};
 
 /// Maximum time between two rounds.
 const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(15 * 60);

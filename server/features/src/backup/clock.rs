@@ -8,10 +8,9 @@ use futures_util::future::BoxFuture;
 use ring::digest::{SHA256, digest};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::backup::error::Result;
-use crate::backup::object;
 use crate::backup::point::Time;
 use crate::backup::remote::Remote;
+use crate::backup::{Result, object};
 
 pub(crate) trait Clock: Debug + Send + Sync {
     /// The time of day. It may jump in either direction.

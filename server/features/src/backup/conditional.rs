@@ -188,7 +188,7 @@ impl ConditionalObject {
         let Backend::Bucket { cloud, bucket, prefix } = &self.location.backend else {
             return Err(ObjectError::Setting("a directory has no conditional writes".to_owned()));
         };
-        let invalid = |error: crate::backup::error::Error| ObjectError::Setting(error.to_string());
+        let invalid = |error: crate::backup::Error| ObjectError::Setting(error.to_string());
         let settings =
             Settings::of(*cloud, self.variables.iter().cloned()).with_profile().map_err(invalid)?;
         let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", PathBuf::from(file)));

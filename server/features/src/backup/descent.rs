@@ -11,11 +11,11 @@ use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::catalog::{Catalog, Checkpoint, Listed};
 use crate::backup::digest::Digest;
 use crate::backup::effects::Entry;
-use crate::backup::error::{Error, Result};
 use crate::backup::head::{Head, if_valid};
 use crate::backup::lineage::Anchor;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
+use crate::backup::{Error, Result};
 
 /// For a history without a digest, this many of its last log objects are compared with the database.
 const MAX_COMPARED_OBJECTS: usize = 64;

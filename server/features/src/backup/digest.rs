@@ -4,8 +4,8 @@ use crc32c::crc32c_append;
 use engine::{ChangeKind, EtcdRecord, View};
 use serde::{Deserialize, Serialize};
 
+use crate::backup::Result;
 use crate::backup::effects::Effect;
-use crate::backup::error::Result;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::digest::Digest;
-use crate::backup::error::{Error, Result};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::timeline::Timeline;
+use crate::backup::{Error, Result};
 
 pub(crate) const DIRECTORY: &str = "heads";
 

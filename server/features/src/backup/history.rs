@@ -6,11 +6,11 @@ use base::mutants::fault;
 
 use crate::backup::catalog::{Catalog, Listed};
 use crate::backup::clock::Clock;
-use crate::backup::error::{Error, Result};
 use crate::backup::head::{Head, HeadReader, is_of_other_key};
 use crate::backup::point::{Point, Target, Time};
 use crate::backup::remote::Remote;
 use crate::backup::timeline::{Jump, STORE_TOLERANCE, Span, Timeline};
+use crate::backup::{Error, Result};
 
 /// A contiguous range of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]

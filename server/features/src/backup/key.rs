@@ -8,7 +8,7 @@ use ring::aead::{AES_256_GCM, LessSafeKey};
 use ring::{hkdf, hmac};
 use server_base::encoding;
 
-use crate::backup::error::Error;
+use crate::backup::Error;
 
 const KEY_BYTES: usize = 32;
 /// Larger than a key in any encoding.

@@ -14,10 +14,10 @@ use crate::backup::buffer::ChangeBuffer;
 use crate::backup::catalog::{histories, is_history};
 use crate::backup::descent::{Continuation, Evidence, OwnPast};
 use crate::backup::digest::Digest;
-use crate::backup::error::{Error, Result};
 use crate::backup::head::{Head, HeadReader, Writer, if_valid, is_of_other_key};
 use crate::backup::point::Point;
 use crate::backup::remote::Remote;
+use crate::backup::{Error, Result};
 
 const MAX_DEFRAGMENT_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 

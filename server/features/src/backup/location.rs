@@ -7,7 +7,7 @@ use std::str::FromStr;
 use object_store::path::Path;
 use reqwest::Url;
 
-use crate::backup::error::Error;
+use crate::backup::Error;
 use crate::backup::transport::tls_config;
 
 /// A directory, `file:///dir`, `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`; no secrets.

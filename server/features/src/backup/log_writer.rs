@@ -2,14 +2,13 @@
 
 use crate::backup::buffer::Entries;
 use crate::backup::catalog::Name;
-use crate::backup::checkpoint;
 use crate::backup::effects::Entry;
-use crate::backup::error::Result;
 use crate::backup::head::if_valid;
 use crate::backup::object::TARGET_OBJECT_BYTES;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::shared::{BackupState, WriterSession};
+use crate::backup::{Result, checkpoint};
 
 /// Advances a session with each object that it stores.
 pub(crate) struct LogWriter<'a> {

@@ -14,9 +14,9 @@ use bytes::{Buf as _, BufMut as _};
 use ring::aead::{Aad, Nonce};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 
+use crate::backup::Error;
 use crate::backup::buffer::MAX_BUFFER_BYTES;
 use crate::backup::compress::{compress, paced_chunks};
-use crate::backup::error::Error;
 use crate::backup::key::Key;
 
 const MAGIC: &[u8] = b"GRAVENBK";

@@ -8,7 +8,7 @@ use chrono::{DateTime, NaiveDateTime, SecondsFormat, Utc};
 use engine::View;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::error::Error;
+use crate::backup::Error;
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.6fZ";
 

@@ -17,14 +17,13 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::backup::backoff::{RetryPolicy, Transient, causes};
-use crate::backup::error::{Error, Result};
 use crate::backup::key::Key;
 use crate::backup::location::{Backend, Location};
-use crate::backup::object;
 use crate::backup::point::Time;
 use crate::backup::retrying_client::RetryingConnector;
 use crate::backup::settings::Settings;
 use crate::backup::transport::Transport;
+use crate::backup::{Error, Result, object};
 
 /// Backoff before the second and third attempt in a directory. Buckets have theirs in `backoff.rs`.
 const DIRECTORY_BACKOFFS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];

@@ -10,9 +10,9 @@ use state::snapshot::{Compacted, RestoreWriter};
 
 use crate::backup::catalog::Name;
 use crate::backup::effects::{BUCKETS, Effect, Entry, Source};
-use crate::backup::error::{Error, Result};
 use crate::backup::point::{Point, Target};
 use crate::backup::timeline::{Jump, Timeline};
+use crate::backup::{Error, Result};
 
 /// For a lease granted and revoked within a reconstructed range, whose real TTL is unknown.
 const UNKNOWN_TTL_SECONDS: i64 = 60;

@@ -139,7 +139,7 @@ impl From<HttpError> for Failure {
             };
             return permanent(format!("{}{advice}", net::tls::error_text(rejection)));
         }
-        if causes(&error).any(|cause| cause.is::<crate::backup::error::Error>()) {
+        if causes(&error).any(|cause| cause.is::<crate::backup::Error>()) {
             return Failure::Permanent(error);
         }
         transient(causes(&error).last().map(ToString::to_string).unwrap_or_default())

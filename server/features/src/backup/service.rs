@@ -14,8 +14,6 @@ use crate::backup::archive::Archive;
 use crate::backup::backoff::RetryPolicy;
 use crate::backup::buffer::ChangeBuffer;
 use crate::backup::checkpointer::Checkpointer;
-use crate::backup::clock;
-use crate::backup::error::Error;
 use crate::backup::history::HistoryRange;
 use crate::backup::key::Key;
 use crate::backup::remote::Remote;
@@ -23,6 +21,7 @@ use crate::backup::risk::Risk;
 use crate::backup::schedule::Uploader;
 use crate::backup::shared::{BackupState, Health, Member, Options, Task};
 use crate::backup::shipper::Shipper;
+use crate::backup::{Error, clock};
 
 /// How often the threads check for due work.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

@@ -14,9 +14,8 @@ use object_store::{ClientOptions, CredentialProvider, ObjectStore, RetryConfig};
 use reqwest::Url;
 use tokio::sync::Mutex;
 
-use crate::backup::aws_profile;
-use crate::backup::error::Error;
 use crate::backup::location::{Cloud, is_host_label};
+use crate::backup::{Error, aws_profile};
 
 /// Error messages from a store are truncated to this length.
 const MAX_ERROR_CHARS: usize = 600;

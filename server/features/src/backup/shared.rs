@@ -10,7 +10,6 @@ use tracing::{info, warn};
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::clock::{Clock, micros};
 use crate::backup::digest::Digest;
-use crate::backup::error::Error;
 use crate::backup::head::Head;
 use crate::backup::lineage::Anchor;
 use crate::backup::location::Location;
@@ -18,8 +17,8 @@ use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::risk::Risk;
 use crate::backup::schedule::{MAX_HEAD_INTERVAL, MAX_ROUND_INTERVAL, UploadRequests};
-use crate::backup::secrets;
 use crate::backup::timeline::Timeline;
+use crate::backup::{Error, secrets};
 
 /// A persistent failure is logged at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -8,11 +8,9 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use crate::backup::catalog::{histories, new_history};
-use crate::backup::clock;
 use crate::backup::clock::{Clock, micros};
 use crate::backup::descent::{Continuation, fingerprint};
 use crate::backup::digest::Digest;
-use crate::backup::error::Result;
 use crate::backup::head::{Head, Writer};
 use crate::backup::lineage::{Anchor, Lineage, Lookup, reject_missing_key};
 use crate::backup::log_writer::LogWriter;
@@ -22,6 +20,7 @@ use crate::backup::remote::Remote;
 use crate::backup::schedule::{Progress, Schedule};
 use crate::backup::shared::{BackupState, Role, Task, WriterSession};
 use crate::backup::timeline::Timeline;
+use crate::backup::{Result, clock};
 
 /// Clocks drift, so the writer reads the store's clock again after this time.
 const STORE_CLOCK_INTERVAL: Duration = Duration::from_secs(3600);

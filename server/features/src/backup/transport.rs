@@ -14,7 +14,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{ClientBuilder, NoProxy, Proxy};
 use rustls::ClientConfig;
 
-use crate::backup::error::Error;
+use crate::backup::Error;
 
 /// Missing or invalid CAs fail each HTTPS request, but not the creation of the client.
 #[derive(Debug)]

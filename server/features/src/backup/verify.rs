@@ -10,10 +10,10 @@ use prost::Message as _;
 use crate::backup::catalog::{Checkpoint, Listed, Name, fetch_each};
 use crate::backup::clock::Clock;
 use crate::backup::effects::{Effect, Entry, Source};
-use crate::backup::error::{Error, Result};
 use crate::backup::history::{ClockJumps, History};
 use crate::backup::point::{Point, Target, Time};
 use crate::backup::remote::Remote;
+use crate::backup::{Error, Result};
 
 /// The result of verifying one history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,17 +16,13 @@ mod brief;
 mod cluster;
 mod counters;
 mod coverage;
-mod diagnose;
 mod diagnostic_record;
 mod loads;
 mod log_code;
 mod migration;
-mod observations;
 mod overload;
 mod peer_probe;
 mod previous_release;
-mod rejections;
-mod remedies;
 mod replica;
 mod rules;
 mod scrape;
@@ -35,15 +31,13 @@ mod witness;
 mod words;
 
 pub use backup_risk::BackupRisk;
-pub use cluster::{Cluster, Endpoint};
+pub use cluster::{ClientUrlCheck, Cluster, DataReading, Endpoint, FailureCounts, Observations};
 pub use counters::Counters;
 pub use coverage::Coverage;
-pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
 pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use log_code::LogCode;
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
-pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 pub use overload::Overload;
 pub use peer_probe::{PeerProbe, PeerState};
 pub use previous_release::{
@@ -51,6 +45,47 @@ pub use previous_release::{
 };
 pub use replica::{age_of_data, lag_text, replica_facts};
 pub use scrape::Scrape;
+use server_base::admin_api::gravenpb::Finding;
+use server_base::admin_api::gravenpb::finding::Severity;
 pub use troubles::Trouble;
 pub use witness::{WitnessState, data_of_member, is_witness_ok, witness_copies, witness_facts};
 pub use words::{display_name, duration};
+
+use crate::diagnosis::cluster::Findings;
+
+// Applies all rules to a cluster.
+
+/// The code of the finding that a member states about a snapshot that it sends or receives.
+pub const SNAPSHOT_TRANSFER: &str = "snapshot-transfer";
+
+/// Appends one note for each receiver that the findings of members name. Ignores their other findings.
+pub fn add_transfers(troubles: &mut Vec<Trouble>, stated: impl IntoIterator<Item = Finding>) {
+    for transfer in stated.into_iter().filter(|finding| finding.code == SNAPSHOT_TRANSFER) {
+        let is_same = |known: &Finding| known.code == transfer.code && known.members == transfer.members;
+        if !troubles.iter().any(|known| is_same(&known.finding)) {
+            troubles.push(Finding { severity: Severity::Note.into(), ..transfer }.into());
+        }
+    }
+}
+
+impl Cluster {
+    /// The findings, worst first.
+    pub fn diagnose(&self) -> Vec<Finding> {
+        self.troubles(None, &[]).into_iter().map(|trouble| trouble.finding).collect()
+    }
+
+    /// Like [`Cluster::diagnose`], with the obstacles to replacing etcd members by Graven.
+    pub fn diagnose_before_migration(&self, settings: &[EtcdSettings]) -> Vec<Finding> {
+        self.troubles(Some(settings), &[]).into_iter().map(|trouble| trouble.finding).collect()
+    }
+
+    /// The findings with their periods, without those whose codes are `ignored`.
+    pub fn troubles(&self, before_migration: Option<&[EtcdSettings]>, ignored: &[String]) -> Vec<Trouble> {
+        let mut findings = Findings::default();
+        rules::apply(self, &mut findings);
+        if let Some(settings) = before_migration {
+            migration::apply(self, settings, &mut findings);
+        }
+        troubles::collect(self, findings, ignored)
+    }
+}

@@ -8,7 +8,7 @@ use server_base::grpc::Status;
 use server_base::kubernetes::deletion_timestamp;
 
 use crate::limiter::limiter::{ClientLimit, Limiter};
-use crate::limiter::lock::lock;
+use crate::limiter::lock;
 use crate::limiter::measure::follow;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::{Size, size_bounds};

@@ -8,11 +8,11 @@ use arc_swap::ArcSwap;
 use engine::Revision;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
+use crate::limiter::limit::Target;
 use crate::limiter::lists::Lists;
-use crate::limiter::lock::lock;
+use crate::limiter::lock;
 use crate::limiter::rule::Rule;
 use crate::limiter::table::Table;
-use crate::limiter::target::Target;
 
 /// The limits in force, and their counters.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use engine::{Error, Reader, Revision, View};
 
 use crate::limiter::limit::Limit;
 use crate::limiter::limiter::Limiter;
-use crate::limiter::lock::lock;
+use crate::limiter::lock;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::Size;
 use crate::limiter::table::Table;

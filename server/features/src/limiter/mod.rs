@@ -12,14 +12,11 @@
 //! This crate has no clock, thread or connection. It is public only for the other crates of the workspace.
 
 mod admit;
-mod credits;
 mod dry_run;
 mod limit;
 mod limiter;
 mod lists;
-mod lock;
 mod measure;
-mod queue;
 mod rate;
 mod read;
 mod read_rates;
@@ -28,17 +25,22 @@ mod role;
 mod rule;
 mod space;
 mod table;
-mod target;
 
 pub use admit::{Put, Write};
 pub use dry_run::{Affected, dry_run, largest_sizes};
-pub use limit::{Limit, measure_name};
+pub use limit::{Limit, Target, measure_name};
 pub use limiter::{ClientLimit, Limiter};
 pub use read::{LimitedRead, Read, Turn, max_small_read_bytes};
 pub use role::{StoredLimit, limit_roles};
 pub use rule::is_rate_rejection;
 pub use space::RESERVATION_TIME;
-pub use target::Target;
 
 #[cfg(test)]
 mod tests;
+
+/// Locks that ignore poisoning.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+use std::sync::{Mutex, MutexGuard, PoisonError};

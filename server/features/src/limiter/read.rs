@@ -21,8 +21,8 @@ use server_base::grpc::Status;
 
 use crate::limiter::limiter::{ClientLimit, Limiter};
 use crate::limiter::lists::{NextPage, Origin, Page};
-use crate::limiter::lock::lock;
-use crate::limiter::queue::{Kind, Waiter};
+use crate::limiter::lock;
+use crate::limiter::rate::{Kind, Waiter};
 use crate::limiter::read_rates::{Class, Delay, Keys, ReadRate};
 
 /// The longest wait of a request without a deadline.

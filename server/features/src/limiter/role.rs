@@ -24,8 +24,7 @@ use server_base::admin_api::gravenpb::limit_target::Scope;
 use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use state::auth::AuthPolicy;
 
-use crate::limiter::limit::{Limit, MEASURES, measure_name};
-use crate::limiter::target::Target;
+use crate::limiter::limit::{Limit, MEASURES, Target, measure_name};
 
 const ROLE_PREFIX: &str = "graven-limit:";
 /// By the numbers of [`Scope`].

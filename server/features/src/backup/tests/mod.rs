@@ -27,6 +27,7 @@ use tempfile::{TempDir, tempdir};
 
 use self::bucket::{Bucket, Fault, VARIABLES};
 use self::machine::{Machine, advance, distinct_time, true_time};
+use crate::backup::Error;
 use crate::backup::archive::{Archive, RETRY_PERIOD};
 use crate::backup::backoff::RetryPolicy;
 use crate::backup::buffer::ChangeBuffer;
@@ -34,7 +35,6 @@ use crate::backup::catalog::{Name, histories};
 use crate::backup::checkpointer::Checkpointer;
 use crate::backup::clock::micros;
 use crate::backup::effects::{BUCKETS, Entry, Source};
-use crate::backup::error::Error;
 use crate::backup::head::HeadReader;
 use crate::backup::history::RetainedTimeline;
 use crate::backup::key::Key;

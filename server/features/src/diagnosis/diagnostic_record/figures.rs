@@ -10,8 +10,7 @@ use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
 use super::levels::EXPIRY_REMEDY;
 use super::timeline::Point;
 use super::{GAP_MS, MAX_SINCE, MILD, Symptom, Timeline};
-use crate::diagnosis::rejections::{OWN_METHODS, remedy_for_rejection};
-use crate::diagnosis::words::amount;
+use crate::diagnosis::words::{OWN_METHODS, amount, remedy_for_rejection};
 
 /// A value departs from the past if it is this many times the median of the earlier ones.
 const FACTOR: f64 = 5.0;

@@ -6,8 +6,7 @@ use server_base::admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFact
 use crate::diagnosis::ClientUrlCheck;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem, recent};
 use crate::diagnosis::diagnostic_record::{GAP_MS, sender};
-use crate::diagnosis::rejections::{OWN_METHODS, remedy_for_rejection};
-use crate::diagnosis::words::{display_name, millis};
+use crate::diagnosis::words::{OWN_METHODS, display_name, millis, remedy_for_rejection};
 
 /// In two minutes.
 const MANY_REJECTED_CONNECTIONS: u64 = 3;

@@ -6,8 +6,7 @@ use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
 
 use crate::diagnosis::Overload;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem, recent};
-use crate::diagnosis::remedies::remedy;
-use crate::diagnosis::words::{duration, millis};
+use crate::diagnosis::words::{duration, millis, remedy};
 
 /// The median decides, because a busy CPU also delays some writes.
 const SLOW_MEDIAN_MICROS: u64 = 10_000;
