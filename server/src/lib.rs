@@ -31,7 +31,6 @@ mod arch;
 mod call_queue;
 mod config;
 mod descriptors;
-mod fetch;
 #[cfg(test)]
 mod full_stack;
 mod limits;

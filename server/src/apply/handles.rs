@@ -1,22 +1,24 @@
 //! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use base::threads::lock;
 use engine::Reader;
 use net::front::grpc::{CallId, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, Status};
 use net::front::loops::Completions;
-use replication::Identity;
+use replication::{Identity, Leadership};
 use state::alarm::Alarms;
 use state::cluster::{ClusterOptions, Members};
 use state::kv::{CompactionHashes, Quota, StoreSizes};
 use state::lease::{Clock, Lessor};
 use state::maintenance::MemoryPressure;
+use tokio::sync::{oneshot, watch};
 
-use super::TaskNotifier;
 use crate::activity::Activity;
 use crate::auth::Authorizer;
-use crate::fetch::FetchThreads;
+use crate::call_queue::FetchThreads;
 use crate::kv::request_log::header_revision;
 use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;
@@ -136,5 +138,42 @@ impl Handles {
             clock,
             fail_stop,
         }
+    }
+}
+
+type ProposalResult = Result<(), Status>;
+
+/// Notifies the member's own tasks of the results of their proposals, and of leadership changes.
+///
+/// Shared by the state machine and the member. Notifying never blocks.
+#[derive(Debug, Default)]
+pub struct TaskNotifier {
+    pending: Mutex<HashMap<u64, oneshot::Sender<ProposalResult>>>,
+    leadership: watch::Sender<Leadership>,
+    /// It is here because a state machine and a member that are built separately share only their released parts.
+    pub(crate) activity: Arc<Activity>,
+}
+
+impl TaskNotifier {
+    pub(crate) fn expect(&self, id: u64) -> oneshot::Receiver<ProposalResult> {
+        let (sender, receiver) = oneshot::channel();
+        lock(&self.pending).insert(id, sender);
+        receiver
+    }
+
+    /// Reports that the proposal was rejected, or that its effect is published.
+    pub(crate) fn complete(&self, id: u64, result: ProposalResult) {
+        if let Some(sender) = lock(&self.pending).remove(&id) {
+            // The task may have timed out.
+            let _ = sender.send(result);
+        }
+    }
+
+    pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    pub(super) fn set_leadership(&self, leadership: Leadership) {
+        self.leadership.send_replace(leadership);
     }
 }

@@ -1,16 +1,16 @@
-//! What raft may ask about proposals and callers while another thread applies entries.
+//! What raft's workers may ask of the state machine, and do for it, while another thread applies entries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use replication::{Detached, Inspect, Leadership, SpaceEffect};
-
+use engine::Reader;
+use replication::{ConcurrentWork, Detached, Entry, EntryKind, Inspect, Leadership, Prepared, SpaceEffect};
 use state::apply::ProposalInspector;
 
-use super::log_writes::LogWrites;
 use super::prefetch::Prefetcher;
-use super::{TaskNotifier, Waiter};
+use super::stopwatch::LogWrites;
+use super::{FailStop, TaskNotifier, Waiter};
 
 #[derive(Clone)]
 pub(super) struct Inspector {
@@ -62,5 +62,25 @@ impl Detached<Waiter> for Inspector {
 
     fn log_write_finished(&self, index: u64) {
         self.log_writes.finished(index);
+    }
+}
+
+/// What raft's workers do for the state machine before the apply stage.
+pub(super) struct ApplyWork {
+    pub(super) reader: Reader,
+    /// Must be the last field, so that it is dropped after everything that reads the database.
+    pub(super) _fail_stop: FailStop,
+}
+
+impl ConcurrentWork for ApplyWork {
+    /// The result is the engine's cached positions. They belong to keys, so they are harmless for other entries.
+    fn prepare(&self, entries: &[Entry]) -> Option<Prepared> {
+        let proposals = entries.iter().filter(|entry| entry.kind == EntryKind::Proposal);
+        let positions = state::apply::prepare_writes(&self.reader, proposals.map(|entry| &entry.data[..]));
+        Some(Box::new(positions))
+    }
+
+    fn saves_cpu_time(&self) -> bool {
+        self.reader.is_worth_preparing()
     }
 }

@@ -22,15 +22,13 @@ use state::cluster;
 use state::kv::Proposal;
 use state::maintenance::Maintainer;
 
-use super::concurrent_work::ApplyWork;
 use super::finisher::{Batch, Finisher, Response};
 use super::host::ServerHost;
-use super::inspector::Inspector;
-use super::log_writes::LogWrites;
+use super::inspector::{ApplyWork, Inspector};
 use super::prefetch::Prefetcher;
 use super::responses::{ApplyResponse, ResponseWriter, corruption_status, rejection};
 use super::simple_response::SimpleResponse;
-use super::stopwatch::Stopwatch;
+use super::stopwatch::{LogWrites, Stopwatch};
 use super::{ChangeSink, Handles, InternalProposal, Ticket, Waiter};
 use crate::kv::Failure;
 use crate::maintenance::DefragmentCalls;

@@ -1,16 +1,11 @@
 //! Runs the state machine (`state::apply`) for a server: encodes its results as responses for the event loops, sends its
 //! changes to the watchers, and its counts and times to the metrics.
 
-mod cache_checks;
-mod change_sink;
-mod concurrent_work;
 mod finisher;
 mod handles;
 mod host;
 mod inspector;
-mod log_writes;
 mod machine;
-mod notifier;
 mod prefetch;
 mod request_times;
 mod responses;
@@ -44,11 +39,10 @@ mod tests;
 #[cfg(test)]
 mod transcript;
 
-pub(crate) use change_sink::ChangeSink;
-pub use handles::FailStop;
 pub(crate) use handles::{AutoCompactionResult, Dependencies, Handles};
+pub use handles::{FailStop, TaskNotifier};
+pub(crate) use host::ChangeSink;
 pub use machine::Applier;
-pub use notifier::TaskNotifier;
 pub(crate) use prefetch::{fetch_write, uncached_write};
 pub use responses::ResponseWriter;
 pub(crate) use responses::{corruption_status, rejection};

@@ -15,7 +15,6 @@
 mod authorizer;
 mod jwt;
 mod login_limiter;
-mod password_queue;
 mod passwords;
 mod tokens;
 

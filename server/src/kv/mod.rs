@@ -5,7 +5,6 @@
 //! A larger one is sent in pieces (`long_range.rs`). `sorted.rs` collects the keys for any order but that of the keys.
 
 mod allowance;
-mod frame;
 mod long_range;
 mod piece_sender;
 mod range;
@@ -15,12 +14,11 @@ pub(crate) mod request_log;
 mod sorted;
 mod write_reads;
 
-use api::Rejection;
-use net::front::grpc::Status;
-
 pub(crate) use allowance::Allowance;
-pub(crate) use frame::build_frame;
+use api::Rejection;
+use bytes::BytesMut;
 pub(crate) use long_range::{LongRange, SortedKeys};
+use net::front::grpc::{Frame, Status};
 pub(crate) use piece_sender::{PieceMemory, PieceSender, READ_TOO_SLOWLY, SENDER_BYTES};
 pub use range::append_range;
 pub(crate) use range::{append_one, append_within, effective_revision};
@@ -67,6 +65,23 @@ impl From<state::kv::Failure> for Failure {
         match failure {
             state::kv::Failure::Rejected(why) => why.into(),
             state::kv::Failure::Storage(error) => error.into(),
+        }
+    }
+}
+
+/// Frames the responses that are encoded by hand.
+///
+/// Frames the message that `body` appends. If `body` fails, the arena is cleared.
+pub(crate) fn build_frame<E>(
+    buffer: &mut BytesMut,
+    body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+) -> Result<Frame, E> {
+    let mut frame = Frame::build(buffer);
+    match body(frame.buffer()) {
+        Ok(()) => Ok(frame.finish()),
+        Err(failure) => {
+            buffer.clear();
+            Err(failure)
         }
     }
 }

@@ -92,7 +92,7 @@ impl Member {
 // |---|---|
 // | a task: a catch-up, the quota, a limit on reads, a membership change | the task is dropped (`task_queue.rs`) |
 // | a read thread, also for the memory of a write's response | the future is dropped (`reads/read_threads.rs`) |
-// | the queues for passwords | the job is skipped (`auth/password_queue.rs`) |
+// | the queues for passwords | the job is skipped (`auth/passwords.rs`) |
 // | the queues for the device and for hashes | the job is removed (`call_queue.rs`) |
 // | a continuation for the event loop | `Member::resume_on_loop` skips it |
 // | a batch, the writes that wait for room, raft's queue | the write is removed (`writes/propose.rs`) |

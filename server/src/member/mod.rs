@@ -22,7 +22,6 @@ mod idle;
 #[cfg(test)]
 mod install_tests;
 mod reads;
-mod request_limits;
 pub(crate) mod running;
 mod task_queue;
 mod writes;
@@ -47,6 +46,6 @@ pub use reads::SnapshotSlots;
 pub(crate) use reads::{
     AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, Start, read_rejection,
 };
-pub use request_limits::RequestLimits;
 pub(crate) use running::RaftHandles;
+pub use running::RequestLimits;
 pub(crate) use writes::Puts;

@@ -1,7 +1,7 @@
 //! The state of a running member.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
@@ -20,13 +20,13 @@ use super::health::HealthState;
 use super::reads::ReadState;
 use super::task_queue::TaskQueue;
 use super::writes::WriteState;
-use super::{Continuations, LogDisk, RequestLimits, SnapshotSlots};
+use super::{Continuations, LogDisk, SnapshotSlots};
 use crate::activity::Activity;
 use crate::apply::{
     Applier, AutoCompactionResult, FailStop, Handles, TaskNotifier, Waiter, corruption_status,
 };
 use crate::auth::Authorizer;
-use crate::fetch::FetchThreads;
+use crate::call_queue::FetchThreads;
 use crate::kv::Failure;
 use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;
@@ -271,5 +271,30 @@ impl Member {
     #[inline]
     pub(crate) fn fail_stop(&self) -> &FailStop {
         &self.handles.fail_stop
+    }
+}
+
+/// Limits on client requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestLimits {
+    /// `--max-request-bytes`, which applies to the encoded proposal.
+    pub max_request_bytes: usize,
+    /// `--max-txn-ops`.
+    pub max_txn_ops: usize,
+    /// The timeout of a proposal or a read: 5 s plus two election timeouts.
+    pub request_timeout: Duration,
+    /// The minimum lease TTL in seconds: 1.5 election timeouts, rounded up.
+    pub min_lease_ttl: i64,
+}
+
+impl RequestLimits {
+    /// Derives the timeout and the minimum TTL from the election timeout, as etcd does.
+    pub fn new(max_request_bytes: usize, max_txn_ops: usize, election_timeout: Duration) -> RequestLimits {
+        RequestLimits {
+            max_request_bytes,
+            max_txn_ops,
+            request_timeout: Duration::from_secs(5) + 2 * election_timeout,
+            min_lease_ttl: state::lease::min_ttl_seconds(election_timeout),
+        }
     }
 }

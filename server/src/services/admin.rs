@@ -31,7 +31,7 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Limits", "Set") => admission.admit_listed(no_validation, limit_admin::set),
         ("Limits", "SetExpiring") => admission.admit_listed(no_validation, limit_admin::set_expiring),
         ("Limits", "Expiries") => admission.admit_listed(no_validation, limit_admin::expiries),
-        ("Limits", "DryRun") => admission.admit_listed(no_validation, super::limit_dry_run::dry_run),
+        ("Limits", "DryRun") => admission.admit_listed(no_validation, super::limit_admin::dry_run),
         ("Limits", "Remove") => admission.admit_listed(no_validation, limit_admin::remove),
         ("Limits", "List") => admission.admit_listed(no_validation, limit_admin::list),
         ("Usage", "Space") => admission.admit_listed(usage::check_space, usage_space),

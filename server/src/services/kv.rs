@@ -5,17 +5,21 @@ use std::mem;
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use bytes::Bytes;
+use features::limiter::Read;
 use net::front::grpc::{self, Call, Outcome, Status, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Canonical, Operation, Txn, check_kept_keys};
 use state::space::Deletions;
 
-use super::admission::Admitted;
-use super::{read_limits, tracing_spans};
+use super::admission::{Admitted, Attempt};
+use super::auth_retry::retry_of;
+use super::tracing_spans;
 use crate::Member;
+use crate::kv::KeyRead;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::{AdmittedRead, Consistency};
+use crate::member::{AdmittedRead, Consistency, LimitedCall, ReadLimits};
 use crate::metrics::Request;
 
 #[inline]
@@ -24,7 +28,7 @@ pub(super) fn range(
     call: &mut Call<'_>,
     admitted: &mut Admitted<RangeRequest>,
 ) -> Outcome {
-    let limits = read_limits::of_read(member, call, admitted);
+    let limits = limits_of_read(member, call, admitted);
     let Admitted { request, caller, .. } = admitted;
     tracing_spans::begin(call.metadata.span(), "range", || tracing_spans::range(request));
     if member.is_plain_learner() && !request.serializable {
@@ -70,7 +74,7 @@ pub(super) fn delete_range(
 
 pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
     let limits =
-        if admitted.request.is_read_only() { read_limits::of_read(member, &call, &admitted) } else { None };
+        if admitted.request.is_read_only() { limits_of_read(member, &call, &admitted) } else { None };
     let Admitted { request, bytes, caller, .. } = admitted;
     tracing_spans::begin(call.metadata.span(), "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
     if !request.is_read_only() {
@@ -117,4 +121,42 @@ pub(super) fn compact(
 
 fn consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Serializable } else { Consistency::Linearizable }
+}
+
+/// Finds the limits on reads that cover a request, and admits it again after its wait (`reads/limited_reads.rs`).
+///
+/// The limits of a range or a read-only transaction.
+#[inline]
+fn limits_of_read(member: &Member, call: &Call<'_>, admitted: &Admitted<impl KeyRead>) -> ReadLimits {
+    if !member.limiter.is_active() {
+        return None;
+    }
+    if admitted.resumed.is_some() {
+        return admitted.resumed.clone();
+    }
+    // Only a transaction with several ranges needs a list.
+    let mut all = admitted.request.all_ranges();
+    let (first, list);
+    let ranges = match (all.next()?, all.next()) {
+        (only, None) => {
+            first = [only];
+            &first[..]
+        }
+        (one, Some(other)) => {
+            list = Vec::from_iter([one, other].into_iter().chain(all));
+            &list[..]
+        }
+    };
+    let read = Read {
+        client: member.client_limit(&admitted.caller, call.common_name),
+        reader: member.reader(),
+        request_bytes: admitted.bytes.len(),
+        now: call.now,
+        deadline: call.metadata.deadline(),
+    };
+    let read = member.limiter.limit_read(ranges, read)?;
+    // The original would keep its connection's whole buffer.
+    let retry = retry_of(call, Bytes::copy_from_slice(&admitted.bytes), Attempt::Last);
+    let retry = move |member: &Arc<Member>, limits: Arc<LimitedCall>| retry(member, Some(limits));
+    Some(member.limited_call(call.id, read, Box::new(retry)))
 }

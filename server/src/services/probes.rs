@@ -5,14 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::AlarmType;
 use base::mutants::fault;
-use bytes::BytesMut;
-use net::front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
+use bytes::{Bytes, BytesMut};
+use net::front::grpc::{
+    Call, CallId, CallTimer, Frame, Outcome, Services, Status, Stream, StreamWaker, TIMEOUT, Timeout,
+};
 use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use state::alarm::AlarmName;
 
 use crate::Member;
 use crate::logging::events;
-use crate::member::{ReadCaller, StartPhase};
+use crate::member::{NOT_PROPOSED, ReadCaller, StartPhase};
 use crate::metrics::{Metrics, Operations, Request};
 
 const READYZ: &[Check] = &[
@@ -336,4 +338,33 @@ fn check_path(path: &str) -> Option<&'static [Check]> {
 
 fn checks_livez(path: &str) -> bool {
     path.strip_prefix("/livez").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+const REASON: &str = "converting etcd's data";
+
+/// The probes of a member that is converting etcd's directory: it is alive, and not ready.
+pub(crate) struct ConversionProbes;
+
+impl Services for ConversionProbes {
+    fn unary(&self, _: Call<'_>, _: Bytes) -> Outcome {
+        NOT_PROPOSED.into()
+    }
+
+    fn open_stream(&self, _: Call<'_>, _: StreamWaker) -> Result<Box<dyn Stream>, Status> {
+        Err(NOT_PROPOSED)
+    }
+
+    fn http(&self, request: HttpRequest) -> HttpOutcome {
+        // Liveness probes from before `/livez` use this query.
+        let is_local = request.query_values("serializable").first().is_some_and(|value| value == "true");
+        match request.path.split('/').nth(1).unwrap_or_default() {
+            "livez" => HttpResponse::text(200, "ok\n"),
+            "health" if is_local => HttpResponse::text(200, r#"{"health":"true","reason":""}"#),
+            "health" => {
+                HttpResponse::text(503, format!("{{\"health\":\"false\",\"reason\":\"{REASON}\"}}\n"))
+            }
+            _ => HttpResponse::text(503, format!("{REASON}\n")),
+        }
+        .into()
+    }
 }

@@ -1,10 +1,10 @@
 //! A member's background tasks, on two threads.
 //!
-//! - `graven-leases` runs the tasks that never wait (`LocalTasks`): `lease_expiry` with token cleanup,
+//! - `graven-leases` runs the tasks that never wait (`LocalTasks`): the expiry of `leases` with token cleanup,
 //!   `auto_compaction` and the NOSPACE alarm. In an idle member it has no timer.
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
-//!   `lease_checkpoint`, `corruption_check` and `witness_requests`. It also runs leader-loss detection,
+//!   lease checkpoints, `corruption_check` and `witness_requests`. It also runs leader-loss detection,
 //!   `limit_counters`, and the futures that requests spawn through `Member::tasks`.
 //!
 //! Neither group uses a runtime, a socket or the system's clock directly, only the member's `Environment`. The
@@ -13,8 +13,7 @@
 mod auto_compaction;
 mod compaction_checksums;
 mod corruption_check;
-mod lease_checkpoint;
-mod lease_expiry;
+mod leases;
 mod limit_counters;
 mod publish;
 mod versions;
@@ -32,9 +31,8 @@ pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
 pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
-use lease_checkpoint::checkpoint_leases;
-pub(crate) use lease_checkpoint::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
-use lease_expiry::LeaseExpiry;
+use leases::{LeaseExpiry, checkpoint_leases};
+pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 pub(crate) use publish::has_clock_of_library;
 use publish::{promote_itself, publish};

@@ -10,7 +10,7 @@ use state::watch_index::Index;
 use super::events::StoredEvent;
 use super::large_revision;
 use super::watcher::Watcher;
-use crate::fetch::FetchThreads;
+use crate::call_queue::FetchThreads;
 
 /// A fetch ends with the revision that reaches one of these, or after one slice of a large revision.
 const MAX_RECORDS: usize = 4096;

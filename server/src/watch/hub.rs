@@ -16,7 +16,7 @@ use super::events::{EventBatch, LoopBatch};
 use super::router::{Post, Router};
 use super::stream::WatchStream;
 use super::stream_state::StreamState;
-use crate::fetch::FetchThreads;
+use crate::call_queue::FetchThreads;
 
 /// The hub's settings.
 #[derive(Clone, Copy, Debug)]

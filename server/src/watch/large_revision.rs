@@ -20,8 +20,7 @@ use engine::{ChangeKind, ChangeRef, Contents, Revision, View};
 use net::front::grpc::{Claim, LARGE_RESPONSE_BYTES, Reservation, Status, StreamOut};
 use state::watch_index::Index;
 
-use super::candidates::{Candidates, StreamIndex};
-use super::catch_up::{SLICE_BYTES, SLICE_COMPARISONS, cancel, cancel_as_compacted};
+use super::catch_up::{Candidates, SLICE_BYTES, SLICE_COMPARISONS, StreamIndex, cancel, cancel_as_compacted};
 use super::events::StoredEvent;
 use super::fetch::HistoryFetch;
 use super::hub::Hub;

@@ -28,7 +28,7 @@
 //!
 //! A revision may have millions of events. Apply does not post those, and `large_revision` reads them in slices.
 //!
-//! Except for `moves`, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
+//! Except for moves, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
 //! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so
 //! loops write nothing that they share for an event or a delivery.
 //!
@@ -51,9 +51,7 @@
 //! earlier response has a higher revision, which is possible because history is read from the store, ahead of the
 //! posts.
 
-mod candidates;
 mod catch_up;
-mod client;
 mod delivery;
 mod events;
 mod fetch;
@@ -62,8 +60,6 @@ mod hub;
 mod large_revision;
 #[cfg(test)]
 mod large_revision_tests;
-mod moves;
-mod progress;
 #[cfg(test)]
 mod random_tests;
 mod response;

@@ -1,16 +1,18 @@
 //! The part of a stream that its loop's posts change: its watchers, and the events that are queued for them.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use api::etcdserverpb::WatchResponse;
 use base::mutants::fault;
 use engine::ChangeKind;
-use net::front::grpc::{Claim, StreamOut, StreamWaker};
+use net::front::LogRateLimiter;
+use net::front::grpc::{Claim, Status, StreamOut, StreamWaker};
 use net::front::loops::LoopId;
 use state::watch_index::FoldedMultiply;
 
-use super::client::WatchClient;
 use super::events::LoopBatch;
 use super::fetch::HistoryFetch;
 use super::large_revision::LargeRevision;
@@ -198,5 +200,31 @@ impl StreamState {
         let batch = self.batches.len() - 1;
         self.deliveries.push(Delivery { watch_id, revision, batch, first: at, more: Vec::new() });
         true
+    }
+}
+
+/// The client of a watch stream, as the log names it.
+#[derive(Default)]
+pub(super) struct WatchClient {
+    /// `None` on a Unix socket.
+    pub(super) address: Option<IpAddr>,
+    /// Empty without authentication.
+    pub(super) user: String,
+}
+
+impl WatchClient {
+    /// etcd's Go client drops the reason of such a cancellation, and only closes its channel. `error` names the flag.
+    /// `next_revision` is the first one that the watcher has not received.
+    pub(super) fn log_canceled_for_memory(&self, next_revision: i64, error: &Status, now: Instant) {
+        static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+        let Some(suppressed) = LIMIT.allow_line(now) else { return };
+        tracing::warn!(
+            user = self.user,
+            remote_addr = self.address.map(|address| address.to_string()).unwrap_or_default(),
+            next_revision,
+            error = %error.message,
+            untold = suppressed,
+            "canceled a watcher, because the events of one revision exceed --response-memory-bytes"
+        );
     }
 }

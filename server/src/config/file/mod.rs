@@ -8,7 +8,6 @@
 //! ```
 
 mod keys;
-mod scalar;
 mod value;
 mod yaml;
 
@@ -36,7 +35,7 @@ pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     reader.flags.file = Some(path.to_owned());
     reader.flags.notes.push(ConfigNote::File(path.to_owned()));
     match root.as_ref().map(|root| &root.value) {
-        None | Some(Value::Scalar(scalar::Scalar::Null)) => {}
+        None | Some(Value::Scalar(yaml::Scalar::Null)) => {}
         Some(Value::Map(entries)) => reader.section("", entries)?,
         Some(_) => return Err(at(1, "settings are lines of the form \"key: value\"; there are none")),
     }

@@ -1,7 +1,6 @@
 //! Converts a file's values to flag text, if they have the type that etcd requires.
 
-use super::scalar::Scalar;
-use super::yaml::{Node, Value};
+use super::yaml::{Node, Scalar, Value};
 use crate::config::flag_table::Kind;
 use crate::config::values;
 

@@ -5,11 +5,9 @@
 //! itself is not here: it changes only when an entry is applied.
 
 mod leadership;
-mod learner_lag;
 mod lease_renewal;
 mod membership;
 mod peer_requests;
-mod renewal_batches;
 mod replica;
 mod witness_changes;
 mod witness_status;
@@ -18,13 +16,11 @@ use std::sync::OnceLock;
 
 use features::backup::Uploader;
 use leadership::StallTransfers;
-use learner_lag::CommitTimes;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub(crate) use membership::PROMOTION_ERRORS;
 use peer_requests::ForwardLimiter;
-pub(crate) use renewal_batches::RENEWALS_PATH;
-pub(crate) use replica::REPLICA_STATUS_PATH;
-use replica::Replica;
+use replica::{CommitTimes, Replica};
+pub(crate) use replica::{RENEWALS_PATH, REPLICA_STATUS_PATH};
 pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
 pub(crate) use witness_status::{WITNESS_FAILOVER_PATH, WITNESS_VIEW_PATH};
 

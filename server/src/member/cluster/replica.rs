@@ -2,24 +2,27 @@
 //!
 //! | rule | where |
 //! |---|---|
-//! | It serves as a follower does, and never promotes itself | `services/access_table.rs`, `renewal_batches.rs` |
+//! | It serves as a follower does, and never promotes itself | `services/access_table.rs`, here |
 //! | It forgets a silent leader | `replication/src/node/election.rs` |
 //! | It restarts without a leader, and says how old its data is | `run/readiness.rs`, `run/replica_file.rs` |
-//! | Its quota and its hash concern only its own clients | `writes/quota_alarm.rs`, `tasks/corruption_check.rs` |
+//! | Its quota and its hash concern only its own clients | `writes/quota.rs`, `tasks/corruption_check.rs` |
 //!
 //! The age of the data comes from periodic ReadIndex requests: once one completes, the replica has every write that was
 //! acknowledged before its start. That needs no synchronized clocks, and holds beside a deposed leader or a slow link.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use base::mutants::fault;
+use base::threads::lock;
 use peers::Request;
 use prost::Message as _;
-use server_base::admin_api::gravenpb::ReplicaStatusResponse;
+use replication::Status;
+use server_base::admin_api::gravenpb::{LearnerLag, ReplicaStatusResponse};
+use tokio::sync::{mpsc, oneshot};
 
-use super::renewal_batches::RenewalQueue;
+use super::RenewResult;
 use crate::Member;
 use crate::member::StartPhase;
 use crate::member::environment::Environment;
@@ -163,6 +166,146 @@ impl Member {
             is_over_quota: is_replica && !self.quota().has_capacity(1),
             receives_snapshot: self.health.availability().start_phase() == StartPhase::ReceivesSnapshot,
         }
+    }
+}
+
+/// Beyond this, every other sample is dropped.
+const MAX_SAMPLES: usize = 1024;
+
+/// How far the learners are behind, as their leader sees it. A frozen learner cannot report that itself.
+///
+/// Commit indexes that some learner lacks, each with a time at which it was committed already. Oldest first.
+#[derive(Default)]
+pub(super) struct CommitTimes(Mutex<Vec<(u64, Instant)>>);
+
+impl CommitTimes {
+    fn measure(&self, status: &Status, now: impl Fn() -> Instant) -> Vec<LearnerLag> {
+        let mut samples = lock(&self.0);
+        let commit = status.commit();
+        let mut learners = status.peers();
+        learners.retain(|peer| peer.is_learner);
+
+        if samples.last().is_none_or(|(index, _)| *index < commit) {
+            samples.push((commit, now()));
+        }
+        samples.retain(|(index, _)| learners.iter().any(|learner| learner.matched < *index));
+        if samples.len() > MAX_SAMPLES {
+            *samples = samples.iter().copied().step_by(2).collect();
+        }
+
+        let lags = learners.iter().map(|learner| {
+            let oldest = samples.iter().find(|(index, _)| learner.matched < *index);
+            LearnerLag {
+                member_id: learner.id,
+                lag_entries: commit.saturating_sub(learner.matched),
+                lag_ms: oldest.map_or(0, |(_, at)| now().saturating_duration_since(*at).as_millis() as u64),
+                is_active: learner.is_active,
+            }
+        });
+        lags.collect()
+    }
+}
+
+impl Member {
+    /// Empty unless this member leads. The times are as exact as the calls are frequent.
+    pub(in crate::member) fn measure_learners(&self) -> Vec<LearnerLag> {
+        self.cluster.commit_times.measure(&self.status, || self.now())
+    }
+}
+
+// A replica forwards lease renewals in batches.
+//
+// etcd's protocol needs a connection for each renewal in flight. From a distance these would be hundreds, which the
+// leader shares with its voters, and each new one costs further round trips. A renewal that gets no TTL from its batch
+// takes that path all the same (`lease_renewal.rs`).
+
+/// The request is a JSON array of lease ids. The response has a TTL or `null` for each.
+pub(crate) const RENEWALS_PATH: &str = "/graven/leases";
+
+const MAX_BATCH: usize = 1000;
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// While there are leases, empty batches keep a few connections open. An idle one is closed after 4 s.
+const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(3);
+const OPEN_CONNECTIONS: usize = 4;
+
+type Waiting = (i64, oneshot::Sender<Option<i64>>);
+
+pub(super) struct RenewalQueue {
+    sender: mpsc::UnboundedSender<Waiting>,
+    /// The last term whose leader was etcd.
+    unsupported_term: AtomicU64,
+}
+
+impl Member {
+    /// Makes this member a replica for as long as it is a learner.
+    pub(crate) fn enable_replica(self: &Arc<Self>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.cluster.replica.enable(RenewalQueue { sender, unsupported_term: 0.into() });
+        self.tasks.spawn(Arc::clone(self).collect_renewals(receiver));
+    }
+
+    /// Returns when this member is a voter.
+    async fn collect_renewals(self: Arc<Self>, mut receiver: mpsc::UnboundedReceiver<Waiting>) {
+        while !self.is_voter() {
+            let mut batch = Vec::new();
+            let received = self.within(KEEP_OPEN_INTERVAL, receiver.recv_many(&mut batch, MAX_BATCH)).await;
+            if received.is_some() {
+                self.tasks.spawn(Arc::clone(&self).send_renewals(batch));
+                self.sleep(BATCH_INTERVAL).await;
+            } else {
+                for _ in 0..self.lessor().count().min(OPEN_CONNECTIONS) {
+                    self.tasks.spawn(Arc::clone(&self).send_renewals(Vec::new()));
+                }
+            }
+        }
+    }
+
+    /// The new TTL, or 0 if the lease does not exist.
+    pub(super) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
+        let queue = self.cluster.replica.renewals()?;
+        if !self.is_replica() || queue.unsupported_term.load(Ordering::Relaxed) == self.status.term() {
+            return None;
+        }
+        let (sender, ttl) = oneshot::channel();
+        queue.sender.send((id, sender)).ok()?;
+        ttl.await.ok()?
+    }
+
+    async fn send_renewals(self: Arc<Self>, batch: Vec<Waiting>) {
+        let (ids, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        let request = Request::post(RENEWALS_PATH).body(serde_json::to_vec(&ids).expect("they are numbers"));
+        let mut leadership = self.notifier().leadership();
+        let known = *leadership.borrow_and_update();
+        let response = tokio::select! {
+            biased;
+            response = self.request_peer(known.leader, request, self.members().options().election) => response,
+            _ = leadership.changed() => None,
+        };
+        let Some(response) = response else { return };
+        let Some(queue) = self.cluster.replica.renewals() else { return };
+        if response.status == 404 {
+            queue.unsupported_term.store(known.term, Ordering::Relaxed);
+        }
+        let ttls: Vec<Option<i64>> = serde_json::from_slice(&response.body).unwrap_or_default();
+        for (caller, ttl) in callers.into_iter().zip(ttls) {
+            // The caller may have left.
+            let _ = caller.send(ttl);
+        }
+    }
+
+    /// The leader's side. `None` for an invalid request.
+    pub(crate) async fn renew_batch(self: &Arc<Self>, request: &[u8]) -> Option<Vec<u8>> {
+        let ids = serde_json::from_slice::<Vec<i64>>(request).ok().filter(|ids| ids.len() <= MAX_BATCH)?;
+        let mut renewals = Vec::new();
+        for id in ids {
+            let member = Arc::clone(self);
+            renewals.push(self.tasks.run(async move { member.renew_as_leader(id).await }, || {}));
+        }
+        let mut ttls = Vec::new();
+        for renewal in renewals {
+            ttls.push(if let Ok(Some(RenewResult::Seconds(ttl))) = renewal.await { Some(ttl) } else { None });
+        }
+        serde_json::to_vec(&ttls).ok()
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use base::threads::lock;
 
 use crate::Member;
+use crate::call_queue::CachedRead;
 use crate::config::FeatureGate;
-use crate::fetch::CachedRead;
 use crate::metrics::{
     count_ending_threads, init_for_member, init_for_peer, render_limits, render_stages, render_wal_sync,
 };

@@ -22,7 +22,7 @@ use recording::Recording;
 pub use write_stalls::LogDisk;
 use write_stalls::WriteStalls;
 
-use crate::fetch::CachedRead;
+use crate::call_queue::CachedRead;
 
 /// Whether the member can serve, and what it has observed about itself.
 pub(crate) struct HealthState {

@@ -1,7 +1,6 @@
 //! The write path of a member: from an admitted request to raft's queue. `propose.rs` shows the steps.
 //!
-//! A write first meets the limits of `gravenctl limit` (`limit_checks.rs`) and the quota (`quota_alarm.rs`,
-//! `quota_compaction.rs`). One that returns many keys also reserves memory (`large_write_responses.rs`).
+//! A write first meets the limits of `gravenctl limit` (`limit_checks.rs`) and the quota (`quota.rs`). One that returns many keys also reserves memory (`large_write_responses.rs`).
 //!
 //! A write that is rejected here never reaches the log. Nothing here is durable, and nothing here acknowledges a
 //! write: apply does that, after the commit. So a crash loses only writes whose clients have no result yet.
@@ -10,8 +9,7 @@ mod large_write_responses;
 mod limit_checks;
 mod loop_batches;
 mod propose;
-mod quota_alarm;
-mod quota_compaction;
+mod quota;
 mod waiting_writes;
 mod write_bounds;
 
@@ -20,7 +18,7 @@ use std::time::Instant;
 pub(crate) use limit_checks::Puts;
 use loop_batches::LoopBatches;
 use net::front::loops::LoopId;
-use quota_compaction::QuotaCompaction;
+use quota::QuotaCompaction;
 use replication::Proposer;
 use state::kv::RequestIds;
 use waiting_writes::WaitingWrites;

@@ -10,7 +10,7 @@
 //! | `Log` | the number and the bytes of pending proposals | [`replication::Limits`], as raft's queue takes them |
 //!
 //! A write's [`Class`] lets it exceed some of them. The member's own proposals meet only the last. A leader
-//! with a backlog holds proposals (`replication/src/raft_core/batching.rs`), which then count as pending on each member.
+//! with a backlog holds proposals (`replication/src/raft_core/propose.rs`), which then count as pending on each member.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};

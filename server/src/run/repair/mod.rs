@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   member/peers      this member's identity and its peers, stored outside both      peers.rs
-//!   member/repairs    one line per detected corruption: time and cause               history.rs
+//!   member/repairs    one line per detected corruption: time and cause               here
 //!   member/two-copies marker: the cluster has a witness, and this member is not alone
 //!   member/repair     marker: a repair has begun, and not all files are moved yet
 //!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
@@ -19,11 +19,8 @@
 //! A member that the quorum depends on is not repaired, because it may have the only copy of an entry. With a
 //! witness, that is a member which runs alone.
 
-mod corruption;
-mod history;
 mod peers;
 mod quarantine;
-mod reserve;
 mod restart;
 
 use std::error::Error;
@@ -35,11 +32,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base::files;
 use base::files::{Disk, OsDisk};
 use base::text::since_epoch;
-use history::History;
 pub(super) use quarantine::size_of_files;
 use quarantine::{Quarantine, Reclaimer};
 pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
+use rustix::io::Errno;
 use state::data_dir::{DataDir, has_wal};
+use state::storage::StorageError;
 use tracing::{error, warn};
 
 pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remove_peers_file};
@@ -82,7 +80,7 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
 
 /// Makes the next start repair the member. False if the failure is not corruption, or the cluster cannot repair it.
 pub(super) fn schedule(dir: &Path, failure: &(dyn Error + 'static)) -> bool {
-    if !corruption::is_corruption(failure) {
+    if !is_corruption(failure) {
         return false;
     }
     match decide(dir, &logging::error_chain(failure), since_epoch().as_secs()) {
@@ -108,7 +106,7 @@ fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     );
     let is_dispensable = || has_quorum_without(&known, dir.join(TWO_COPIES_MARKER).exists());
     ensure!(is_dispensable(), "the other members have no quorum without it");
-    reserve::release(dir);
+    peers::release_reserve(dir);
     History::read(dir).add(now, reason)?;
     let decided = dir.join(REPAIR_MARKER);
     files::write_atomic(&decided, 0o600, b"")
@@ -236,6 +234,101 @@ pub(super) fn remove_old_quarantines(data_dir: &DataDir) {
     }
 }
 
+/// Decides which errors mean that stored bytes are wrong or missing. A new state would not fix a failed write, a full
+/// disk, a newer format, another member's files or an undecodable entry.
+fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(failure), |error| (*error).source()).any(|error| {
+        error.downcast_ref().is_some_and(of_storage)
+            || error.downcast_ref().is_some_and(of_engine)
+            || error.downcast_ref().is_some_and(of_log)
+            || error.downcast_ref().is_some_and(of_replication)
+    })
+}
+
+fn of_storage(error: &StorageError) -> bool {
+    match error {
+        StorageError::Log(error) => of_replication(error),
+        other => matches!(other, StorageError::DataLost { .. }),
+    }
+}
+
+/// An inconsistency between intact pages may be a bug that every member hits at the same entry, so it triggers no
+/// repair.
+fn of_engine(error: &engine::Error) -> bool {
+    use engine::Error::{Damaged, Foreign, Io};
+    match error {
+        Io { operation, source, .. } => is_unreadable(operation, source),
+        other => matches!(other, Damaged { .. } | Foreign(_)),
+    }
+}
+
+fn of_log(error: &wal::Error) -> bool {
+    use wal::Error::{Damaged, Io, Misplaced, MissingSegment};
+    match error {
+        Io { operation, source, .. } => is_unreadable(operation, source),
+        other => matches!(other, Damaged(_) | MissingSegment { .. } | Misplaced { .. }),
+    }
+}
+
+fn of_replication(error: &replication::Error) -> bool {
+    use replication::Error::{LogBehindCommit, LogBehindState, StateBehindLog, TermMismatch, Wal};
+    match error {
+        Wal(error) => of_log(error),
+        other => matches!(
+            other,
+            LogBehindCommit { .. } | LogBehindState { .. } | StateBehindLog { .. } | TermMismatch { .. }
+        ),
+    }
+}
+
+/// A bad sector, a file system checksum error, or a truncated file.
+fn is_unreadable(operation: &str, error: &io::Error) -> bool {
+    let is_bad = matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::NODATA));
+    operation == "read" && (is_bad || error.kind() == io::ErrorKind::UnexpectedEof)
+}
+
+/// Each repair costs the cluster an election and a snapshot.
+const MAX_REPAIRS_PER_HOUR: usize = 3;
+const HOUR_SECONDS: u64 = 3600;
+
+/// `member/repairs` has one line for each repair: its Unix time and its reason. Other lines are ignored.
+struct History {
+    path: PathBuf,
+    text: String,
+}
+
+impl History {
+    fn read(dir: &Path) -> History {
+        let path = dir.join("repairs");
+        History { text: String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned(), path }
+    }
+
+    /// The time of the last repair, or 0.
+    fn latest(&self) -> u64 {
+        self.times().max().unwrap_or(0)
+    }
+
+    /// The times name directories, so they increase even if the clock goes back.
+    fn add(&self, now: u64, reason: &str) -> Result<()> {
+        let (recent, path) = (
+            self.times().filter(|time| now.saturating_sub(*time) < HOUR_SECONDS).count(),
+            self.path.display(),
+        );
+        ensure!(
+            recent < MAX_REPAIRS_PER_HOUR,
+            "it has done so {recent} times within an hour: check the disk, then delete {path}"
+        );
+        let line = format!("{} {}\n", now.max(self.latest().saturating_add(1)), reason.replace('\n', " "));
+        let lines: Vec<_> = self.text.lines().chain([line.as_str()]).collect();
+        base::files::write_atomic(&self.path, 0o600, lines.join("\n").as_bytes())
+            .with_context(|| format!("cannot write {path}"))
+    }
+
+    fn times(&self) -> impl Iterator<Item = u64> {
+        self.text.lines().filter_map(|line| line.split_once(' ')?.0.parse().ok())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use api::graven::MemberRecord;
@@ -317,7 +410,7 @@ mod tests {
     #[test]
     fn a_repair_releases_the_reserved_space() {
         let dir = among("VVV");
-        reserve::keep(dir.path());
+        peers::keep_reserve(dir.path());
         let file = dir.path().join("repair-reserve");
         assert_eq!(fs::metadata(&file).unwrap().len(), 64 << 10);
         assert!(decide(dir.path(), "a page", 1).unwrap() && !file.exists());
@@ -369,5 +462,28 @@ mod tests {
             .map(|now| decide(dir.path(), "a\npage", now).is_ok());
         assert_eq!(decided, [true, true, true, false, false, true]);
         assert_eq!(History::read(dir.path()).latest(), 13_600);
+    }
+
+    #[test]
+    fn only_wrong_or_missing_bytes_are_corruption() {
+        let io = |operation, errno: Errno| engine::Error::Io {
+            file: String::new(),
+            operation,
+            offset: 0,
+            source: errno.into(),
+        };
+        let cases: [(anyhow::Error, bool); 7] = [
+            (io("read", Errno::IO).into(), true),
+            (replication::Error::StateBehindLog { applied: 0, first: 9 }.into(), true),
+            (io("read", Errno::NOMEM).into(), false),
+            (engine::Error::Inconsistent { file: String::new(), reason: String::new() }.into(), false),
+            (io("write", Errno::IO).into(), false),
+            (engine::Error::NewerFormat { found: 9, supported: 1 }.into(), false),
+            (replication::Error::Wiped { member: 1 }.into(), false),
+        ];
+        for (error, expected) in cases {
+            let error = error.context("cannot open");
+            assert_eq!(is_corruption(error.as_ref()), expected, "{error:#}");
+        }
     }
 }

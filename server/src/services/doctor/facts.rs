@@ -1,9 +1,11 @@
 //! This member's own facts. A figure that is also a metric must agree with `diagnosis::Scrape`, which reads it from the
 //! metrics of etcd, and for a caller without a login.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use engine::{ChangeKind, KeyRange, View};
 use features::backup::{Health, Risk};
 use features::diagnosis::{BackupRisk, replica_facts, summarize_loads, witness_facts};
 use features::usage::Scope;
@@ -13,13 +15,11 @@ use rustix::io::Errno;
 use server_base::admin_api::gravenpb::clients_request::Order;
 use server_base::admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, PeerFacts,
-    TrafficRequest, WatcherFacts,
+    TrafficRequest, TrafficResponse, WatcherFacts,
 };
 use state::alarm::AlarmName;
 use wal::NextSegment;
 
-use super::field_manager::with_field_manager;
-use super::repeated_reads::only_repeated_reads;
 use crate::Member;
 use crate::metrics::{Metrics, gauge_series, open_and_max_files};
 use crate::services::usage::clients;
@@ -190,4 +190,103 @@ fn slow_watchers(member: &Member) -> Vec<WatcherFacts> {
 
 fn client_name(name: Option<&ClientName>) -> String {
     name.map(features::diagnosis::client_name).unwrap_or_default()
+}
+
+/// Only recent changes are read, which are in memory.
+const RECENT_CHANGES: usize = 200;
+const MIN_WRITE_BYTES_PER_SECOND: u64 = 10_000;
+/// Kubernetes' own limit.
+const MAX_NAME_BYTES: usize = 128;
+
+/// Names the program behind a load of writes under Kubernetes, where the client is always the API server.
+///
+/// Adds the writer in `managedFields` to the client of the largest load of writes. `loads` are sorted.
+fn with_field_manager(mut loads: Vec<LoadFacts>, view: &View) -> Vec<LoadFacts> {
+    if let Some(load) = loads.iter_mut().find(|load| load.write_bytes >= MIN_WRITE_BYTES_PER_SECOND)
+        && let Some(name) = last_manager(view, &load.prefix)
+    {
+        load.client += &format!("{}{name}", features::diagnosis::FIELD_MANAGER);
+    }
+    loads
+}
+
+/// Of the largest object below `prefix` that has just been written, in quotes.
+fn last_manager(view: &View, prefix: &[u8]) -> Option<String> {
+    let mut changes =
+        view.changes((view.revision() + 1 - RECENT_CHANGES as i64).max(view.compact_revision()));
+    let changes = std::iter::from_fn(|| changes.try_next().ok()?).take(RECENT_CHANGES);
+    let puts = changes.filter(|change| change.kind == ChangeKind::Put && change.key.starts_with(prefix));
+    let largest =
+        puts.filter_map(|put| view.get(put.key, 0).ok()?).max_by_key(|item| item.value_len().ok())?;
+    let object = server_base::kubernetes::decode(largest.value().ok()?).ok()?;
+    object
+        .last_manager()
+        .filter(|name| name.len() <= MAX_NAME_BYTES)
+        .map(|name| base::text::quote(name.as_bytes()))
+}
+
+const WINDOW_SECONDS: u32 = 60;
+/// Three API servers that start together list a prefix less often than this.
+const MIN_LISTS: u64 = 4;
+/// A smaller load is no part of a finding.
+const MIN_BYTES_PER_SECOND: u64 = 100_000;
+/// A prefix with more keys is not measured.
+const MAX_MEASURED_KEYS: u64 = 1_000_000;
+/// For all prefixes together. The disk may be stalled.
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Tells a client that lists a prefix again and again from one that lists it once, as an API server does at its start.
+///
+/// Removes the reads of the loads that do not repeat them.
+async fn only_repeated_reads(member: &Member, mut loads: Vec<LoadFacts>) -> Vec<LoadFacts> {
+    let started = member.now();
+    for load in loads.iter_mut().filter(|load| features::diagnosis::has_large_reads(load)) {
+        let time_left = MEASURE_TIMEOUT.saturating_sub(member.elapsed(started));
+        if load.read_bytes < MIN_BYTES_PER_SECOND || !is_repeated(member, load, time_left).await {
+            (load.reads, load.read_bytes) = (0, 0);
+        }
+    }
+    loads
+}
+
+async fn is_repeated(member: &Member, load: &LoadFacts, time_left: Duration) -> bool {
+    let prefix = load.prefix.clone();
+    let request = TrafficRequest {
+        prefix,
+        depth: 1,
+        seconds: WINDOW_SECONDS,
+        limit: 1,
+        with_steps: true,
+        ..Default::default()
+    };
+    let traffic = member.metrics().statistics.traffic(&request, &Scope::ROOT);
+    if is_sustained(&traffic, load) {
+        return true;
+    }
+    let sums = traffic.total.and_then(|total| total.sums).unwrap_or_default();
+    let reader = member.reader().clone();
+    let is_small =
+        move || is_at_most(&reader.view().for_random_reads(), &request.prefix, sums.read_bytes / MIN_LISTS);
+    sums.reads >= MIN_LISTS
+        && !time_left.is_zero()
+        && member.within(time_left, member.run_blocking(is_small)).await == Some(Some(true))
+}
+
+/// Whether the load has lasted for most of the window. It may then repeat a small part of a large prefix.
+fn is_sustained(traffic: &TrafficResponse, load: &LoadFacts) -> bool {
+    let step_bytes = load.read_bytes.saturating_mul(traffic.step_ms) / 1000;
+    let steps = traffic.total.iter().flat_map(|total| &total.steps);
+    let busy_steps = steps.filter(|step| step.read_bytes >= step_bytes / 4).count() as u64;
+    busy_steps * traffic.step_ms >= u64::from(WINDOW_SECONDS) * 750
+}
+
+/// Whether the keys below `prefix` have at most `max` bytes.
+fn is_at_most(view: &View, prefix: &[u8], max: u64) -> bool {
+    let (keys, mut sum) = (KeyRange::prefix(prefix), 0);
+    let add = |_: &[u8], bytes: i64| {
+        sum += bytes.unsigned_abs();
+        if sum > max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    view.count(&keys, 0).is_ok_and(|count| count <= MAX_MEASURED_KEYS)
+        && view.contents().live_sizes(&keys, add).is_ok_and(|flow| flow.is_continue())
 }
