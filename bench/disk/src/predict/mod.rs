@@ -10,8 +10,6 @@
 //!
 //! Clients and server share this machine. Remote clients would free CPU for the server but add a round trip.
 
-mod counters;
-mod cpu_usage;
 mod load;
 mod member;
 mod show;

@@ -5,8 +5,7 @@ use std::time::Duration;
 use bench::measure::disks::WriteCache;
 use bench::measure::{opaque_reason, units};
 
-use super::evidence::{Cache, Device, Evidence, Link};
-use super::service_times::ServiceTime;
+use super::evidence::{Cache, Device, Evidence, Link, ServiceTime};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plausibility {

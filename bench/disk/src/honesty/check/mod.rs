@@ -8,10 +8,8 @@
 //! make syncs fast for good reasons.
 
 mod evidence;
-mod intervals;
 mod judge;
 mod probe;
-mod service_times;
 #[cfg(test)]
 mod tests;
 

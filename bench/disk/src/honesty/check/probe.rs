@@ -6,11 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use bench::measure::disks::Counts;
 use bench::measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop};
 
-use super::evidence::Evidence;
-use super::intervals::Intervals;
-use super::service_times::ServiceTime;
+use super::evidence::{Evidence, ServiceTime};
 
 const BLOCK: usize = 4096;
 /// The maximum number of samples for each kind of write.
@@ -159,4 +158,80 @@ fn sample(
         timed(latencies, || call(earlier)).map_err(Error::io("write", Path::new("the test file")))?;
     }
     Ok(())
+}
+
+// Sums the kernel's device counters over several intervals.
+
+/// The counters of each device, always in the same order.
+pub(super) type DeviceCounts = Vec<Option<Counts>>;
+
+/// The sum of several intervals.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Intervals {
+    pub(super) time: Duration,
+    /// Per device. `None` if a counter was unavailable in any interval.
+    pub(super) counts: DeviceCounts,
+}
+
+impl Intervals {
+    pub(super) fn measure_during<T>(
+        &mut self,
+        counts: &dyn Fn() -> DeviceCounts,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let (before, started) = (counts(), Instant::now());
+        let done = work()?;
+        self.add(started.elapsed(), &before, &counts());
+        Ok(done)
+    }
+
+    pub(super) fn add(&mut self, time: Duration, before: &[Option<Counts>], after: &[Option<Counts>]) {
+        let each = before.iter().zip(after).map(|(before, after)| Some(after.as_ref()?.since((*before)?)));
+        self.counts = match self.time.is_zero() {
+            true => each.collect(),
+            false => self.counts.iter().zip(each).map(|(sum, one)| Some(plus((*sum)?, one?))).collect(),
+        };
+        self.time += time;
+    }
+
+    /// Scales the counts to the duration of `other`. For idle intervals, this estimates the I/O of other processes.
+    pub(super) fn scaled_to(&self, other: &Intervals) -> DeviceCounts {
+        let times = other.time.as_secs_f64() / self.time.as_secs_f64().max(1e-9);
+        let scaled = |count: u64| (count as f64 * times).round() as u64;
+        let each = self.counts.iter().map(|counts| {
+            counts.map(|counts| Counts {
+                writes: scaled(counts.writes),
+                written_bytes: scaled(counts.written_bytes),
+                flushes: counts.flushes.map(scaled),
+            })
+        });
+        each.collect()
+    }
+}
+
+fn plus(one: Counts, other: Counts) -> Counts {
+    Counts {
+        writes: one.writes + other.writes,
+        written_bytes: one.written_bytes + other.written_bytes,
+        flushes: one.flushes.zip(other.flushes).map(|(one, other)| one + other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counts(writes: u64) -> DeviceCounts {
+        vec![Some(Counts { writes, written_bytes: 0, flushes: Some(2 * writes) }), None]
+    }
+
+    #[test]
+    fn sums_and_scales_intervals() {
+        let (mut idle, mut syncs) = (Intervals::default(), Intervals::default());
+        idle.add(Duration::from_millis(250), &counts(10), &counts(20));
+        idle.add(Duration::from_millis(250), &counts(100), &counts(130));
+        syncs.add(Duration::from_secs(2), &counts(20), &counts(100));
+        assert_eq!((idle.time, &idle.counts), (Duration::from_millis(500), &counts(40)));
+        assert_eq!(idle.scaled_to(&syncs), counts(160));
+    }
 }

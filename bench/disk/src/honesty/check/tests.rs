@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use bench::measure::{DirLocation, Root};
 
-use super::evidence::Evidence;
+use super::evidence::{Evidence, ServiceTime};
 use super::judge::{Plausibility, Verdict, judge};
 use super::probe::{Calls, IoCounts, Probe};
-use super::service_times::ServiceTime;
 
 const SYNCS: u64 = 400;
 
