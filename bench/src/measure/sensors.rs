@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::measure::disks::Disk;
-use crate::measure::root::read_trimmed;
+use crate::measure::root::{entries, read_trimmed};
 use crate::measure::storage::Storage;
-use crate::measure::sysfs::entries;
 use crate::measure::system_tool;
 
 /// NVMe counts in thousands of 512 bytes, whatever the block size.

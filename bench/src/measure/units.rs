@@ -1,4 +1,6 @@
-//! Formats numbers with three significant digits and a suitable unit.
+//! Numbers with units: parsed from the command line, and formatted with three significant digits.
+
+use std::time::Duration;
 
 /// Three significant digits. Integers get thousands separators.
 pub fn number(value: f64) -> String {
@@ -78,6 +80,56 @@ pub fn percent(share: f64) -> String {
     format!("{} %", number(share * 100.0))
 }
 
+// Durations on the command line, in Go's notation as in etcd's flags: `300us`, `10ms`, `1m30s`.
+
+/// One week.
+const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Parses a positive duration.
+///
+/// # Errors
+/// A message that tells the user what to enter.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    match parse_duration_or_zero(text)? {
+        Duration::ZERO => Err("give a duration greater than zero, such as 300us, 10ms or 5m".to_owned()),
+        time => Ok(time),
+    }
+}
+
+/// Like [`parse_duration`], but also accepts `0`.
+///
+/// # Errors
+/// A message that tells the user what to enter.
+pub fn parse_duration_or_zero(text: &str) -> Result<Duration, String> {
+    let nanos = base::text::parse_duration(text.as_bytes())
+        .map_err(|_| "give a number and a unit, such as 300us, 10ms or 5m".to_owned())?;
+    let time = u64::try_from(nanos).map(Duration::from_nanos);
+    let time = time.map_err(|_| "give a duration greater than zero, such as 300us, 10ms or 5m".to_owned())?;
+    if time > MAX_DURATION { Err("give at most one week".to_owned()) } else { Ok(time) }
+}
+
+/// Parses a size such as `200GiB`. `G` is binary as in fio, like `Gi` and `GiB`. `GB` is decimal. The result may be
+/// negative, a fraction or not finite.
+pub fn parse_bytes(text: &str) -> Option<f64> {
+    let (number, unit) = number_and_unit(text)?;
+    if unit.is_empty() || unit == "b" {
+        return Some(number);
+    }
+    let (prefix, rest) = unit.split_at(1);
+    let base: f64 = match rest {
+        "" | "i" | "ib" => 1024.0,
+        "b" => 1000.0,
+        _ => return None,
+    };
+    Some(number * base.powi("kmgtp".find(prefix)? as i32 + 1))
+}
+
+/// Splits a text such as `1.2 PBW`. The unit has only lower-case ASCII letters.
+pub fn number_and_unit(text: &str) -> Option<(f64, String)> {
+    let number = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    Some((number.trim().parse().ok()?, text[number.len()..].to_ascii_lowercase()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,5 +160,23 @@ mod tests {
         let written = [0, 512, 1023, 1024, 8192, 3 << 29, u64::MAX].map(bytes);
         assert_eq!(written, ["0 B", "512 B", "1,023 B", "1 KiB", "8 KiB", "1.5 GiB", "16,384 PiB"]);
         assert_eq!(percent(0.1234), "12.3 %");
+    }
+
+    #[test]
+    fn durations_need_a_unit_and_have_bounds() {
+        for (text, micros) in [
+            ("50us", 50),
+            ("50\u{b5}s", 50),
+            ("50\u{3bc}s", 50),
+            ("300ms", 300_000),
+            ("1.5s", 1_500_000),
+            ("1m30s", 90_000_000),
+        ] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_micros(micros)), "{text}");
+        }
+        for wrong in ["", "5", "s", "-1s", "1 s", "0s", "1e9h", "x", "169h"] {
+            assert!(parse_duration(wrong).is_err(), "{wrong:?}");
+        }
+        assert_eq!(parse_duration_or_zero("0"), Ok(Duration::ZERO));
     }
 }

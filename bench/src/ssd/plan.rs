@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Result};
-use crate::ssd::arguments::{Arguments, MIN_SPACE_BYTES, MIN_WRITE_BYTES};
+use crate::ssd::{Arguments, MIN_SPACE_BYTES, MIN_WRITE_BYTES};
 
 const DEFAULT_SPACE_BYTES: u64 = 16 << 30;
 const DEFAULT_WRITE_BYTES_PER_SECOND: f64 = (2_u64 << 30) as f64;

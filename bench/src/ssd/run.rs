@@ -9,7 +9,6 @@ use crate::measure::{
     BLOCK, DirOwner, DirectIo, Error, Progress, Reserve, Result, SpaceGuard, SpaceNeed, Stop, Storage,
     WorkDir, check_outputs, guard, machine, note,
 };
-use crate::ssd::arguments::Arguments;
 use crate::ssd::bus_error::clean_up_after_bus_error;
 use crate::ssd::limit::{Ceilings, MAX_SHARE};
 use crate::ssd::plan::{Plan, Resources};
@@ -17,7 +16,7 @@ use crate::ssd::reads::{Readers, Source};
 use crate::ssd::report::{DeviceLoad, Ending, Load, MIN_RELIABLE_SECONDS, Report, Settings};
 use crate::ssd::session::Session;
 use crate::ssd::usage::{Machine, Usage};
-use crate::ssd::{ceilings, commits, reads};
+use crate::ssd::{Arguments, ceilings, commits, reads};
 
 const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another DIR" };
 /// The shares of the run's time at which the commits and the reads end.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::arguments::Sizes;
 use super::drive::{Pace, drive};
-use super::fill::{fill, random_puts};
+use super::load::{fill, random_puts};
 use super::{Bench, load};
 use crate::error::{Error, Result};
 use crate::measure::{Stop, WalMethod, cpu, print_line};

@@ -1,9 +1,14 @@
-//! Kubernetes-like keys and values, and their arrival times.
+//! Kubernetes-like keys and values, their arrival times, and the puts that fill a store with them.
 
 use std::time::{Duration, Instant};
 
+use graven::{Batch, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+
+use super::drive::{LoadResult, Pace, drive, for_requests};
+use crate::error::Result;
+use crate::measure::Stop;
 
 pub(crate) const PREFIX: &[u8] = b"/registry/pods/";
 
@@ -66,6 +71,60 @@ impl Arrivals {
 
     pub(crate) fn next(&self) -> Instant {
         self.next
+    }
+}
+
+// Generates puts, and fills a store with its initial keys.
+
+/// The requests in flight while filling, where latency does not matter.
+const CALLERS: usize = 256;
+
+/// Puts `count` keys, starting at number `from`. A few of the first keys may be put twice.
+pub(crate) fn fill(
+    stop: &Stop,
+    store: &Store,
+    from: u64,
+    count: u64,
+    value_bytes: usize,
+) -> Result<LoadResult> {
+    let mut written = 0;
+    let next = puts(value_bytes, move || {
+        written += 1;
+        from + (written - 1) % count
+    });
+    drive(store, Pace::Callers(CALLERS), stop, next, for_requests(count))
+}
+
+/// For [`drive`]: puts to random keys among the first `keys`.
+pub(crate) fn random_puts(keys: u64, value_bytes: usize, seed: u64) -> impl FnMut(&mut Batch) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    puts(value_bytes, move || rng.random_range(0..keys))
+}
+
+/// For [`drive`]: transactions that put `count` different random keys among the first `keys`.
+pub(crate) fn random_txns(keys: u64, count: usize, value_bytes: usize, seed: u64) -> impl FnMut(&mut Batch) {
+    let (mut rng, mut values) = (ChaCha8Rng::seed_from_u64(seed), Values::new(3));
+    let (mut key, mut numbers) = (Vec::new(), Vec::new());
+    move |request| {
+        numbers.clear();
+        while numbers.len() < count {
+            let number = rng.random_range(0..keys);
+            if !numbers.contains(&number) {
+                numbers.push(number);
+                key(number, &mut key);
+                request.put(&key, values.next(value_bytes));
+            }
+        }
+    }
+}
+
+/// For [`drive`]: puts to the key numbers that `next` returns.
+fn puts(value_bytes: usize, mut next: impl FnMut() -> u64) -> impl FnMut(&mut Batch) {
+    let mut values = Values::new(3);
+    let mut key = Vec::new();
+    move |request| {
+        key(next(), &mut key);
+        request.put(&key, values.next(value_bytes));
     }
 }
 

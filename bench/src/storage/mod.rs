@@ -12,7 +12,6 @@
 mod arguments;
 mod child;
 mod drive;
-mod fill;
 mod load;
 mod report;
 mod rounds;

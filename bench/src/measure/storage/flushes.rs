@@ -5,8 +5,7 @@ use std::path::Path;
 
 use crate::measure::disks::{DeviceStack, Disk};
 use crate::measure::mount::Mount;
-use crate::measure::root::read_trimmed;
-use crate::measure::sysfs::entries;
+use crate::measure::root::{entries, read_trimmed};
 use crate::measure::system_tool;
 
 const NO_BARRIER: [&str; 4] = ["nobarrier", "barrier=0", "barrier=none", "fsync_mode=nobarrier"];

@@ -19,8 +19,7 @@ use std::path::Path;
 use flushes::DriveCache;
 use rustix::fs::{major, minor};
 
-use crate::measure::disks::{DeviceStack, Disk};
-use crate::measure::journal::Journal;
+use crate::measure::disks::{DeviceStack, Disk, Journal};
 use crate::measure::mount::Mount;
 use crate::measure::overlay::upper_file_system;
 use crate::measure::root::DirLocation;

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::measure::machine::own_written_bytes;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, Progress, drive, flush};
-use crate::storage::fill::{fill, random_puts};
+use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 

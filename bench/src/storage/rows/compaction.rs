@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::measure::Latencies;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
-use crate::storage::fill::{fill, random_puts};
+use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::timings::Timings;

@@ -13,8 +13,7 @@ use super::{RowKind, Space};
 use crate::error::{Error, Result};
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_requests};
-use crate::storage::fill::fill;
-use crate::storage::load::{self, Values};
+use crate::storage::load::{self, Values, fill};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::measure::fio;
 use crate::measure::machine::own_written_bytes;
 use crate::storage::drive::{Pace, drive, flush, for_duration, for_requests};
-use crate::storage::fill::{fill, random_puts};
+use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::{Bench, load};

@@ -9,7 +9,7 @@ use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_requests};
-use crate::storage::fill::{fill, random_puts};
+use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 

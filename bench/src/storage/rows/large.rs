@@ -7,7 +7,7 @@ use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::drive::{LoadResult, Pace, drive, flush, for_duration};
-use crate::storage::fill::{fill, random_puts};
+use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::measure::machine::own_major_faults;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
-use crate::storage::fill::{fill, random_puts, random_txns};
+use crate::storage::load::{fill, random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 

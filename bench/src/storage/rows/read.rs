@@ -10,12 +10,11 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{RowKind, Space};
 use crate::error::{Error, Result};
-use crate::storage::Bench;
 use crate::storage::drive::flush;
-use crate::storage::fill::fill;
-use crate::storage::load;
+use crate::storage::load::fill;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::{Bench, load};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "read",
