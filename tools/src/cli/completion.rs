@@ -1,10 +1,11 @@
 //! The `completion` command of both binaries.
 
-use base::text::quote;
+use base::text::{format_duration, quote};
+use clap::{Arg, ArgAction};
 use clap_complete::Shell;
 
-use super::definition::definition;
 use super::exit::Exit;
+use super::flags::{Flag, Kind};
 use super::output::write_out;
 use super::tree::{Action, Command, Group, Invocation};
 use super::usage_error;
@@ -74,7 +75,122 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let (program, root) = (invocation.path.program.name, invocation.path.commands[0]);
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut definition(program, root), program, &mut script);
+    clap_complete::generate(shell, &mut clap_definition(program, root), program, &mut script);
     write_out(&script);
     Ok(())
+}
+
+// Converts a command tree to a clap definition for man pages and completions. `super::flags` does the parsing.
+
+pub(crate) fn clap_definition(name: &'static str, root: &Command) -> clap::Command {
+    let texts = HelpTexts { program: name, corrections: root.corrections };
+    describe(root, &texts).name(name).version(env!("CARGO_PKG_VERSION")).subcommand_required(true)
+}
+
+/// Adapts etcd's help texts to this binary: its name and the help corrections.
+struct HelpTexts {
+    program: &'static str,
+    corrections: &'static [(&'static str, &'static str)],
+}
+
+impl HelpTexts {
+    fn own(&self, text: &str) -> String {
+        let text = text.replace("{ctl}", self.program);
+        self.corrections.iter().fold(text, |text, (etcd_variant, own)| text.replace(etcd_variant, own))
+    }
+}
+
+fn describe(command: &Command, texts: &HelpTexts) -> clap::Command {
+    let definition = clap::Command::new(command.name())
+        .about(texts.own(command.short))
+        // The tree has its own `help` command.
+        .disable_help_subcommand(true)
+        .args(arguments(command.usage))
+        .args(command.flags.iter().map(|one| flag(one, texts)))
+        .args(command.inherited.iter().map(|one| flag(one, texts).global(true)))
+        .subcommands(command.subcommands.iter().map(|one| describe(one, texts)));
+    if command.long.is_empty() { definition } else { definition.long_about(texts.own(command.long)) }
+}
+
+/// The positional arguments in a usage line: `<key>` is required, `[range_end]` is optional.
+fn arguments(usage: &'static str) -> Vec<Arg> {
+    // Text after a parenthesis is only an explanation.
+    let mut rest = usage.split('(').next().unwrap_or_default();
+    let mut result = Vec::new();
+    while let Some(begin) = rest.find(['<', '[']) {
+        let (is_required, close) = if rest[begin..].starts_with('<') { (true, '>') } else { (false, ']') };
+        let Some(length) = rest[begin..].find(close) else { break };
+        let name = &rest[begin + 1..begin + length];
+        if !matches!(name, "options" | "--" | "command") {
+            result.push(Arg::new(name).required(is_required));
+        }
+        rest = &rest[begin + length..];
+    }
+    result
+}
+
+fn flag(flag: &Flag, texts: &HelpTexts) -> Arg {
+    let arg = Arg::new(flag.name).long(flag.name).help(texts.own(flag.usage));
+    let arg = flag.short.map_or(arg.clone(), |short| arg.short(short));
+    let with_value = |default: String, name: &'static str| {
+        let arg = arg.clone().value_name(name);
+        if default.is_empty() { arg } else { arg.default_value(default) }
+    };
+    match flag.kind {
+        Kind::Bool(false) => arg.action(ArgAction::SetTrue),
+        Kind::Bool(true) => with_value("true".to_owned(), "BOOL")
+            .value_parser(["true", "false"])
+            .num_args(0..=1)
+            .require_equals(true),
+        Kind::Int(value) => with_value(value.to_string(), "NUMBER"),
+        Kind::Uint(value) => with_value(value.to_string(), "NUMBER"),
+        Kind::Text(value) => with_value(value.to_owned(), "TEXT"),
+        Kind::Duration(nanos) => with_value(format_duration(nanos), "DURATION"),
+        Kind::List(items) => with_value(items.join(","), "TEXT,..."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ctl::ROOT;
+
+    /// The definition has every command and flag, and passes clap's consistency checks.
+    #[test]
+    fn describes_every_command_and_flag() {
+        fn compare(command: &Command, definition: &clap::Command) {
+            let flags = command.flags.iter().chain(command.inherited);
+            let named = definition.get_arguments().filter_map(Arg::get_long).collect::<Vec<_>>();
+            flags.for_each(|flag| assert!(named.contains(&flag.name), "{} --{}", command.name(), flag.name));
+            for below in command.subcommands {
+                let result = definition.find_subcommand(below.name());
+                assert!(result.is_some(), "{} {}", command.name(), below.name());
+                result.into_iter().for_each(|result| compare(below, result));
+            }
+            let help = definition.clone().render_long_help().to_string();
+            for (etcd_variant, _) in
+                ROOT.corrections.iter().filter(|(etcd_variant, own)| !own.contains(etcd_variant))
+            {
+                assert!(!help.contains(etcd_variant.trim()), "{}: {etcd_variant}", command.name());
+            }
+        }
+        let definition = clap_definition("ctl", &ROOT);
+        compare(&ROOT, &definition);
+        definition.debug_assert();
+    }
+
+    #[test]
+    fn derives_arguments_from_the_usage_line() {
+        let names = |usage| -> Vec<(String, bool)> {
+            arguments(usage).iter().map(|one| (one.get_id().to_string(), one.is_required_set())).collect()
+        };
+        let expected = [("key".to_owned(), true), ("range_end".to_owned(), false)];
+        assert_eq!(names("get [options] <key> [range_end]"), expected);
+        assert_eq!(
+            names("check <data directory | db | segment>"),
+            [("data directory | db | segment".to_owned(), true)]
+        );
+        assert_eq!(names("put [options] <key> (<value> can also be given)"), expected[..1]);
+        assert_eq!(names("version"), []);
+    }
 }

@@ -2,11 +2,9 @@
 
 pub(crate) mod backup_flags;
 pub(crate) mod completion;
-pub(crate) mod definition;
 pub(crate) mod exit;
 pub(crate) mod help;
 pub(crate) mod output;
-pub(crate) mod progress;
 pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tree;

@@ -39,5 +39,5 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
-    crate::cli::definition::definition("gravenctl", &commands::ROOT)
+    crate::cli::completion::clap_definition("gravenctl", &commands::ROOT)
 }

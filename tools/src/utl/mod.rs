@@ -18,7 +18,6 @@ mod import;
 mod keyspaces;
 mod lock;
 mod log;
-mod member_file;
 mod print;
 mod report;
 mod snapshot;
@@ -37,5 +36,5 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
-    crate::cli::definition::definition("gravenutl", &commands::ROOT)
+    crate::cli::completion::clap_definition("gravenutl", &commands::ROOT)
 }

@@ -133,7 +133,7 @@ fn status_without_login(session: &Session, failure: CallError) -> Result<pb::Wit
     for endpoint in session.client.endpoints() {
         let client = session.client.to_endpoint(endpoint)?;
         let deadline = session.deadline().unwrap_or_else(Instant::now);
-        let get = doctor::http::get(&client, "/metrics");
+        let get = doctor::probe::http_get(&client, "/metrics");
         if let Ok(Ok(page)) = session.run(async { tokio::time::timeout_at(deadline.into(), get).await })
             && let Some(view) = Scrape::parse(&page.text).witness_view()
         {

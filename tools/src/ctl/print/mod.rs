@@ -6,7 +6,6 @@ mod fields;
 mod json;
 mod protobuf;
 mod simple;
-mod table;
 
 pub(crate) use access::Access;
 use api::{etcdserverpb as pb, mvccpb};
@@ -16,6 +15,7 @@ pub(crate) use json::object_of_texts;
 use super::exit::{Code, Exit};
 use super::tree::Mode;
 pub(crate) use crate::cli::output::{write_err, write_out};
+use crate::cli::table::draw;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -142,7 +142,7 @@ impl Style {
             Format::Fields => fields::render(self, output),
             Format::Json => Ok(json::render(self, output)),
             Format::Protobuf => protobuf::render(output),
-            Format::Table => table::render(output),
+            Format::Table => render_table(output),
         }
     }
 }
@@ -239,6 +239,22 @@ mod cells {
             downgrade.enabled.to_string(),
         ]
     }
+}
+
+/// `-w table`: supported for members and endpoints, one row each.
+fn render_table(output: &Output) -> Result<Vec<u8>, Exit> {
+    let (head, rows): (Vec<&str>, Vec<Vec<String>>) = match output {
+        Output::MemberList(response) => {
+            (cells::MEMBER.to_vec(), response.members.iter().map(cells::member).collect())
+        }
+        Output::Health(all) => (cells::HEALTH.to_vec(), all.iter().map(cells::health).collect()),
+        Output::Status(all) => cells::statuses(all),
+        Output::HashKv(all) => {
+            (cells::HASH_KV.to_vec(), all.iter().map(|(e, h)| cells::hash_kv(e, h)).collect())
+        }
+        _ => return Err(Format::Table.unsupported()),
+    };
+    Ok(draw(&head, &rows).into_bytes())
 }
 
 #[cfg(test)]

@@ -21,8 +21,7 @@ use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::cli::usage_error;
 use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
-use crate::utl::lock::{LockTimeout, SHARED};
-use crate::utl::member_file::{data_dir_of_database, lock_member_of};
+use crate::utl::lock::{LockTimeout, SHARED, data_dir_of_database, lock_member_of};
 
 pub(super) static HASHKV: Command = Command {
     usage: "hashkv <filename>",

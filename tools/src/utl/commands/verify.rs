@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use crate::cli::backup_flags;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{printable, write_out};
-use crate::cli::progress::Progress;
+use crate::cli::output::{Progress, printable, write_out};
 use crate::cli::tree::{Action, Arguments, Command, Invocation};
 
 pub(super) static VERIFY: Command = Command {

@@ -16,8 +16,7 @@ use wal::Summary;
 
 use super::data_dir::{DataDir, open_regular, path_error};
 use super::finding::{Finding, Severity, Verdict, remedy};
-use super::lock::LockTimeout;
-use super::member_file::lock_member_of;
+use super::lock::{LockTimeout, lock_member_of};
 use super::report::{Database, Log, Report};
 
 /// Examines a data directory, a database or a segment. Returns an error if `path` cannot be examined at all.

@@ -18,8 +18,7 @@ use state::snapshot::Compacted;
 use crate::cli::tree::Command;
 use crate::utl::data_dir::opened;
 use crate::utl::file_type::check_whole_snapshot;
-use crate::utl::lock::LockTimeout;
-use crate::utl::member_file::lock_member_of;
+use crate::utl::lock::{LockTimeout, lock_member_of};
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",

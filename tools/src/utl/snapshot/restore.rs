@@ -26,9 +26,8 @@ use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::{opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
-use crate::utl::lock::LockTimeout;
+use crate::utl::lock::{LockTimeout, lock_member_of};
 use crate::utl::log;
-use crate::utl::member_file::lock_member_of;
 
 pub(in crate::utl) const ETCD_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
 

@@ -20,8 +20,7 @@ use crate::cli::table::draw;
 use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::utl::data_dir::{opened, path_of};
 use crate::utl::file_type::check_whole_snapshot;
-use crate::utl::lock::{LockTimeout, SHARED};
-use crate::utl::member_file::lock_member_of;
+use crate::utl::lock::{LockTimeout, SHARED, lock_member_of};
 
 pub(super) static STATUS: Command = Command {
     usage: "status <filename>",

@@ -1,13 +1,11 @@
 //! `doctor`: a table of all members, then what is wrong with the cluster.
 //!
-//! `probe` asks one endpoint, `survey` asks all and merges their responses, `observe` and `compare` check the
+//! `probe` asks one endpoint, `survey` asks all and merges their responses, `observe` checks the
 //! members' client ports, [`diagnosis`] has the rules, and `print` writes the result.
 
-mod compare;
-pub(super) mod http;
 mod observe;
 mod print;
-mod probe;
+pub(super) mod probe;
 mod survey;
 
 use std::time::Duration;

@@ -11,8 +11,7 @@ use super::super::super::flags::Flags;
 use super::super::super::print::{Format, write_out};
 use super::plan::{Plan, Step};
 use super::source::Source;
-use crate::cli::output::{note, printable};
-use crate::cli::progress::Progress;
+use crate::cli::output::{Progress, note, printable};
 
 const LISTED_KEYS: u64 = 20;
 

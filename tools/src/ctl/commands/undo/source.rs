@@ -18,8 +18,7 @@ use super::super::super::tree::Invocation;
 use super::super::history::Prefix;
 use super::super::member;
 use crate::cli::backup_flags;
-use crate::cli::output::{note, printable};
-use crate::cli::progress::Progress;
+use crate::cli::output::{Progress, note, printable};
 use crate::utl::load_snapshot;
 
 /// The keys outside of the prefix that are compared with a backup or snapshot.

@@ -17,7 +17,7 @@ use super::registry::Registry;
 use super::{Objects, States, rejected};
 use crate::cli::backup_flags;
 use crate::cli::exit::Exit;
-use crate::cli::progress::Progress;
+use crate::cli::output::Progress;
 use crate::cli::tree::Invocation;
 use crate::ctl::commands::backup_log;
 use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
