@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 
-
 /// The directory that contains `sys` and `proc`. It is `/` except in tests.
 #[derive(Clone, Debug)]
 pub struct Root(pub PathBuf);
@@ -73,6 +72,8 @@ pub(crate) fn named_device(root: &Path, node: &str) -> Option<PathBuf> {
     devices.join(kernel).canonicalize().ok().or_else(|| {
         // A container has no such symlink.
         let volume = name.strip_prefix("mapper/")?;
-        entries(&devices).into_iter().find(|device| read_trimmed(&device.join("dm/name")).as_deref() == Some(volume))
+        entries(&devices)
+            .into_iter()
+            .find(|device| read_trimmed(&device.join("dm/name")).as_deref() == Some(volume))
     })
 }

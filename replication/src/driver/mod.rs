@@ -281,30 +281,6 @@ fn report_failure<S: ReplicatedState>(pool: &Pool<S>, error: &Error) -> bool {
     true
 }
 
-#[cfg(test)]
-mod ticker_tests {
-    use entries::PeerProgress;
-
-    use super::*;
-
-    #[test]
-    fn late_ticks_are_counted_and_skipped() {
-        let start = Instant::now();
-        let at = |millis| start + Duration::from_millis(millis);
-        let status = Status::default();
-        let follower =
-            |id| PeerProgress { id, matched: 0, is_learner: false, is_active: true, gets_snapshot: false };
-        status.peers_cell().extend([2, 3].map(follower));
-        let mut ticks = Ticker { interval: Duration::from_millis(100), due: at(100) };
-        let due = [99, 100, 101, 205, 1000, 1050, 1100].map(|millis| ticks.poll(at(millis), &status));
-        assert_eq!(due, [false, true, false, true, true, false, true]);
-        assert_eq!(status.late_heartbeats(), 2);
-        assert_eq!(ticks.due, at(1200));
-        assert_eq!([1199, 1450, 1450, 9000].map(|millis| ticks.skip(at(millis), 5)), [0, 3, 0, 5]);
-        assert_eq!(ticks.due, at(2000));
-    }
-}
-
 /// The clock of heartbeats and elections.
 ///
 /// Schedules ticks. Missed ones are skipped, or a stalled member would see a false election timeout.
@@ -340,5 +316,29 @@ impl Ticker {
             self.due += self.interval;
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod ticker_tests {
+    use entries::PeerProgress;
+
+    use super::*;
+
+    #[test]
+    fn late_ticks_are_counted_and_skipped() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let status = Status::default();
+        let follower =
+            |id| PeerProgress { id, matched: 0, is_learner: false, is_active: true, gets_snapshot: false };
+        status.peers_cell().extend([2, 3].map(follower));
+        let mut ticks = Ticker { interval: Duration::from_millis(100), due: at(100) };
+        let due = [99, 100, 101, 205, 1000, 1050, 1100].map(|millis| ticks.poll(at(millis), &status));
+        assert_eq!(due, [false, true, false, true, true, false, true]);
+        assert_eq!(status.late_heartbeats(), 2);
+        assert_eq!(ticks.due, at(1200));
+        assert_eq!([1199, 1450, 1450, 9000].map(|millis| ticks.skip(at(millis), 5)), [0, 3, 0, 5]);
+        assert_eq!(ticks.due, at(2000));
     }
 }

@@ -51,46 +51,6 @@ pub(crate) fn restore<S: ReplicatedState>(
     Ok((restored, storage, markers, known_commit))
 }
 
-#[cfg(test)]
-mod force_new_cluster_tests {
-
-    use super::*;
-
-    #[test]
-    fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
-        let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
-        let mut log = InitialState { membership, ..InitialState::default() };
-        for unused_witness in [Some(UNUSED_WITNESS), None] {
-            remove_other_members(1, &Bytes::new(), unused_witness, &mut log).unwrap();
-        }
-        let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
-        assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);
-    }
-
-    #[test]
-    fn keeps_the_entries_after_its_own_uncommitted_removal() {
-        let removal = |member_id| {
-            MembershipChange { id: 0, kind: MembershipKind::Remove, member_id, context: Bytes::new() }
-                .encode()
-        };
-        let entry = |index, term, kind, data| Entry { index, term, kind, data };
-        let put = |index, term| entry(index, term, EntryKind::Proposal, Bytes::from("put"));
-        let mut log = InitialState {
-            entries: vec![put(1, 2), entry(2, 2, EntryKind::Membership, removal(1)), put(3, 2)],
-            hard_state: HardState { term: 2, vote: 0, commit: 1 },
-            membership: Membership { voters: vec![1, 2], learners: Vec::new() },
-            ..InitialState::default()
-        };
-        let written = remove_other_members(1, &Bytes::new(), None, &mut log).unwrap().unwrap();
-        let empty = entry(2, 3, EntryKind::Proposal, Bytes::new());
-        assert_eq!(
-            log.entries,
-            [put(1, 2), empty, put(3, 3), entry(4, 3, EntryKind::Membership, removal(2))]
-        );
-        assert_eq!((&written.entries[..], log.hard_state.commit), (&log.entries[1..], 4));
-    }
-}
-
 // `--force-new-cluster`: turns a member whose peers are permanently lost into a single-member cluster.
 //
 // etcd drops the entries after the stored commit index. Graven writes the commit index lazily, so those entries may
@@ -185,4 +145,44 @@ fn find_possible_members(id: u64, log: &InitialState) -> Result<PossibleMembers,
     }
     others.remove(&id);
     Ok(PossibleMembers { others, own_removals })
+}
+
+#[cfg(test)]
+mod force_new_cluster_tests {
+
+    use super::*;
+
+    #[test]
+    fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
+        let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
+        let mut log = InitialState { membership, ..InitialState::default() };
+        for unused_witness in [Some(UNUSED_WITNESS), None] {
+            remove_other_members(1, &Bytes::new(), unused_witness, &mut log).unwrap();
+        }
+        let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
+        assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);
+    }
+
+    #[test]
+    fn keeps_the_entries_after_its_own_uncommitted_removal() {
+        let removal = |member_id| {
+            MembershipChange { id: 0, kind: MembershipKind::Remove, member_id, context: Bytes::new() }
+                .encode()
+        };
+        let entry = |index, term, kind, data| Entry { index, term, kind, data };
+        let put = |index, term| entry(index, term, EntryKind::Proposal, Bytes::from("put"));
+        let mut log = InitialState {
+            entries: vec![put(1, 2), entry(2, 2, EntryKind::Membership, removal(1)), put(3, 2)],
+            hard_state: HardState { term: 2, vote: 0, commit: 1 },
+            membership: Membership { voters: vec![1, 2], learners: Vec::new() },
+            ..InitialState::default()
+        };
+        let written = remove_other_members(1, &Bytes::new(), None, &mut log).unwrap().unwrap();
+        let empty = entry(2, 3, EntryKind::Proposal, Bytes::new());
+        assert_eq!(
+            log.entries,
+            [put(1, 2), empty, put(3, 3), entry(4, 3, EntryKind::Membership, removal(2))]
+        );
+        assert_eq!((&written.entries[..], log.hard_state.commit), (&log.entries[1..], 4));
+    }
 }

@@ -7,7 +7,7 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::grpc::Status;
 use server_base::kubernetes::deletion_timestamp;
 
-use crate::limiter::limiter::{ClientLimit, Limiter};
+use crate::limiter::active::{ClientLimit, Limiter};
 use crate::limiter::lock;
 use crate::limiter::measure::follow;
 use crate::limiter::rule::Rule;

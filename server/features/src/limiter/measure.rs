@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use engine::{Error, Reader, Revision, View};
 
+use crate::limiter::active::Limiter;
 use crate::limiter::limit::Limit;
-use crate::limiter::limiter::Limiter;
 use crate::limiter::lock;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::Size;

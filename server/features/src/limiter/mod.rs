@@ -11,10 +11,10 @@
 //!
 //! This crate has no clock, thread or connection. It is public only for the other crates of the workspace.
 
+mod active;
 mod admit;
 mod dry_run;
 mod limit;
-mod limiter;
 mod lists;
 mod measure;
 mod rate;
@@ -26,10 +26,10 @@ mod rule;
 mod space;
 mod table;
 
+pub use active::{ClientLimit, Limiter};
 pub use admit::{Put, Write};
 pub use dry_run::{Affected, dry_run, largest_sizes};
 pub use limit::{Limit, Target, measure_name};
-pub use limiter::{ClientLimit, Limiter};
 pub use read::{LimitedRead, Read, Turn, max_small_read_bytes};
 pub use role::{StoredLimit, limit_roles};
 pub use rule::is_rate_rejection;

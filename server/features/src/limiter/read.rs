@@ -19,7 +19,7 @@ use engine::{Error, Reader};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::grpc::Status;
 
-use crate::limiter::limiter::{ClientLimit, Limiter};
+use crate::limiter::active::{ClientLimit, Limiter};
 use crate::limiter::lists::{NextPage, Origin, Page};
 use crate::limiter::lock;
 use crate::limiter::rate::{Kind, Waiter};

@@ -10,8 +10,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
+use crate::limiter::active::Limiter;
 use crate::limiter::limit::MAX_CHILD_BYTES;
-use crate::limiter::limiter::Limiter;
 use crate::limiter::lists::{NextPage, Origin};
 use crate::limiter::lock;
 use crate::limiter::rule::{BUCKETS, Rejections, Rule};

@@ -325,7 +325,7 @@ impl Trial<'_> {
         cluster.world.rpcs.keeps_batches_open = false;
         match self.case.place {
             Place::CatchUp => cluster.resume(self.leader),
-            Place::Room => _ = self.member.memory().set(Normal, false),
+            Place::Room => self.member.memory().set(Normal, false),
             Place::Forwarding => {
                 cluster.heal();
                 cluster.run_until("a leader", |cluster| cluster.status(id).leader() != 0);

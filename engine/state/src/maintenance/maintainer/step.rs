@@ -243,6 +243,7 @@ mod tests {
     use crate::maintenance::{LONG_VIEW_THRESHOLD, Options, Worker};
 
     /// Also returns a function that advances the clock by some milliseconds, runs a step, and returns the writer's pace.
+    #[expect(clippy::type_complexity, reason = "a closure has no name")]
     fn fixture() -> (Store, Maintainer, Worker, impl Fn(u64, &mut Maintainer, &mut Store) -> (u64, bool)) {
         let file = OsFile::new(harness::fake_disk::memory_file());
         let store = Store::open(Arc::new(file), engine::Options::default()).unwrap();

@@ -226,49 +226,6 @@ fn decode(record: &[u8]) -> Option<[u64; 2]> {
     is_valid.then_some([*first, *second].map(u64::from_le_bytes))
 }
 
-#[cfg(test)]
-mod sampler_tests {
-    use std::sync::mpsc::channel;
-
-    use super::*;
-
-    #[test]
-    fn records_only_what_a_read_index_request_has_confirmed() {
-        let (started, requests) = channel();
-        let mut sampler = Sampler::new(Box::new(move || {
-            let (confirm, response) = channel();
-            started.send(confirm).unwrap();
-            Some(response)
-        }));
-        let mut sample = |revision, time_ms| {
-            sampler.sample(|| Mark { revision, time_ms }).map(|mark| (mark.revision, mark.time_ms))
-        };
-        let confirm = || requests.try_recv().unwrap().send(()).unwrap();
-        assert_eq!(sample(7, 100), None);
-        confirm();
-        assert_eq!(sample(7, 200), Some((7, 100)));
-        // The member is cut off, and catches up much later.
-        assert_eq!([sample(7, 300), sample(7, 9000)], [None, None]);
-        confirm();
-        assert_eq!(sample(12, 9100), None);
-        // A request fails.
-        drop(requests.try_recv());
-        assert_eq!(sample(12, 9200), None);
-        confirm();
-        assert_eq!(sample(15, 9300), Some((15, 9300)));
-        assert_eq!(sampler.end_of_idle(&(9000..20_000)), None);
-    }
-
-    #[test]
-    fn a_sole_member_extends_its_last_mark_to_the_end_of_an_idle_period() {
-        let mut sampler = Sampler::new(Box::new(|| None));
-        sampler.sample(|| Mark { revision: 7, time_ms: 5000 });
-        assert_eq!(sampler.end_of_idle(&(1000..5900)), Some(Mark { revision: 7, time_ms: 5900 }));
-        // The revision may have changed between the mark and the period.
-        assert_eq!([sampler.end_of_idle(&(5001..5900)), sampler.end_of_idle(&(1000..5000))], [None, None]);
-    }
-}
-
 // Takes marks that hold for the cluster, not only for this member.
 //
 // A member that lags or is cut off keeps its revision while the cluster writes on, and it may not know that yet. Its
@@ -331,5 +288,48 @@ impl Sampler {
     pub(crate) fn end_of_idle(&self, idle_ms: &Range<i64>) -> Option<Mark> {
         let last = self.local.filter(|last| idle_ms.contains(&last.time_ms))?;
         Some(Mark { time_ms: idle_ms.end, ..last })
+    }
+}
+
+#[cfg(test)]
+mod sampler_tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn records_only_what_a_read_index_request_has_confirmed() {
+        let (started, requests) = channel();
+        let mut sampler = Sampler::new(Box::new(move || {
+            let (confirm, response) = channel();
+            started.send(confirm).unwrap();
+            Some(response)
+        }));
+        let mut sample = |revision, time_ms| {
+            sampler.sample(|| Mark { revision, time_ms }).map(|mark| (mark.revision, mark.time_ms))
+        };
+        let confirm = || requests.try_recv().unwrap().send(()).unwrap();
+        assert_eq!(sample(7, 100), None);
+        confirm();
+        assert_eq!(sample(7, 200), Some((7, 100)));
+        // The member is cut off, and catches up much later.
+        assert_eq!([sample(7, 300), sample(7, 9000)], [None, None]);
+        confirm();
+        assert_eq!(sample(12, 9100), None);
+        // A request fails.
+        drop(requests.try_recv());
+        assert_eq!(sample(12, 9200), None);
+        confirm();
+        assert_eq!(sample(15, 9300), Some((15, 9300)));
+        assert_eq!(sampler.end_of_idle(&(9000..20_000)), None);
+    }
+
+    #[test]
+    fn a_sole_member_extends_its_last_mark_to_the_end_of_an_idle_period() {
+        let mut sampler = Sampler::new(Box::new(|| None));
+        sampler.sample(|| Mark { revision: 7, time_ms: 5000 });
+        assert_eq!(sampler.end_of_idle(&(1000..5900)), Some(Mark { revision: 7, time_ms: 5900 }));
+        // The revision may have changed between the mark and the period.
+        assert_eq!([sampler.end_of_idle(&(5001..5900)), sampler.end_of_idle(&(1000..5000))], [None, None]);
     }
 }
