@@ -233,14 +233,14 @@ impl Node {
     }
 
     /// Whether this member should campaign without waiting: it is the only voter and has applied all committed entries.
-    pub fn can_campaign_as_sole_voter(&self) -> bool {
+    pub(crate) fn can_campaign_as_sole_voter(&self) -> bool {
         let caught_up =
             self.raft.applied_index() == self.commit() && self.durable_index() == self.last_index();
         caught_up && !self.is_leader() && self.is_sole_voter() && !self.is_recovering()
     }
 
     /// Campaigns if `can_campaign_as_sole_voter`.
-    pub fn campaign_if_sole_voter(&mut self) {
+    pub(crate) fn campaign_if_sole_voter(&mut self) {
         if self.can_campaign_as_sole_voter() {
             let campaigned = self.raft.campaign();
             assert!(campaigned.is_ok(), "raft accepts every local message");
@@ -255,7 +255,7 @@ impl Node {
     }
 
     /// Applies a committed change and returns the new membership. A change that leaves no voter is ignored.
-    pub fn apply_membership(&mut self, change: &MembershipChange) -> &Membership {
+    pub(crate) fn apply_membership(&mut self, change: &MembershipChange) -> &Membership {
         if let Some(raft_change) = to_raft_change(change) {
             match self.raft.apply_conf_change(&raft_change) {
                 Ok(membership) => self.membership = membership,
@@ -279,12 +279,12 @@ impl Node {
     }
 
     /// Whether this member is the only voter.
-    pub fn is_sole_voter(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         self.membership.voters == [self.id]
     }
 
     /// Whether this is a single-member cluster, without learners.
-    pub fn is_only_member(&self) -> bool {
+    pub(crate) fn is_only_member(&self) -> bool {
         self.is_sole_voter() && self.membership.learners.is_empty()
     }
 
@@ -358,13 +358,13 @@ impl Node {
     }
 
     /// Index of the first entry kept in memory, and the bytes kept.
-    pub fn log_in_memory(&self) -> (u64, u64) {
+    pub(crate) fn log_in_memory(&self) -> (u64, u64) {
         let log = self.raft.store();
         (log.first_kept(), log.bytes())
     }
 
     /// Whether this leader has applied the first entry of its term, and so everything committed earlier.
-    pub fn applied_in_term(&self) -> bool {
+    pub(crate) fn applied_in_term(&self) -> bool {
         self.is_leader() && self.raft.has_applied_in_term()
     }
 

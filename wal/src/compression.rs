@@ -72,7 +72,7 @@ impl Compressor {
     }
 
     /// The uncompressed bytes since the context began.
-    pub fn context_bytes(&self) -> usize {
+    pub(crate) fn context_bytes(&self) -> usize {
         self.context_bytes
     }
 

@@ -38,7 +38,7 @@ impl Arrivals {
     /// # Panics
     ///
     /// If the rate is not a positive number.
-    pub fn poisson_of(per_second: f64, random: ChaCha8Rng) -> Arrivals {
+    pub(crate) fn poisson_of(per_second: f64, random: ChaCha8Rng) -> Arrivals {
         let mut arrivals = Arrivals::fixed(per_second);
         arrivals.gap = Gap::Exponential(Box::new(random));
         arrivals.next_nanos = arrivals.draw();
@@ -60,7 +60,7 @@ impl Arrivals {
     /// # Panics
     ///
     /// If the rate is not a positive number, or `shares` is 0.
-    pub fn fixed_share(per_second: f64, shares: usize, number: usize) -> Arrivals {
+    pub(crate) fn fixed_share(per_second: f64, shares: usize, number: usize) -> Arrivals {
         let mut arrivals = Arrivals::fixed(per_second / shares as f64);
         arrivals.next_nanos = 1e9 / per_second * number as f64;
         arrivals

@@ -85,7 +85,7 @@ impl DiskBaseline {
     }
 
     /// Overwrites the next block durably.
-    pub fn overwrite_next(&mut self) -> Result<()> {
+    pub(crate) fn overwrite_next(&mut self) -> Result<()> {
         let written = self.file.write_durable(self.offset, self.block.as_slice());
         if !matches!(written, Ok(BLOCK)) {
             let why = written.map_or_else(|error| error.to_string(), |bytes| format!("only {bytes} bytes"));
@@ -107,7 +107,7 @@ impl Probe {
     }
 
     /// Whether the rates differ by more than 30 %, which means that a measurement between the probes was disturbed.
-    pub fn differs_from(&self, other: &Probe) -> bool {
+    pub(crate) fn differs_from(&self, other: &Probe) -> bool {
         let ratio = self.per_second / other.per_second;
         !(0.7..=1.0 / 0.7).contains(&ratio)
     }

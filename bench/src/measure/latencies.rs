@@ -40,7 +40,7 @@ pub struct Summary {
 
 impl Summary {
     /// Mean, p50, p90, p99, p99.9, p99.99 and maximum, in microseconds. This is the column order of tables.
-    pub fn times_us(&self) -> [f64; 7] {
+    pub(crate) fn times_us(&self) -> [f64; 7] {
         [self.mean_us, self.p50_us, self.p90_us, self.p99_us, self.p999_us, self.p9999_us, self.max_us]
     }
 }
@@ -116,7 +116,7 @@ impl Latencies {
     }
 
     /// HdrHistogram's compressed V2 encoding in base64, as used in its logs.
-    pub fn to_hdr(&self) -> String {
+    pub(crate) fn to_hdr(&self) -> String {
         let mut bytes = Vec::new();
         V2DeflateSerializer::new()
             .serialize(&self.histogram, &mut bytes)
@@ -125,7 +125,7 @@ impl Latencies {
     }
 
     /// Decodes the output of [`Latencies::to_hdr`] or of another implementation, or returns an error message.
-    pub fn from_hdr(text: &str) -> Result<Latencies, String> {
+    pub(crate) fn from_hdr(text: &str) -> Result<Latencies, String> {
         let bytes = STANDARD.decode(text).map_err(|error| format!("invalid base64: {error}"))?;
         let read: Histogram<u64> = HdrDeserializer::new()
             .deserialize(&mut &*bytes)

@@ -139,12 +139,12 @@ impl Device {
 }
 
 /// Bytes this process has caused to be written to storage (`/proc/self/io`).
-pub fn own_written_bytes() -> Option<u64> {
+pub(crate) fn own_written_bytes() -> Option<u64> {
     host::read::<Io>("/proc/self/io").map(|io| io.write_bytes)
 }
 
 /// The page faults of this process that read from disk.
-pub fn own_major_faults() -> Option<u64> {
+pub(crate) fn own_major_faults() -> Option<u64> {
     host::read::<Stat>("/proc/self/stat").map(|stat| stat.majflt)
 }
 

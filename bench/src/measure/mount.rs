@@ -70,7 +70,7 @@ impl Mount {
     }
 
     /// The type as printable text. A FUSE process chooses its own.
-    pub fn public_kind(&self) -> String {
+    pub(crate) fn public_kind(&self) -> String {
         printable(&self.kind)
     }
 

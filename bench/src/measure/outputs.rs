@@ -49,7 +49,7 @@ pub fn check_outputs_beside<'a>(
 ///
 /// # Errors
 /// [`Error::Usage`] if the write fails, for example on a full disk.
-pub fn write_output(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<()> {
+pub(crate) fn write_output(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<()> {
     let to = canonical(path);
     let written = match &to {
         // A device or a pipe cannot be replaced by a rename.

@@ -169,7 +169,7 @@ impl History {
 }
 
 /// Returns a function that tells which share of the CPU time the host has given to others since now.
-pub fn steal_meter() -> impl Fn() -> f64 {
+pub(crate) fn steal_meter() -> impl Fn() -> f64 {
     let before = cpu_ticks();
     move || steal_share_since(before)
 }

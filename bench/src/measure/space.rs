@@ -130,7 +130,7 @@ impl SpaceGuard {
     }
 
     /// The most bytes that the files may take at one time.
-    pub fn max_peak_bytes(&self) -> Result<u64> {
+    pub(crate) fn max_peak_bytes(&self) -> Result<u64> {
         let space = Space::of(&self.dir)?;
         Ok(space.free.saturating_sub(self.reserve.bytes(space)).min(self.max_written_bytes()))
     }
@@ -159,7 +159,7 @@ impl SpaceGuard {
     }
 
     /// The part of [`SpaceGuard::ensure_free`] for the images, for a command that goes on in a full directory.
-    pub fn ensure_images_can_grow(&self, more_bytes: u64) -> Result<()> {
+    pub(crate) fn ensure_images_can_grow(&self, more_bytes: u64) -> Result<()> {
         let Some(Shortage { image, .. }) = self.shortage(more_bytes.max(1)) else { return Ok(()) };
         Err(Error::Wrong(format!(
             "stopped to leave room for others: the sparse image {image} had no more room to grow"

@@ -103,7 +103,7 @@ pub fn install_cleanup_hook() {
 }
 
 /// Removes a directory that other threads or processes may still be writing to.
-pub fn remove_with_retries(dir: &Path) -> io::Result<()> {
+pub(crate) fn remove_with_retries(dir: &Path) -> io::Result<()> {
     for attempt in 1..MAX_ATTEMPTS {
         match fs::remove_dir_all(dir) {
             Ok(()) => return Ok(()),

@@ -107,13 +107,6 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// Renders the table for a terminal of `width` columns. Long text wraps inside its cell.
-    pub fn fitted(&self, width: u16) -> String {
-        let mut table = self.drawn();
-        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
-        table.to_string()
-    }
-
     fn drawn(&self) -> comfy_table::Table {
         let mut table = comfy_table::Table::new();
         table.load_preset(presets::ASCII_MARKDOWN).set_content_arrangement(ContentArrangement::Disabled);
@@ -161,7 +154,6 @@ mod tests {
     fn a_narrow_terminal_breaks_long_text() {
         let mut table = Table::new([("a", Align::Left), ("b", Align::Left)]);
         table.row(["short", "a long sentence that does not fit beside the other column"]);
-        assert!(table.fitted(40).lines().all(|line| line.len() <= 40), "{}", table.fitted(40));
         assert!(table.to_string().lines().any(|line| line.len() > 40));
     }
 }

@@ -49,7 +49,7 @@ impl Timeline {
     }
 
     /// Records `count` equal samples.
-    pub fn record_many_at(&mut self, since_start: Duration, latency: Duration, count: u64) {
+    pub(crate) fn record_many_at(&mut self, since_start: Duration, latency: Duration, count: u64) {
         self.total.record_many(latency, count);
         let index = self.index_of(since_start);
         while self.closed.len() + self.open.len() <= index {

@@ -22,7 +22,7 @@ pub fn usage_error(program: &str, error: &clap::Error) -> Option<String> {
 }
 
 /// Like [`usage_error`], but the hint names the subcommand `command`. See [`command_of`].
-pub fn usage_error_in(program: &str, command: &str, error: &clap::Error) -> Option<String> {
+pub(crate) fn usage_error_in(program: &str, command: &str, error: &clap::Error) -> Option<String> {
     let what = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return None,
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => "a command is missing".to_owned(),
@@ -54,7 +54,7 @@ pub fn attach_negative_values(words: impl IntoIterator<Item = OsString>) -> Vec<
 }
 
 /// The subcommand that `arguments` select, with the binary's name: `prog sub`.
-pub fn command_of(command: &clap::Command, arguments: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn command_of(command: &clap::Command, arguments: impl IntoIterator<Item = String>) -> String {
     let (mut command, mut name) = (command, command.get_name().to_owned());
     for argument in arguments {
         match command.find_subcommand(&argument) {

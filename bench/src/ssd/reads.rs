@@ -334,8 +334,7 @@ mod tests {
     #[test]
     fn reads_that_the_device_has_not_counted_are_from_a_cache() {
         for (pages, expected) in [(100, Source::Device), (80, Source::Cache)] {
-            let mut traffic = crate::measure::Traffic::default();
-            traffic.read_bytes = pages * 4096;
+            let traffic = crate::measure::Traffic { read_bytes: pages * 4096, ..Default::default() };
             let mut measured = Measured { keys: 100, ..Measured::default() };
             measured.usage.device = Some(traffic);
             assert_eq!(source(&measured, 256), expected);

@@ -253,8 +253,8 @@ mod tests {
     #[test]
     fn the_writes_of_others_get_a_remark() {
         let remark = |device_mebibytes: u64| {
-            let mut traffic = crate::measure::Traffic::default();
-            traffic.written_bytes = device_mebibytes << 20;
+            let traffic =
+                crate::measure::Traffic { written_bytes: device_mebibytes << 20, ..Default::default() };
             let own_written_bytes = f64::from(1 << 30);
             remark_on_other_writes(&Usage { device: Some(traffic), own_written_bytes, ..Usage::default() })
         };

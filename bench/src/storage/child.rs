@@ -6,12 +6,10 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use engine::{CheckpointPolicy, KeyRange};
-use graven::Store;
 use serde::{Deserialize, Serialize};
 
 use super::arguments::Sizes;

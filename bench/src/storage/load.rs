@@ -104,15 +104,15 @@ pub(crate) fn random_puts(keys: u64, value_bytes: usize, seed: u64) -> impl FnMu
 /// For [`drive`]: transactions that put `count` different random keys among the first `keys`.
 pub(crate) fn random_txns(keys: u64, count: usize, value_bytes: usize, seed: u64) -> impl FnMut(&mut Batch) {
     let (mut rng, mut values) = (ChaCha8Rng::seed_from_u64(seed), Values::new(3));
-    let (mut key, mut numbers) = (Vec::new(), Vec::new());
+    let (mut name, mut numbers) = (Vec::new(), Vec::new());
     move |request| {
         numbers.clear();
         while numbers.len() < count {
             let number = rng.random_range(0..keys);
             if !numbers.contains(&number) {
                 numbers.push(number);
-                key(number, &mut key);
-                request.put(&key, values.next(value_bytes));
+                key(number, &mut name);
+                request.put(&name, values.next(value_bytes));
             }
         }
     }
@@ -121,10 +121,10 @@ pub(crate) fn random_txns(keys: u64, count: usize, value_bytes: usize, seed: u64
 /// For [`drive`]: puts to the key numbers that `next` returns.
 fn puts(value_bytes: usize, mut next: impl FnMut() -> u64) -> impl FnMut(&mut Batch) {
     let mut values = Values::new(3);
-    let mut key = Vec::new();
+    let mut name = Vec::new();
     move |request| {
-        key(next(), &mut key);
-        request.put(&key, values.next(value_bytes));
+        key(next(), &mut name);
+        request.put(&name, values.next(value_bytes));
     }
 }
 

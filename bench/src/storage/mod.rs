@@ -20,7 +20,6 @@ mod timings;
 mod writers;
 
 use std::path::Path;
-use std::sync::Arc;
 
 pub(crate) use arguments::Arguments;
 use arguments::Sizes;

@@ -43,12 +43,12 @@ impl ActiveAlarms {
 }
 
 /// Stores an alarm as active.
-pub fn store_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
+pub(crate) fn store_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Alarm, &alarm.encode_to_vec(), b"")
 }
 
 /// Removes a stored alarm.
-pub fn remove_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
+pub(crate) fn remove_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
     store.system_delete(SystemBucket::Alarm, &alarm.encode_to_vec())?;
     Ok(())
 }

@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Whether raft would accept a membership change now. Only one can be in progress.
-    pub fn may_change_membership(&self) -> bool {
+    pub(crate) fn may_change_membership(&self) -> bool {
         !self.is_leader() || !self.raft.has_pending_change()
     }
 

@@ -132,7 +132,7 @@ impl Node {
     }
 
     /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.
-    pub fn step_snapshot(
+    pub(crate) fn step_snapshot(
         &mut self,
         from: u64,
         term: u64,

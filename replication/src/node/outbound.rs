@@ -13,7 +13,7 @@ use crate::witness::is_witness;
 
 impl Node {
     /// Whether `ready` would return an output.
-    pub fn has_ready(&self) -> bool {
+    pub(crate) fn has_ready(&self) -> bool {
         !self.leadership_reported
             || self.reads.has_output()
             || !self.messages.is_empty()
@@ -161,7 +161,7 @@ impl Node {
 
     /// Reports that all outputs up to `number` are durable. Rule leader-counts-durable: only then does a leader count
     /// itself towards the quorum of their entries.
-    pub fn persisted(&mut self, number: u64) {
+    pub(crate) fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
         self.raft.on_persist_ready(number);
         let mut last = None;

@@ -151,11 +151,6 @@ impl Peers {
         lock(&self.0.membership).member(id)?.active_since()
     }
 
-    /// The version that the peer last reported.
-    pub fn version_of(&self, id: u64) -> Option<String> {
-        lock(&self.0.membership).member(id)?.version()
-    }
-
     /// This member's ID.
     pub fn member_id(&self) -> u64 {
         self.0.options.member_id

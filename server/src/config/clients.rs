@@ -57,7 +57,7 @@ pub struct Clients {
 
 impl Clients {
     /// All listeners that use the client TLS settings.
-    pub fn all_listeners(&self) -> Vec<Listener> {
+    pub(crate) fn all_listeners(&self) -> Vec<Listener> {
         [&self.listeners, &self.http_listeners, &self.metrics_listeners]
             .into_iter()
             .flatten()
@@ -169,7 +169,7 @@ pub struct AllowList(BTreeSet<String>);
 
 impl AllowList {
     /// Whether every name is allowed.
-    pub fn allows_all(&self) -> bool {
+    pub(crate) fn allows_all(&self) -> bool {
         self.0.is_empty() || self.0.contains("*")
     }
 

@@ -104,12 +104,12 @@ impl Metrics {
     }
 
     /// Sets `--warning-apply-duration` and `--warning-unary-request-duration`.
-    pub fn with_warnings(self, slow_apply: Duration, slow_request: Duration) -> Metrics {
+    pub(crate) fn with_warnings(self, slow_apply: Duration, slow_request: Duration) -> Metrics {
         Metrics { slow_apply, slow_request, ..self }
     }
 
     /// Enables `--metrics extensive`.
-    pub fn extensive(self) -> Metrics {
+    pub(crate) fn extensive(self) -> Metrics {
         let front = Arc::new(Counters::new(self.times.len() - 1).with_durations());
         Metrics { front, ..self }
     }
@@ -123,7 +123,7 @@ impl Metrics {
     }
 
     /// The version of the cluster, for example `3.7.0`; the label shows `3.7`.
-    pub fn set_cluster_version(&self, version: &str) {
+    pub(crate) fn set_cluster_version(&self, version: &str) {
         let shown = version.rsplit_once('.').map_or(version, |(shown, _)| shown);
         self.families.cluster_version.reset();
         self.families.cluster_version.with_label_values(&[shown]).set(1);
@@ -161,7 +161,7 @@ impl Metrics {
     }
 
     /// Calls `refresh` before each scrape, for gauges that are cheaper to sample than to maintain.
-    pub fn on_scrape(&self, refresh: impl Fn(&Families) + Send + Sync + 'static) {
+    pub(crate) fn on_scrape(&self, refresh: impl Fn(&Families) + Send + Sync + 'static) {
         self.refresh.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(refresh));
     }
 

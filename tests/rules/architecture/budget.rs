@@ -6,7 +6,6 @@ fn assert_within_budget(name: &str, size: usize) {
     let (budgets, start) = (read("tests/rules/budget.toml"), format!("{name} = "));
     let budget = budgets.lines().find_map(|line| line.strip_prefix(&start)?.parse::<usize>().ok());
     let budget = budget.unwrap_or_else(|| panic!("tests/rules/budget.toml has no number {name}"));
-    println!("{name} = {size}");
     assert!(size <= budget, "{name} is {size}, and tests/rules/budget.toml allows {budget}");
     assert!(size > budget / 10 * 9, "{name} is only {size}: lower it in tests/rules/budget.toml");
 }

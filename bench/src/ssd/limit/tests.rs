@@ -32,9 +32,8 @@ struct Case {
 
 impl Case {
     fn device(&mut self, written_mebibytes: f64, read_mebibytes: f64) {
-        let mut traffic = crate::measure::Traffic::default();
-        traffic.written_bytes = (written_mebibytes * MIB) as u64;
-        traffic.read_bytes = (read_mebibytes * MIB) as u64;
+        let (written_bytes, read_bytes) = ((written_mebibytes * MIB) as u64, (read_mebibytes * MIB) as u64);
+        let traffic = crate::measure::Traffic { written_bytes, read_bytes, ..Default::default() };
         self.measured.usage.device = Some(traffic);
     }
 

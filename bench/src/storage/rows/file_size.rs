@@ -1,6 +1,5 @@
 //! The file size after many overwrites, without a manual defragmentation.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use graven::Store;

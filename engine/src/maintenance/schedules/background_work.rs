@@ -298,7 +298,11 @@ impl Schedules {
     }
 
     /// Runs a step and its background work on this thread, for a store that serves nobody.
-    pub fn step_offline(&mut self, store: &mut Store, now: Instant) -> Result<Option<WriteOutcome>, Error> {
+    pub(crate) fn step_offline(
+        &mut self,
+        store: &mut Store,
+        now: Instant,
+    ) -> Result<Option<WriteOutcome>, Error> {
         self.run_slices(store, now, false, &mut || now)?;
         if let Some(ahead) = self.begin_read(store) {
             let ahead = ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?;

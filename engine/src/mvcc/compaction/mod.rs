@@ -148,7 +148,7 @@ impl Store {
     }
 
     /// Whether only the repacking of extents remains of the last compaction.
-    pub fn compaction_is_repacking(&self) -> bool {
+    pub(crate) fn compaction_is_repacking(&self) -> bool {
         !self.state.scan_pending() && self.state.compaction_pending()
     }
 

@@ -251,7 +251,7 @@ impl Store {
     }
 
     /// Whether repacking must wait for more read-ahead.
-    pub fn repack_awaits_read_ahead(&self) -> bool {
+    pub(crate) fn repack_awaits_read_ahead(&self) -> bool {
         self.compactor.repack_at >= self.compactor.pack.end()
     }
 
@@ -261,7 +261,7 @@ impl Store {
     }
 
     /// Whether defragmentation must wait for more read-ahead.
-    pub fn defragment_awaits_read_ahead(&self) -> bool {
+    pub(crate) fn defragment_awaits_read_ahead(&self) -> bool {
         self.tree.defragment_awaits_read_ahead()
     }
 

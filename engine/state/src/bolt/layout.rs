@@ -51,7 +51,7 @@ impl Sizes {
 
     /// The byte range of the previous bucket, for [`BucketStream`](crate::bolt::BucketStream). It is empty for an inline
     /// bucket.
-    pub fn previous_bucket(&self) -> Range<u64> {
+    pub(crate) fn previous_bucket(&self) -> Range<u64> {
         let offset = |allocated| (FIRST_PAGE + allocated) * PAGE_BYTES as u64;
         offset(self.planner.previous.start)..offset(self.planner.previous.end)
     }

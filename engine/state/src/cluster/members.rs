@@ -248,7 +248,7 @@ pub(super) fn store_member(store: &mut Store, member: &MemberRecord) -> Result<(
 }
 
 /// Stores the name and client URLs that a member publishes after it starts.
-pub fn store_attributes(
+pub(crate) fn store_attributes(
     store: &mut Store,
     id: u64,
     name: String,
@@ -265,12 +265,12 @@ pub fn store_attributes(
 }
 
 /// Stores the cluster version.
-pub fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Error> {
+pub(crate) fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Cluster, VERSION_KEY, version.as_bytes())
 }
 
 /// Stores the target of a downgrade; `None` cancels it.
-pub fn store_downgrade(store: &mut Store, target: Option<String>) -> Result<(), engine::Error> {
+pub(crate) fn store_downgrade(store: &mut Store, target: Option<String>) -> Result<(), engine::Error> {
     let json = nojson::object(|object| {
         object.member("target-version", target.as_deref().unwrap_or_default())?;
         object.member("enabled", target.is_some())

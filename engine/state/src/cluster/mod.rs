@@ -14,9 +14,9 @@ pub use changes::{Connections, Effect, is_caught_up, promotion_context, store_ch
 pub use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
 pub use learner_limits::{LearnerLimits, learner_context};
 pub use members::{
-    Members, Membership, conf_state, listed, members_from_json, members_to_json, store_attributes,
-    store_conf_state, store_downgrade, store_version,
+    Members, Membership, conf_state, listed, members_from_json, members_to_json, store_conf_state,
 };
+pub(crate) use members::{store_attributes, store_downgrade, store_version};
 pub use options::{ClusterOptions, ETCD_VERSION};
 pub use versions::{EtcdRelease, GRAVEN_HEADER, Version};
 pub use witness::{Witness, check_room, validate_with_witness};

@@ -153,7 +153,7 @@ impl EtcdRelease {
     }
 
     /// Whether only the member that received a writing transaction checks its top-level ranges.
-    pub fn skips_ranges(self) -> bool {
+    pub(crate) fn skips_ranges(self) -> bool {
         self < EtcdRelease(3, 7, 0)
     }
 }

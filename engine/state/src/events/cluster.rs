@@ -14,7 +14,7 @@ macro_rules! info_in_cluster {
 }
 
 /// Logs how a member's record differs from the one before.
-pub fn member_changed(before: Option<&MemberRecord>, after: &MemberRecord) {
+pub(crate) fn member_changed(before: Option<&MemberRecord>, after: &MemberRecord) {
     let member_id = hex(after.id);
     let urls = peer_urls(after);
     let is_learner = after.is_learner;
@@ -44,7 +44,7 @@ pub fn member_changed(before: Option<&MemberRecord>, after: &MemberRecord) {
 }
 
 /// A member was removed.
-pub fn member_removed(member: &MemberRecord) {
+pub(crate) fn member_removed(member: &MemberRecord) {
     info_in_cluster!(
         removed_remote_peer_id = hex(member.id),
         removed_remote_peer_urls = peer_urls(member),
@@ -91,7 +91,7 @@ pub fn version_accepted(version: impl Display) {
 }
 
 /// Logs how the applied cluster version differs from the one before.
-pub fn version_changed<V: Display + Ord>(before: Option<V>, after: Option<V>, server_version: &str) {
+pub(crate) fn version_changed<V: Display + Ord>(before: Option<V>, after: Option<V>, server_version: &str) {
     let Some(to) = after else { return };
     if before.as_ref() == Some(&to) {
         return;

@@ -42,7 +42,7 @@ pub fn local_member_id() -> &'static str {
 }
 
 /// The database file; empty until it is known.
-pub fn database_path() -> &'static str {
+pub(crate) fn database_path() -> &'static str {
     MEMBER.get().map_or("", |member| &member.database)
 }
 

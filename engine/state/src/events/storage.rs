@@ -10,12 +10,12 @@ use tracing::{info, warn};
 use super::{database_path, hex, local_member_id};
 
 /// A checkpoint lets the log be released, as etcd's raft snapshot does.
-pub fn checkpoint_written(engine::Applied { index, term }: engine::Applied) {
+pub(crate) fn checkpoint_written(engine::Applied { index, term }: engine::Applied) {
     info!(snapshot_index = index, index, term, "saved snapshot to disk");
 }
 
 /// The hash at a compaction is ready.
-pub fn compaction_hashed(HashKv { hash, revision, compact_revision }: HashKv) {
+pub(crate) fn compaction_hashed(HashKv { hash, revision, compact_revision }: HashKv) {
     info!(hash, revision, compact_revision, "storing new hash");
 }
 
@@ -25,7 +25,13 @@ pub(crate) fn changes_hashed(HashKv { hash, revision, compact_revision }: HashKv
 }
 
 /// A compaction has removed all its records.
-pub fn compaction_finished(revision: i64, took: Duration, removed: u64, file_bytes: u64, in_use_bytes: u64) {
+pub(crate) fn compaction_finished(
+    revision: i64,
+    took: Duration,
+    removed: u64,
+    file_bytes: u64,
+    in_use_bytes: u64,
+) {
     info!(
         compact_revision = revision,
         ?took,
@@ -121,7 +127,7 @@ pub fn hash_request_failed(peer: u64, revision: i64, error: &str) {
 }
 
 /// The revocations of these expired leases failed.
-pub fn revocations_failed(leases: impl IntoIterator<Item = i64>, error: &str) {
+pub(crate) fn revocations_failed(leases: impl IntoIterator<Item = i64>, error: &str) {
     static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
     let now = Instant::now();
     for id in leases {

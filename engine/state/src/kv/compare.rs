@@ -7,7 +7,7 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use engine::{Contents, Head, Item, KeyRange};
 
 /// Whether all compares succeed at the view's revision, and how many were evaluated.
-pub fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
+pub(crate) fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
     for (index, compare) in compares.iter().enumerate() {
         if !succeeds_among(view, compare, |_| Ok(true))? {
             return Ok((false, index + 1));

@@ -26,7 +26,7 @@ const MAX_LOGGED_NAME_BYTES: usize = 64;
 
 impl Proposal {
     /// The same request with only its known fields. `None` if it is not a client's request, or if Go cannot read it.
-    pub fn with_known_fields(&self) -> Option<Proposal> {
+    pub(crate) fn with_known_fields(&self) -> Option<Proposal> {
         let schema = request_type(self.operation)?;
         let body = copy_known_fields(schema, &self.body)?;
         Some(Proposal { operation: self.operation, body })

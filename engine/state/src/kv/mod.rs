@@ -38,7 +38,7 @@ mod tests;
 
 use api::Rejection;
 pub use canonical::Canonical;
-pub use compare::{all_succeed, succeeds_among};
+pub use compare::succeeds_among;
 pub use describe::{Describe, describe};
 pub use flat_txn::{Op, Txn};
 pub use hash::{CompactionHashes, hash_after_compaction, hash_kv};

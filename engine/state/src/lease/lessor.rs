@@ -161,7 +161,7 @@ impl Lessor {
     }
 
     /// This member is no longer leader.
-    pub fn demote(&self) {
+    pub(crate) fn demote(&self) {
         fault!(Mutant::FormerLeaderKeepsLeases, return);
         self.deadlines_mut().demote();
     }

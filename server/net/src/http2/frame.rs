@@ -56,16 +56,12 @@ pub mod code {
     pub const PROTOCOL_ERROR: u32 = 1;
     pub const INTERNAL_ERROR: u32 = 2;
     pub const FLOW_CONTROL_ERROR: u32 = 3;
-    pub const SETTINGS_TIMEOUT: u32 = 4;
     pub const STREAM_CLOSED: u32 = 5;
     pub const FRAME_SIZE_ERROR: u32 = 6;
     pub const REFUSED_STREAM: u32 = 7;
     pub const CANCEL: u32 = 8;
     pub const COMPRESSION_ERROR: u32 = 9;
-    pub const CONNECT_ERROR: u32 = 10;
     pub const ENHANCE_YOUR_CALM: u32 = 11;
-    pub const INADEQUATE_SECURITY: u32 = 12;
-    pub const HTTP_1_1_REQUIRED: u32 = 13;
 }
 
 /// The header of a frame.
@@ -196,7 +192,7 @@ pub fn write_u32(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
 }
 
 /// Appends a GOAWAY frame.
-pub fn write_go_away(last_stream: u32, code: u32, debug: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_go_away(last_stream: u32, code: u32, debug: &[u8], out: &mut Vec<u8>) {
     write_header(8 + debug.len(), kind::GOAWAY, 0, 0, out);
     out.extend_from_slice(&last_stream.to_be_bytes());
     out.extend_from_slice(&code.to_be_bytes());

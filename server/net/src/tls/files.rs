@@ -141,7 +141,7 @@ pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String>
 ///
 /// # Errors
 /// If there is no list, or a part is malformed: skipping it could admit a revoked certificate.
-pub fn parse_crl_file(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+pub(crate) fn parse_crl_file(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let pem = Pem::parse(bytes);
     if let Some(reason) = pem.malformed.first() {
         return Err(format!("x509: malformed crl: {reason}"));

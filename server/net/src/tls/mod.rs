@@ -30,7 +30,8 @@ use std::sync::Arc;
 pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
 pub use error_text::{Rejection, error_text, io_error_text};
-pub use files::{Bundle, FileError, certificates, parse_crl_file};
+pub(crate) use files::parse_crl_file;
+pub use files::{Bundle, FileError, certificates};
 pub use key_pair::{KeyPairError, parse_key_pair};
 pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
 pub use pem::read;
@@ -75,7 +76,7 @@ impl Settings {
     ///
     /// # Errors
     /// If a file cannot be read or is invalid.
-    pub fn config_with(
+    pub(crate) fn config_with(
         &self,
         provider: CryptoProvider,
         versions: &[&'static rustls::SupportedProtocolVersion],

@@ -144,7 +144,7 @@ impl Decoder {
     }
 
     /// Whether a frame has partly arrived.
-    pub fn is_within_frame(&self) -> bool {
+    pub(crate) fn is_within_frame(&self) -> bool {
         !self.buffer.is_empty() || self.partial.is_some()
     }
 

@@ -78,7 +78,6 @@ struct State {
     open_readers: usize,
     reader_ended: Option<Instant>,
     refused_dials: usize,
-    version: Option<String>,
     /// As declared with its last stream or posted message. Reset when another program may have replaced the peer.
     accepts_stored_form: bool,
     tasks: Vec<AbortHandle>,
@@ -284,14 +283,6 @@ impl Peer {
         state.accepts_stored_form = false;
         let is_closed = state.open_readers == 0 && state.writers.iter().all(Option::is_none);
         state.reader_ended.filter(|_| is_closed && state.refused_dials >= state.urls.len())
-    }
-
-    pub(crate) fn version(&self) -> Option<String> {
-        lock(&self.state).version.clone()
-    }
-
-    pub(crate) fn set_version(&self, version: Option<&str>) {
-        lock(&self.state).version = version.map(str::to_owned);
     }
 
     pub(crate) fn supports_witness(&self) -> bool {

@@ -212,7 +212,6 @@ fn check_caller(
     if headers::text(head, headers::PROCESS).is_some_and(|process| peer.is_duplicate(process)) {
         return Err(Rejection::Duplicate);
     }
-    peer.set_version(headers::text(head, headers::VERSION));
     check_witness(shared, &peer, head)?;
     Ok(peer)
 }

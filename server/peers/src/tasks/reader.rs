@@ -121,7 +121,6 @@ impl Reader<'_> {
             shared.record_rejected_request(peer.id, &rejection, Some(&stream.headers));
             return Err(Error::Broken(rejection.to_string()));
         }
-        peer.set_version(headers::text(&stream.headers, headers::VERSION));
         peer.set_accepts_stored_form(shared.is_own_stored_form(&stream.headers));
         Ok(stream)
     }

@@ -10,7 +10,6 @@ use super::*;
 fn messages_go_both_ways_in_order() {
     let (one, two) = (Member::start(1), Member::start(2));
     one.connect_to(&two);
-    assert_eq!(one.peers.version_of(2).unwrap(), "3.7.1");
     let votes: Vec<_> =
         (0..1000).map(|index| Message { index, ..message(MessageKind::Vote, 2, 1) }).collect();
     votes.chunks(7).for_each(|batch| two.peers.send(batch.to_vec()));

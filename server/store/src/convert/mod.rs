@@ -119,7 +119,7 @@ impl Release {
     /// The oldest release beside which Graven can be a member.
     pub const OLDEST: Release = Release(3, 5);
     /// The newest release whose files are known.
-    pub const NEWEST: Release = Release(3, 7);
+    pub(crate) const NEWEST: Release = Release(3, 7);
 
     /// Reads `3.6` or `3.6.0`. `None` also for 3.0, which a cluster has until all members have reported their versions.
     pub fn parse(text: &str) -> Option<Release> {

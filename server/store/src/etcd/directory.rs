@@ -94,7 +94,7 @@ impl Directory {
 
     /// Also accepts a missing or empty database if the log begins with the first entry, as etcd does. Call
     /// [`Directory::lock`] before changing any file.
-    pub fn open_for_replay(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Directory, Error> {
+    pub(crate) fn open_for_replay(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Directory, Error> {
         Directory::read(data_dir, wal_dir, LostDatabase::Replayed)
     }
 
@@ -240,7 +240,7 @@ impl Directory {
     }
 
     /// Like [`Directory::raft_state`], but also for a member that is joining.
-    pub fn raft_state_of_any_member(&self) -> Result<RaftState, Error> {
+    pub(crate) fn raft_state_of_any_member(&self) -> Result<RaftState, Error> {
         let (id, index) = (self.log.identity.member_id, self.applied());
         self.log.check_entries(self.base.index, self.log.last)?;
         let term_at = |index| {

@@ -27,7 +27,7 @@ use bytes::Bytes;
 pub use directory::{Cluster, Directory, State, single_member};
 pub use log::{Identity, TornTail};
 pub use members::{Member, Members};
-pub use request::portable;
+pub(crate) use request::portable;
 pub use snapshot::Position;
 pub use v2_store::{decode_v2_store, encode_v2_store};
 pub use write::{LogStart, LogWriter};

@@ -39,7 +39,7 @@ const NO_EFFECT: [u32; 11] = [3, 11, 1012, 1013, 1102, 1106, 1107, 1202, VERSION
 
 /// Prepares a request for a cluster of another version. Returns it unchanged if it affects keys, leases, alarms, users
 /// or roles, and empty if it concerns versions or member attributes. The error describes an invalid request.
-pub fn portable(request: Bytes) -> Result<Bytes, String> {
+pub(crate) fn portable(request: Bytes) -> Result<Bytes, String> {
     let effect = effect_of(NORMAL, &request)?;
     Ok(if effect == Effect::State { request } else { Bytes::new() })
 }

@@ -68,7 +68,7 @@ const MAX_MARKER_BYTES: u64 = 4096;
 
 /// The offset of the format number in the marker. It is one byte, so that a crash during an upgrade leaves the old or
 /// the new number.
-pub const FORMAT_AT: u64 = (FIRST_LINE.len() + "\nformat ".len()) as u64;
+pub(crate) const FORMAT_AT: u64 = (FIRST_LINE.len() + "\nformat ".len()) as u64;
 
 const _: () = assert!(MAX_FORMAT < 10, "the format is one digit");
 

@@ -132,13 +132,12 @@ impl Applied {
 
     fn write_key(&mut self, writer: &mut KeyWriter<'_, '_>, key: &[u8], write: &Write<'_>) -> Result<()> {
         self.bytes += write.operation(key).txn_len();
-        let written = match &write.value {
+        match &write.value {
             Some(value) => writer.put(key, value, write.lease.map_or(0, crate::LeaseId::get)),
             None => {
                 self.has_deletion = true;
                 writer.delete(key)
             }
-        };
-        written
+        }
     }
 }

@@ -40,7 +40,7 @@ impl Method {
 
     /// Whether a call runs until one side cancels it. The client can resume it elsewhere, so a shutdown does not wait
     /// for it.
-    pub fn is_long_lived(self) -> bool {
+    pub(crate) fn is_long_lived(self) -> bool {
         matches!(self, Method::Watch | Method::LeaseKeepAlive | Method::Observe | Method::HealthWatch)
     }
 }

@@ -19,11 +19,6 @@ pub(super) fn open(
     Reloadable::open(sources, |files: &[PathBuf]| read(&files[0], &files[1]).map(Arc::new))
 }
 
-/// Checks that a certificate and a key can be loaded and that they match.
-pub fn check_key_pair(certificate: &Path, key: &Path) -> Result<(), TlsError> {
-    read(certificate, key).map(drop)
-}
-
 fn read(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     crate::tls::parse_key_pair(&crate::tls::read(certificate)?, &crate::tls::read(key)?).map_err(|error| {
         let (path, reason) = match error {

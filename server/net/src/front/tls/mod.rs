@@ -33,7 +33,7 @@ pub use connector::Connector;
 pub(crate) use handshake::Established;
 pub use handshake::FailedHandshakes;
 use handshake::Rejections;
-pub use key_pair::{ClientCertificateMonitor, check_key_pair};
+pub use key_pair::ClientCertificateMonitor;
 use reload::Reloadable;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;

@@ -133,7 +133,7 @@ impl Connection {
     }
 
     /// Lets the client ping at any rate below that of a flood, and keeps the connection if it ignores a ping.
-    pub fn disable_keepalive_enforcement(&mut self) {
+    pub(crate) fn disable_keepalive_enforcement(&mut self) {
         self.pings = None;
         self.config.keepalive_timeout = Duration::MAX;
     }
@@ -141,13 +141,13 @@ impl Connection {
     /// Accepts what RFC 9113 forbids and grpc-go ignores: invalid settings that a server does not use, pushes, streams
     /// that depend on themselves, windows above the maximum, HTTP/1.1's headers, a wrong `content-length`, no
     /// `:scheme`, and an acknowledgment as the first SETTINGS.
-    pub fn be_as_lenient_as_grpc_go(&mut self) {
+    pub(crate) fn be_as_lenient_as_grpc_go(&mut self) {
         self.is_lenient = true;
     }
 
     /// Whether the client's preface and settings have arrived, and the connection has not failed.
     #[inline]
-    pub fn is_established(&self) -> bool {
+    pub(crate) fn is_established(&self) -> bool {
         self.phase == Phase::Established
     }
 
@@ -292,7 +292,7 @@ impl Connection {
     }
 
     /// Closes all streams without telling the client, because the connection ends. The output stays.
-    pub fn close_streams(&mut self) {
+    pub(crate) fn close_streams(&mut self) {
         self.streams = Streams::default();
         (self.scheduled, self.drained, self.draining) = Default::default();
         self.queued_bytes = 0;

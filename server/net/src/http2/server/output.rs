@@ -47,7 +47,7 @@ impl Output {
 
     /// All bytes, if they are in one piece.
     #[inline]
-    pub fn contiguous(&self) -> Option<&[u8]> {
+    pub(crate) fn contiguous(&self) -> Option<&[u8]> {
         self.shared.is_empty().then(|| &self.buffer[self.written..])
     }
 

@@ -55,7 +55,7 @@ impl Connection {
 
     /// Gives only the connection's window back for the bytes that the caller has not consumed, so that they delay no
     /// other stream. The caller must limit their sum.
-    pub fn release_for_other_streams(&mut self, key: StreamKey) {
+    pub(crate) fn release_for_other_streams(&mut self, key: StreamKey) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         let bytes = stream.held - std::mem::replace(&mut stream.held_by_stream, stream.held);
         self.release_connection_window(bytes);

@@ -155,13 +155,13 @@ impl Connection {
 
     /// Exchanges the output's buffer for `other` if both are empty. Connections can so share one buffer.
     #[inline]
-    pub fn swap_buffer(&mut self, other: &mut Vec<u8>) {
+    pub(crate) fn swap_buffer(&mut self, other: &mut Vec<u8>) {
         self.output.swap_buffer(other);
     }
 
     /// False while the output must be written before more frames are received.
     #[inline]
-    pub fn wants_input(&self) -> bool {
+    pub(crate) fn wants_input(&self) -> bool {
         self.output.len() < MAX_OUTPUT_BYTES
     }
 
@@ -178,7 +178,7 @@ impl Connection {
     }
 
     /// Makes [`Connection::next_drained`] return the stream once, when at most `low_watermark` of its bytes are queued.
-    pub fn notify_when_drained(&mut self, key: StreamKey, low_watermark: usize) {
+    pub(crate) fn notify_when_drained(&mut self, key: StreamKey, low_watermark: usize) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         stream.low_watermark = (stream.queued() > low_watermark).then_some(low_watermark);
         if stream.low_watermark.is_none() && self.drained.back() != Some(&key) {
@@ -188,13 +188,13 @@ impl Connection {
 
     /// A stream that has reached its low watermark. It may have closed since.
     #[inline]
-    pub fn next_drained(&mut self) -> Option<StreamKey> {
+    pub(crate) fn next_drained(&mut self) -> Option<StreamKey> {
         self.drained.pop_front()
     }
 
     /// How many streams [`Connection::next_drained`] would return.
     #[inline]
-    pub fn drained_streams(&self) -> usize {
+    pub(crate) fn drained_streams(&self) -> usize {
         self.drained.len()
     }
 
@@ -277,7 +277,7 @@ impl Connection {
 
     /// The queued bytes of streams that have no window and have sent less than `min_bytes` in `timeout`. It visits all
     /// streams, and measures from one call to another, so it should be called at regular, long intervals.
-    pub fn stalled_bytes(&mut self, min_bytes: usize, timeout: Duration, now: Instant) -> usize {
+    pub(crate) fn stalled_bytes(&mut self, min_bytes: usize, timeout: Duration, now: Instant) -> usize {
         self.stalled_streams(min_bytes, timeout, now).map(|(_, bytes)| bytes).sum()
     }
 

@@ -102,7 +102,7 @@ impl TrustAnchors {
     }
 
     /// Trusts those of the certificates that are well-formed, as Go does with the system's roots.
-    pub fn skipping_malformed(certificates: Vec<CertificateDer<'static>>) -> TrustAnchors {
+    pub(crate) fn skipping_malformed(certificates: Vec<CertificateDer<'static>>) -> TrustAnchors {
         let mut anchors = TrustAnchors::default();
         certificates.into_iter().for_each(|der| drop(anchors.add(der)));
         anchors

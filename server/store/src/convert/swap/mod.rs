@@ -77,12 +77,12 @@ impl Swap {
     }
 
     /// The directory for the new entries of `member/`. The caller syncs the files that it writes there.
-    pub fn new_member_dir(&self) -> PathBuf {
+    pub(crate) fn new_member_dir(&self) -> PathBuf {
         self.dirs.path(&new_files())
     }
 
     /// The directory for the new log, likewise.
-    pub fn new_wal_dir(&self) -> PathBuf {
+    pub(crate) fn new_wal_dir(&self) -> PathBuf {
         self.dirs.path(&self.new_log())
     }
 
