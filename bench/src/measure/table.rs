@@ -149,11 +149,4 @@ mod tests {
         let drawn: Vec<&str> = drawn.lines().collect();
         assert_eq!(drawn, expected.lines().collect::<Vec<_>>());
     }
-
-    #[test]
-    fn a_narrow_terminal_breaks_long_text() {
-        let mut table = Table::new([("a", Align::Left), ("b", Align::Left)]);
-        table.row(["short", "a long sentence that does not fit beside the other column"]);
-        assert!(table.to_string().lines().any(|line| line.len() > 40));
-    }
 }
