@@ -11,25 +11,11 @@ use std::path::{Path, PathBuf};
 use base::files;
 use state::data_dir::ID_FILE;
 
-use crate::options::Settings;
+use crate::member::Settings;
 use crate::{Error, Result};
 
 const PERMISSION_BITS: u32 = 0o777;
-const OWNER_READ_WRITE: u32 = 0o600;
-const ALL_READ_WRITE: u32 = 0o666;
 const ALL_READ: u32 = 0o444;
-
-pub(crate) fn check(mode: u32) -> Result<()> {
-    let lets_owner_write = mode & OWNER_READ_WRITE == OWNER_READ_WRITE;
-    let has_other_bits = mode & !ALL_READ_WRITE != 0;
-    if lets_owner_write && !has_other_bits {
-        return Ok(());
-    }
-    let reason = format!(
-        "the file mode must let the owner read and write, and have no other bits than 0o666, such as 0o640; not {mode:#o}"
-    );
-    Err(Error::InvalidArgument { reason })
-}
 
 /// What to change after a store is opened or restored, if anything.
 pub(crate) struct FileModes(Option<Plan>);

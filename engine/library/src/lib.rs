@@ -27,6 +27,7 @@ mod directories;
 mod entry;
 mod error;
 mod file_modes;
+mod hub;
 mod key_range;
 mod last_write;
 mod lease;
@@ -34,9 +35,7 @@ mod limits;
 mod member;
 mod operation;
 mod options;
-mod request;
 mod reserved;
-mod retention;
 #[cfg(feature = "server")]
 mod server;
 mod store;
@@ -53,10 +52,10 @@ pub use error::{Error, Result};
 pub use key_range::KeyRange;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
+pub use member::Retention;
 #[doc(hidden)]
 pub use member::erase_log;
 pub use options::Options;
-pub use retention::Retention;
 pub use store::ReaderProcess;
 pub use store::TransactionKeys;
 #[cfg(feature = "serde")]

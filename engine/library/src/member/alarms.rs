@@ -9,7 +9,7 @@ use state::kv::Operation;
 use super::Error;
 use super::member_state::MemberState;
 use super::propose::Proposals;
-use crate::request::{Origin, Request};
+use super::request::{Origin, Request};
 
 fn active(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
     let active =

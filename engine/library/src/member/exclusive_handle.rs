@@ -13,8 +13,8 @@ use state::space::write_cost::KeyChange;
 use super::commit::{Committer, KeyWriter, Route, Routes, Write};
 use super::propose::Proposals;
 use super::queue::Queue;
+use super::request::Request;
 use super::{Error, Expired, Member};
-use crate::request::Request;
 
 /// The only writer of a member, until it is committed or dropped. Dropping it, also in a panic, discards its writes.
 /// After an error, all its calls return that error. Closing the member discards it too, and it then returns

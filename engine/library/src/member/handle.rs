@@ -16,12 +16,11 @@ use super::follower::Sharing;
 use super::leases::Leases;
 use super::member_state::MemberState;
 use super::propose::Proposals;
+use super::request::{Origin, Request};
+use super::retention::Compactor;
 use super::tasks::Tasks;
 use super::{Error, MaintenanceStatus, Recovery, Settings, tasks};
 use crate::Batch;
-use crate::request::{Origin, Request};
-use crate::retention::Compactor;
-use crate::store::Sequencer;
 
 /// A sole member without a network. Any thread may call it, and dropping it closes it. Only Graven's own tests and
 /// benchmarks can reach its public methods.
@@ -30,7 +29,6 @@ pub struct Member {
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) compactor: Compactor,
-    pub(crate) sequencer: Sequencer,
     /// The memory that one write may take, such as a batch of a loader. It is a quarter of the limit.
     pub(crate) load_bytes: usize,
     pub(crate) file_mode: Option<u32>,
@@ -54,16 +52,12 @@ impl Member {
         let shared = Arc::clone(&proposals.shared);
         let view = shared.reader.view();
         shared.hub.opened(view.revision());
-        let load_bytes = options.max_write_memory_bytes();
-        // A transaction gets an eighth of the memory limit for its writes, and as much again for its reads.
-        let buffer_bytes = options.buffer_bytes.unwrap_or(load_bytes / 2);
         Member {
             shared,
             proposals,
             leases,
             compactor: Compactor::new(options.retention, &view),
-            sequencer: Sequencer::new(buffer_bytes, options.deadlock_timeout),
-            load_bytes,
+            load_bytes: options.max_write_memory_bytes(),
             file_mode: options.file_mode,
             recovery,
             tasks: Mutex::default(),

@@ -27,8 +27,8 @@ use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
 use stored_deadlines::StoredClock;
 
 use super::propose::Proposals;
+use super::request::{Origin, Request};
 use super::{Error, Response, Settings};
-use crate::request::{Origin, Request};
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 pub(super) const MAX_CHECKPOINTS: usize = 1000;

@@ -13,9 +13,9 @@ use state::data_dir::DataDir;
 
 use super::Error;
 use super::failures::Paths;
+use super::retention::oldest_revision;
 use super::timer::Timer;
-use crate::view::oldest_revision;
-use crate::watch::Hub;
+use crate::hub::Hub;
 
 /// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
 const MAX_QUEUED_BYTES: usize = 64 << 20;

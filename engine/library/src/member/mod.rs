@@ -58,6 +58,9 @@ mod progress;
 mod propose;
 mod queue;
 mod read_only;
+mod request;
+mod retention;
+mod settings;
 mod stack;
 mod tasks;
 #[cfg(test)]
@@ -76,8 +79,10 @@ pub(crate) use parker::Parker;
 pub(crate) use platform::check_platform;
 pub(crate) use progress::MaintenanceStep;
 pub(crate) use propose::Pending;
+pub(crate) use request::{Request, Response, check_size};
+pub use retention::Retention;
+pub(crate) use retention::oldest_revision;
+pub(crate) use settings::Settings;
 pub(crate) use stack::on_own_stack;
 
 use crate::Error;
-use crate::options::Settings;
-use crate::request::Response;

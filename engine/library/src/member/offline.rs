@@ -15,8 +15,8 @@ use super::failures::Paths;
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::open::log_config;
+use super::settings::BLOCK_BYTES;
 use super::{Error, Settings, directory};
-use crate::options::BLOCK_BYTES;
 
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
 /// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory

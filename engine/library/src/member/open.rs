@@ -31,9 +31,9 @@ use super::machine::Machine;
 use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::queue::Queue;
+use super::settings::WriteMode;
 use super::tasks::Tasks;
 use super::{Error, Member, Settings, alarms, directory, membership, read_only};
-use crate::options::WriteMode;
 
 // The defaults of the server's flags.
 const NAME: &str = "default";

@@ -9,8 +9,8 @@ use state::apply::StateMachine;
 use state::maintenance::Report;
 
 use super::member_state::MemberState;
+use super::settings::Observer;
 use super::{MaintenanceStatus, Settings};
-use crate::options::Observer;
 
 /// One step of maintenance, which runs between two batches.
 #[derive(Debug)]

@@ -7,9 +7,9 @@ use state::kv::{Header, RequestIds};
 
 use super::member_state::MemberState;
 use super::queue::{Queue, Queued};
+use super::request::{NewEntry, Origin, Request};
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Error, Expired, Response};
-use crate::request::{NewEntry, Origin, Request};
 
 /// Proposes for the callers and for the member's own tasks.
 pub(crate) struct Proposals {

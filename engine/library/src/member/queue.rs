@@ -18,9 +18,9 @@ use std::time::Duration;
 use super::Error;
 use super::commit::Committer;
 use super::member_state::MemberState;
+use super::request::{NewEntry, Origin};
 use super::stack::with_enough_stack;
 use super::ticket::{Outcome, ResultCell, Ticket};
-use crate::request::{NewEntry, Origin};
 
 /// While callers run rounds, they also run maintenance, so `graven-store` need not compete with them at once.
 const MIN_DELAY_AFTER_CALLER: Duration = Duration::from_millis(1);

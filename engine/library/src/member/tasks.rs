@@ -16,9 +16,9 @@ use state::maintenance::{Worked, Worker};
 use super::leases::Leases;
 use super::propose::Proposals;
 use super::queue::Queue;
+use super::request::{Origin, Request};
+use super::retention::{Deletions, Retention};
 use super::{Error, Member, Settings};
-use crate::request::{Origin, Request};
-use crate::retention::{Deletions, Retention};
 
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);

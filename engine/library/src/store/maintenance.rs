@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use state::snapshot::{self, SnapshotWriter};
 
 use super::Store;
-use crate::member::Member;
-use crate::view::oldest_revision;
+use crate::member::{Member, oldest_revision};
 use crate::{Error, Result, Revision};
 
 /// # Maintenance

@@ -19,16 +19,14 @@ pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
 pub use sharing::ReaderProcess;
 use state::data_dir::Ownership;
-use transaction::Phase;
-pub(crate) use transaction::Sequencer;
+use transaction::{Phase, Sequencer};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 use crate::file_modes::FileModes;
-use crate::member::{self, Member};
+use crate::member::{self, Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
-use crate::request::{Request, Response};
 use crate::type_record::TypeRecord;
-use crate::view::{check_revision, oldest_revision};
+use crate::view::check_revision;
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
     directories, reserved,
@@ -44,6 +42,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Store {
     member: Arc<Member>,
+    sequencer: Arc<Sequencer>,
 }
 
 impl Options {
@@ -65,6 +64,9 @@ impl Options {
 
         // The plan must see which directories do not exist yet.
         let modes = FileModes::plan(&dir, &options);
+        // A transaction gets an eighth of the memory limit for its writes, and as much again for its reads.
+        let buffer_bytes = options.buffer_bytes.unwrap_or(options.max_write_memory_bytes() / 2);
+        let sequencer = Arc::new(Sequencer::new(buffer_bytes, options.deadlock_timeout));
         let timeout = options.lock_timeout;
         let member = member::open(&dir, options).map_err(|error| match error {
             Error::Locked { path, .. } => Error::Locked { path, timeout },
@@ -78,7 +80,7 @@ impl Options {
             // The member has given its directories their owner. The database and the ids may be newer than that.
             Ownership::plan(&dir, wal_dir.as_deref()).apply();
         }
-        Ok(Store { member: Arc::new(member) })
+        Ok(Store { member: Arc::new(member), sequencer })
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use engine::KeyValueRef;
 
-use crate::member::{Expired, MemberState};
+use crate::member::{Expired, MemberState, oldest_revision};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
@@ -222,11 +222,6 @@ impl fmt::Debug for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("View").field("revision", &self.revision).finish_non_exhaustive()
     }
-}
-
-/// The oldest revision that can be read.
-pub(crate) fn oldest_revision(view: &engine::View) -> Revision {
-    view.compact_revision().max(1)
 }
 
 /// Like the engine's check, except that a revision below 1 does not mean the current one.

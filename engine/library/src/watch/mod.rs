@@ -21,10 +21,8 @@
 //! changes are in the history, and later ones will be published to the watcher. A view is published before its changes,
 //! so the newest view always has the unread revisions.
 
-mod hub;
 mod watcher;
 
-pub(crate) use hub::Hub;
 pub use watcher::Watcher;
 
 use api::mvccpb::KeyValue;

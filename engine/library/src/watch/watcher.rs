@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::Event;
-use super::hub::{Next, QueuedChange, Unread, WatchId};
+use crate::hub::{Next, QueuedChange, Unread, WatchId};
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
-use crate::member::{MemberState, Parker};
-use crate::view::oldest_revision;
+use crate::member::{MemberState, Parker, oldest_revision};
 use crate::{Error, Result, Revision, reserved};
 
 /// Receives the changes of a range: each exactly once, in order, and as soon as readers see it. A change is then durable,

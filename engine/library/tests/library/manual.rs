@@ -19,9 +19,8 @@ fn first_word(text: &str) -> &str {
 
 /// The public methods of `Options` that set something.
 pub(crate) fn option_names() -> impl Iterator<Item = &'static str> {
-    let items = include_str!("../../src/options/mod.rs")
-        .split("\n\n")
-        .filter(|item| !item.contains("#[doc(hidden)]"));
+    let items =
+        include_str!("../../src/options.rs").split("\n\n").filter(|item| !item.contains("#[doc(hidden)]"));
     let functions = items.filter_map(|item| item.split_once("pub fn ")).map(|(_, function)| function);
     functions.filter(|function| function.contains("mut self")).map(first_word)
 }

@@ -11,9 +11,9 @@ use super::without_log::Written;
 use super::{Committer, Route, Routes, Write};
 use crate::member::leases::CHECKPOINT_HEADER_BYTES;
 use crate::member::queue::Queued;
+use crate::member::request::{Conditions, NewEntry, Request};
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Expired, Response};
-use crate::request::{Conditions, NewEntry, Request};
 
 impl Committer {
     /// Returns `None` if the request's entry is to be written, and otherwise the request's outcome. An error is a

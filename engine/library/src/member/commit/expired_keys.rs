@@ -11,10 +11,10 @@ use state::kv::Operation;
 use state::space::write_cost::{KeyChange, key_range};
 
 use super::Committer;
+use crate::member::request::{NewEntry, Request};
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Expired};
 use crate::operation;
-use crate::request::{NewEntry, Request};
 
 /// One entry deletes at most this many keys, as a piece of a clearing does.
 const KEYS_PER_ENTRY: usize = 1000;

@@ -6,10 +6,10 @@ use entries::Position;
 use state::space::write_cost::WriteCost;
 
 use crate::member::machine::Machine;
+use crate::member::request::Durability;
+use crate::member::request::NewEntry;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Response};
-use crate::request::Durability;
-use crate::request::NewEntry;
 
 /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
 const LOOKUP_ENTRIES: usize = 128;

@@ -26,9 +26,9 @@ use super::expired_keys::is_stored;
 use crate::member::leases::{
     LeaseClock, LeaseIds, MAX_CHECKPOINTS, MAX_WAKE_DELAY, Resumed, encode_checkpoints,
 };
+use crate::member::request::{NewEntry, Request};
 use crate::member::ticket::Ticket;
 use crate::member::{Error, Expired};
-use crate::request::{NewEntry, Request};
 
 /// A round examines this many leases, and one more for each that it has granted. That takes a few milliseconds.
 const LEASES_PER_ROUND: usize = 1000;

@@ -14,8 +14,8 @@ use state::kv::Operation;
 use state::lease::{ClockReading, ExactCheckpoint, ExactTimes};
 
 use super::{LeaseClock, Leases, MAX_CHECKPOINTS};
+use crate::member::request::{Origin, Request};
 use crate::member::{Error, Pending};
-use crate::request::{Origin, Request};
 
 impl Leases {
     /// Writes the first entry of an opening that has found exact deadlines. That also commits the replayed entries.

@@ -25,7 +25,7 @@ use state::lease::ClockReading;
 
 use super::clock::micros;
 use crate::member::Settings;
-use crate::options::SystemClock;
+use crate::member::settings::SystemClock;
 
 /// Closer times are of the same setting.
 pub(super) const TOLERANCE_MICROS: u64 = 1_000_000;

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use super::{Queue, QueueState, Queued};
 use crate::member::commit::Committer;
+use crate::member::request::Origin;
 use crate::member::stack::with_enough_stack;
 use crate::member::ticket::Outcome;
 use crate::member::{Error, Parker};
-use crate::request::Origin;
 
 /// A thread that waits for a transaction runs a round without requests this often. It may be `graven-store`, and no
 /// other thread would then sync the earlier writes of a member that does not sync each.

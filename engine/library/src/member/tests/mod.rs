@@ -18,7 +18,7 @@ use harness::test_support::{TIMEOUT, incompressible, wait_until};
 use prost::Message;
 
 use super::{Error, Member, Settings};
-use crate::request::{Request, Response};
+use crate::member::request::{Request, Response};
 use crate::{Batch, Retention, Watcher, operation};
 
 fn options() -> Settings {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
-use crate::request::check_size;
+use crate::member::check_size;
 use crate::type_record::TypeRecords;
 use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision};
 use buffer::{Buffer, Fields, operation};

@@ -3,8 +3,8 @@
 //! Each has the condition that the records of its tables are as they were just read. So a write that has waited for a
 //! migration fails, and of two first puts with different types only one succeeds.
 
+use crate::member::{Request, Response};
 use crate::operation::Operation;
-use crate::request::{Request, Response};
 use crate::type_record::{TypeRecord, TypeRecords};
 use crate::{Batch, Condition, Result, Revision, Store};
 

@@ -14,8 +14,7 @@ use super::phases::{InFlight, Phase, Phases};
 use super::reads::Reads;
 use super::turns::{Turn, Turns};
 use super::{Mode, State, Transaction, exclusive_commit};
-use crate::member;
-use crate::request::Request;
+use crate::member::{self, Request};
 use crate::store::Store;
 use crate::{Batch, Condition, Error, Result, Revision};
 
@@ -29,7 +28,7 @@ thread_local! {
 }
 
 /// Orders the writes of a store.
-pub(crate) struct Sequencer {
+pub(in crate::store) struct Sequencer {
     pub(super) phases: Phases,
     turns: Turns<Pending>,
     pub(super) owner: OwningThread,
@@ -49,7 +48,7 @@ struct Submitted<'s> {
 }
 
 impl Sequencer {
-    pub(crate) fn new(buffer_bytes: usize, deadlock_timeout: Duration) -> Sequencer {
+    pub(in crate::store) fn new(buffer_bytes: usize, deadlock_timeout: Duration) -> Sequencer {
         Sequencer {
             phases: Phases::default(),
             turns: Turns::default(),
@@ -69,14 +68,14 @@ impl Store {
     /// end of a lease.
     pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
         self.check_may_write()?;
-        Ok(self.member.sequencer.phases.enter(phase))
+        Ok(self.sequencer.phases.enter(phase))
     }
 
     pub(super) fn check_may_write(&self) -> Result<()> {
         // In the child of a `fork`, the locks may be held forever.
         self.member.check()?;
         // In a second attempt this write would wait for itself. It fails in the first too, so that a test finds it.
-        if self.member.sequencer.is_in_closure() {
+        if self.sequencer.is_in_closure() {
             let reason =
                 "the closure of a transaction must write through its argument, not through the store";
             return Err(Error::InvalidArgument { reason: reason.into() });
@@ -85,7 +84,7 @@ impl Store {
     }
 
     fn begin_for_closure(&self) -> Result<Transaction> {
-        let sequencer = &self.member.sequencer;
+        let sequencer = &self.sequencer;
         if sequencer.is_in_closure() {
             // It cannot commit, and must not wait for the outer closure to become exclusive.
             return self.begin();
@@ -110,7 +109,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
 
     let store = txn.store.clone();
     let in_flight = store.begin_write(Phase::Transactions)?;
-    let mut turn = store.member.sequencer.turns.take();
+    let mut turn = store.sequencer.turns.take();
     let submitted = try_submit(&store, txn, &mut turn)?;
     // The turn ends before the wait for the disk, so that the next commits share the sync.
     drop(turn);
@@ -207,7 +206,7 @@ fn run_optimistically<T, E: From<Error>>(
     let mut is_repeated = false;
     loop {
         let in_flight = store.begin_write(Phase::Transactions)?;
-        let mut turn = store.member.sequencer.turns.take();
+        let mut turn = store.sequencer.turns.take();
 
         let mut attempt = None;
         if let Some((txn, value)) = first_attempt.take() {
@@ -290,7 +289,7 @@ fn call<T, E: From<Error>>(
     txn: &mut Transaction,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<T, E> {
-    IN_CLOSURE.with(|running| running.borrow_mut().push(&raw const txn.store.member.sequencer));
+    IN_CLOSURE.with(|running| running.borrow_mut().push(Arc::as_ptr(&txn.store.sequencer)));
     let _running = InClosure;
     let value = body(txn)?;
     drop(txn.checked_state()?);

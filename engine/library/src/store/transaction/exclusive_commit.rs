@@ -9,8 +9,7 @@ use super::sorted_files::{Change, Merge};
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
-use crate::member::KeyWriter;
-use crate::request::Request;
+use crate::member::{KeyWriter, Request};
 use crate::{Result, Revision};
 
 /// What a commit has passed to the tree, for the retention.

@@ -96,7 +96,7 @@ impl Transaction {
     }
 
     pub(super) fn buffer_bytes(&self) -> usize {
-        self.store.member.sequencer.buffer_bytes
+        self.store.sequencer.buffer_bytes
     }
 
     /// Fails with [`Error::Conflict`] if what the transaction has read is no longer current.

@@ -58,7 +58,7 @@ use super::Store;
 use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 use ascending::AscendingPuts;
-pub(crate) use commit::Sequencer;
+pub(super) use commit::Sequencer;
 use cursor::Cursors;
 pub use iter::TransactionIter;
 pub use iter::TransactionKeys;

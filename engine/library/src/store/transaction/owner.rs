@@ -75,12 +75,12 @@ impl OwningThread {
 impl Store {
     /// Call it before anything that waits for an exclusive transaction, and without a lock of the store.
     pub(in crate::store) fn check_may_wait(&self) -> Result<()> {
-        if self.member.sequencer.owner.is_this_thread() { self.wait_for_new_owner() } else { Ok(()) }
+        if self.sequencer.owner.is_this_thread() { self.wait_for_new_owner() } else { Ok(()) }
     }
 
     #[cold]
     fn wait_for_new_owner(&self) -> Result<()> {
-        let sequencer = &self.member.sequencer;
+        let sequencer = &self.sequencer;
         let owner = &sequencer.owner;
         let is_in_own_closure = owner.is_of_closure.load(Ordering::Relaxed) && sequencer.is_in_closure();
         let has_timed_out = owner.timed_out.load(Ordering::Relaxed) == thread_number();
@@ -106,11 +106,11 @@ impl Ownership {
     pub(super) fn acquire(store: &Store, ends_with: EndsWith) -> Result<Ownership> {
         store.check_may_wait()?;
         // The member makes the other writes of this phase wait, and checks their conditions only afterward.
-        let in_flight = store.member.sequencer.phases.enter(Phase::Direct);
+        let in_flight = store.sequencer.phases.enter(Phase::Direct);
         let writer = store.member.begin_exclusive()?;
         // The guard leaves the phase.
         std::mem::forget(in_flight);
-        let owner = &store.member.sequencer.owner;
+        let owner = &store.sequencer.owner;
         owner.is_of_closure.store(ends_with == EndsWith::Closure, Ordering::Relaxed);
         let mut guard = OwnerGuard { store: store.clone(), thread: NONE };
         guard.move_to_this_thread();
@@ -128,7 +128,7 @@ impl Ownership {
 impl OwnerGuard {
     /// Call it at each use of the transaction.
     pub(super) fn move_to_this_thread(&mut self) {
-        let owner = &self.store.member.sequencer.owner;
+        let owner = &self.store.sequencer.owner;
         owner.timed_out.store(NONE, Ordering::Relaxed);
         let thread = thread_number();
         if thread != self.thread {
@@ -144,7 +144,7 @@ impl Drop for OwnerGuard {
         if self.store.member.shared.check_process().is_err() {
             return;
         }
-        let sequencer = &self.store.member.sequencer;
+        let sequencer = &self.store.sequencer;
         // The writer has ended, so another thread may be the owner already.
         let _ =
             sequencer.owner.number.compare_exchange(self.thread, NONE, Ordering::Relaxed, Ordering::Relaxed);

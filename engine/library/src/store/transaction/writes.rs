@@ -18,8 +18,8 @@ use super::ENTRY_OVERHEAD_BYTES;
 use super::range_set::RangeSet;
 use crate::key_range::bounds;
 use crate::last_write::MAX_GROWTH;
+use crate::member::check_size;
 use crate::operation::{NO_END, Operation};
-use crate::request::check_size;
 use crate::view::owned_iter::Side;
 use crate::{Batch, Error, LeaseId, MAX_WRITE_BYTES, Result};
 

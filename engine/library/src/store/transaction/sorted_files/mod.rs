@@ -110,7 +110,7 @@ impl SortedFiles {
     }
 
     pub(super) fn begin_file<'s>(&'s mut self, store: &'s Store) -> NewFile<'s> {
-        self.filter_bytes = (store.member.sequencer.buffer_bytes / 2).min(MAX_FILTER_BYTES);
+        self.filter_bytes = (store.sequencer.buffer_bytes / 2).min(MAX_FILTER_BYTES);
         NewFile { store, sorted_files: self, writer: None, is_continuation: false }
     }
 

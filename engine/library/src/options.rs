@@ -1,6 +1,4 @@
-//! The public options of a store. `settings.rs` has their values.
-
-mod settings;
+//! The public options of a store. `member/settings.rs` has their values.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,7 +7,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use crate::Error;
 use crate::Retention;
-pub(crate) use settings::{BLOCK_BYTES, Observer, Settings, SystemClock, WriteMode};
+use crate::member::Settings;
 
 /// The settings of a [`Store`](crate::Store). They are not stored, and may differ each time it is opened.
 ///

@@ -12,8 +12,8 @@ use state::lease::Clock;
 use state::limits::{MAX_SEGMENT_BYTES, min_segment_bytes};
 use state::{memory, wal_method};
 
-use crate::member::{BOOT_ID, MaintenanceStep};
-use crate::{Error, Result, Retention, directories, file_modes};
+use super::{BOOT_ID, MaintenanceStep, Retention};
+use crate::{Error, Result, directories};
 
 /// The length to which segments grow. After a crash, opening reads the newest segment and the next one in full.
 const SEGMENT_BYTES: u64 = 8 << 20;
@@ -30,6 +30,8 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 /// Twice what the writer of a shared store leaves to its readers.
 const MIN_UNSTORED_BYTES: usize = 64 << 20;
 const MIN_TICK: Duration = Duration::from_millis(1);
+const OWNER_READ_WRITE: u32 = 0o600;
+const ALL_READ_WRITE: u32 = 0o666;
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub(crate) type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
@@ -229,7 +231,7 @@ impl Settings {
                 "a store can be shared with other processes only on Linux, without the feature `portable`",
             );
         }
-        self.file_mode.map(file_modes::check).transpose()?;
+        self.file_mode.map(check_file_mode).transpose()?;
         if let Some(bytes @ ..MIN_MEMORY_BYTES) = self.memory_bytes {
             return invalid(&format!("the memory must be at least {MIN_MEMORY_BYTES} bytes, not {bytes}"));
         }
@@ -257,4 +259,16 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+fn check_file_mode(mode: u32) -> Result<()> {
+    let lets_owner_write = mode & OWNER_READ_WRITE == OWNER_READ_WRITE;
+    let has_other_bits = mode & !ALL_READ_WRITE != 0;
+    if lets_owner_write && !has_other_bits {
+        return Ok(());
+    }
+    let reason = format!(
+        "the file mode must let the owner read and write, and have no other bits than 0o666, such as 0o640; not {mode:#o}"
+    );
+    Err(Error::InvalidArgument { reason })
 }

@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::Member;
 use crate::Revision;
-use crate::member::Member;
-use crate::view::oldest_revision;
 pub(crate) use deletions::Deletions;
 
 /// The history may exceed its limit by this fraction before it is compacted.
@@ -198,6 +197,11 @@ fn target_by_size(
         }
     }
     contents.revision_before_last_bytes(keep)
+}
+
+/// The oldest revision that can be read.
+pub(crate) fn oldest_revision(view: &engine::View) -> Revision {
+    view.compact_revision().max(1)
 }
 
 /// Compacts at `target` unless the history before it is discarded already.

@@ -8,11 +8,10 @@ use std::time::{Duration, Instant};
 use base::threads::lock;
 use engine::ChangeKind;
 
-use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
+use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter, oldest_revision};
 use crate::Revision;
+use crate::hub::Hub;
 use crate::member::MemberState;
-use crate::view::oldest_revision;
-use crate::watch::Hub;
 
 /// The time that watchers get to read a large deletion from the history, before it is compacted.
 const WATCHER_DELAY: Duration = Duration::from_secs(10);

@@ -16,10 +16,10 @@ use state::apply::{Caller, Reporter};
 use state::kv::{self, Header, Proposal, Txn};
 use state::space::write_cost::KeyChange;
 
+use super::Expired;
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
-use crate::member::Expired;
 use crate::operation::{COMPARE, Operation, Operations, Span};
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
 

@@ -31,7 +31,7 @@ struct HubState {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct WatchId(usize);
+pub(crate) struct WatchId(usize);
 
 /// The state of one watcher.
 #[derive(Default)]
@@ -47,22 +47,22 @@ struct WatcherState {
     waker: Option<Waker>,
 }
 
-pub(super) struct QueuedChange {
-    pub(super) revision: Revision,
-    pub(super) kind: ChangeKind,
+pub(crate) struct QueuedChange {
+    pub(crate) revision: Revision,
+    pub(crate) kind: ChangeKind,
     /// An encoded `mvccpb.KeyValue`.
-    pub(super) record: Bytes,
+    pub(crate) record: Bytes,
 }
 
 /// The revisions that a watcher must read from the history, both inclusive.
 #[derive(Clone, Copy)]
-pub(super) struct Unread {
-    pub(super) first: Revision,
-    pub(super) last: Revision,
+pub(crate) struct Unread {
+    pub(crate) first: Revision,
+    pub(crate) last: Revision,
 }
 
 /// What a watcher has to do next.
-pub(super) enum Next {
+pub(crate) enum Next {
     Queued(VecDeque<QueuedChange>),
     ReadHistory(Unread),
     Wait,
@@ -81,7 +81,7 @@ impl Hub {
 
     /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the
     /// revisions that the watcher must read from the history.
-    pub(super) fn register(
+    pub(crate) fn register(
         &self,
         range: &KeyRange,
         after: Option<Revision>,
@@ -102,7 +102,7 @@ impl Hub {
         (id, unread)
     }
 
-    pub(super) fn unregister(&self, range: &KeyRange, id: WatchId) {
+    pub(crate) fn unregister(&self, range: &KeyRange, id: WatchId) {
         let mut state = self.lock();
         state.vacant.push(id);
         let watcher = std::mem::take(&mut state.watchers[id.0]);
@@ -112,7 +112,7 @@ impl Hub {
     }
 
     /// After [`Next::Wait`], `waker` is woken when there is something to do.
-    pub(super) fn next(&self, id: WatchId, mut waker: Option<Waker>) -> Next {
+    pub(crate) fn next(&self, id: WatchId, mut waker: Option<Waker>) -> Next {
         let state = &mut *self.lock();
         let watcher = &mut state.watchers[id.0];
 
@@ -139,7 +139,7 @@ impl Hub {
     }
 
     /// Records that the watcher has read the history up to `revision`.
-    pub(super) fn advance(&self, id: WatchId, revision: Revision) {
+    pub(crate) fn advance(&self, id: WatchId, revision: Revision) {
         let watcher = &mut self.lock().watchers[id.0];
         watcher.unread = match watcher.unread {
             Some(Unread { last, .. }) if revision < last => Some(Unread { first: revision + 1, last }),
@@ -148,7 +148,7 @@ impl Hub {
     }
 
     /// The newest revision up to which the hub has nothing more for the watcher.
-    pub(super) fn delivered(&self, id: WatchId) -> Revision {
+    pub(crate) fn delivered(&self, id: WatchId) -> Revision {
         let state = self.lock();
         let watcher = &state.watchers[id.0];
         if let Some(change) = watcher.queue.front() {
