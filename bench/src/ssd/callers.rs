@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use crate::measure::{Latencies, Result, cpu};
-use crate::ssd::session::no_thread;
+use crate::measure::{Error, Latencies, Result, cpu};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A thread collects this many latencies before it takes the lock of the histogram.
@@ -173,4 +172,8 @@ pub(crate) fn timed<T, E>(
     let started = Instant::now();
     let result = call()?;
     Ok((started.elapsed(), result))
+}
+
+pub(crate) fn no_thread(error: io::Error) -> Error {
+    Error::Wrong(format!("cannot start a thread: {error}: give fewer --threads and --stores"))
 }

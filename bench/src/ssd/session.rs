@@ -10,7 +10,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Progress, Result, ScratchDir, SpaceGuard, Stop, WorkDir, printable};
-use crate::ssd::callers::{Callers, Calls, Poll};
+use crate::ssd::callers::{Callers, Calls, Poll, no_thread};
 use crate::ssd::limit::Resources;
 use crate::ssd::plan::Plan;
 use crate::ssd::usage::{Machine, Meter, Usage};
@@ -194,8 +194,4 @@ pub(crate) fn in_parallel<T: Send, R: Send>(
         let threads = items.into_iter().map(start).collect::<Result<Vec<_>>>()?;
         threads.into_iter().map(|thread| thread.join().expect("a panic ends the process")).collect()
     })
-}
-
-pub(crate) fn no_thread(error: io::Error) -> Error {
-    Error::Wrong(format!("cannot start a thread: {error}: give fewer --threads and --stores"))
 }

@@ -24,6 +24,7 @@
 //!
 //! This crate does not know the contents of entries or snapshots.
 
+mod admission;
 mod body;
 mod client;
 mod codec;

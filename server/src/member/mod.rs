@@ -38,9 +38,7 @@ pub(crate) use continuation::Continuations;
 pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};
 pub use health::LogDisk;
-pub(crate) use health::{
-    LEARNER_NOT_READY, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER, advance_counter,
-};
+pub(crate) use health::{LEARNER_NOT_READY, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER};
 pub(crate) use idle::IDLE_INTERVAL;
 pub use reads::SnapshotSlots;
 pub(crate) use reads::{

@@ -234,6 +234,11 @@ fn with_go_bounds(text: &str) -> String {
     out
 }
 
+/// Advances a counter to a total that is kept elsewhere.
+pub(crate) fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
+    counter.inc_by(total.saturating_sub(counter.get()));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

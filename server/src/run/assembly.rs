@@ -33,7 +33,7 @@ use crate::config::Config;
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::maintenance::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
 use crate::member::{self, RaftHandles, RequestLimits, ServerEnvironment};
-use crate::metrics::{Metrics, render_replicas, render_witness};
+use crate::metrics::{Metrics, advance_counter, render_replicas, render_witness};
 use crate::services::PeerHttpHandler;
 use crate::tasks::BackgroundTasks;
 use crate::transport::RaftTransport;
@@ -326,8 +326,8 @@ fn connect_compression(
         (families.wal_uncompressed_bytes_total.clone(), families.wal_compressed_bytes_total.clone());
     metrics.on_scrape(move |_| {
         let (uncompressed, compressed) = log.frame_bytes();
-        member::advance_counter(&counters.0, uncompressed);
-        member::advance_counter(&counters.1, compressed);
+        advance_counter(&counters.0, uncompressed);
+        advance_counter(&counters.1, compressed);
     });
 }
 

@@ -8,8 +8,7 @@ use tracing::{info, warn};
 
 use crate::Member;
 use crate::config::{self, Config, Listener, Security};
-use crate::member::advance_counter;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, advance_counter};
 
 #[derive(Clone, Default)]
 pub(super) struct ListenerTls {

@@ -19,6 +19,7 @@ mod membership;
 mod meta;
 mod new_directory;
 mod new_member;
+mod records;
 mod restore;
 mod restore_writer;
 mod save;

@@ -10,7 +10,8 @@ use api::{authpb, leasepb};
 use engine::{EtcdRecord, Revision, Store, SystemBucket};
 use prost::Message as _;
 
-use crate::bolt::{BucketStream, Entry, Reader, Source};
+use crate::bolt::{BucketStream, Reader, Source};
+use crate::snapshot::records::{each_record, invalid_record};
 use crate::snapshot::restore_writer::{RestoreWriter, checkpoint_if_needed};
 use crate::snapshot::{Error, Membership, name_key};
 
@@ -21,8 +22,6 @@ const REVISION_BYTES: usize = 17;
 /// The offset of the `_` between the main and the sub revision.
 const SEPARATOR_OFFSET: usize = 8;
 const TOMBSTONE_MARK: &[u8] = b"t";
-/// An error shows this much of a key.
-const MAX_SHOWN_KEY_BYTES: usize = 64;
 /// Records that compaction scans between checks of the dirty bytes.
 const SLICE_RECORDS: usize = 4096;
 
@@ -169,23 +168,6 @@ fn restore_bucket<S: Source>(
     Ok(())
 }
 
-/// Returns whether the bucket exists.
-pub(crate) fn each_record<S: Source>(
-    snapshot: &Reader<S>,
-    name: &str,
-    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
-) -> Result<bool, Error> {
-    let Some(bucket) = snapshot.bucket(name.as_bytes())? else { return Ok(false) };
-    let mut cursor = snapshot.cursor(bucket)?;
-    while let Some(entry) = cursor.next()? {
-        match entry {
-            Entry::Record { key, value } => each(key, value)?,
-            Entry::Bucket { name: within, .. } => return Err(invalid_record(name, within)),
-        }
-    }
-    Ok(true)
-}
-
 /// Decodes a key into its revision and whether it is a tombstone.
 fn revision_of(key: &[u8]) -> Option<(Revision, bool)> {
     let (revision, mark) = key.split_at_checked(REVISION_BYTES)?;
@@ -206,11 +188,6 @@ pub(crate) fn is_alarm(key: &[u8]) -> bool {
 
 pub(crate) fn is_lease(id: &[u8], lease: &[u8]) -> bool {
     leasepb::Lease::decode(lease).is_ok_and(|lease| lease.id.to_be_bytes() == id)
-}
-
-pub(crate) fn invalid_record(bucket: &str, key: &[u8]) -> Error {
-    let shown = key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
-    Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
 }
 
 const WRITE_BYTES: usize = 1 << 20;

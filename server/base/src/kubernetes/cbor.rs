@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::kubernetes::object::{Budget, DecodeError};
+use crate::kubernetes::budget::{Budget, DecodeError};
 
 /// The tag "self-described CBOR".
 pub(crate) const PREFIX: &[u8] = b"\xd9\xd9\xf7";

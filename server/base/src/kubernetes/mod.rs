@@ -7,6 +7,7 @@
 //!
 //! This crate is public only for the other crates of the workspace.
 
+mod budget;
 mod cbor;
 mod edit;
 mod finder;
@@ -17,10 +18,11 @@ mod references;
 mod schema;
 mod yaml;
 
+pub use budget::DecodeError;
 pub use edit::{deletion_timestamp, with_owners_of, without_deletion, without_owners, without_status};
 pub use finder::{Change, DeletedKey, Deletion, DeletionId, Detail, Finder, Found, Previous, Removal};
 pub use keys::{DEFAULT_ROOT, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
-pub use object::{DecodeError, Object, decode};
+pub use object::{Object, decode};
 pub use references::{Reference, references, scaled_down_set};
 pub use yaml::ManagedFields;
 

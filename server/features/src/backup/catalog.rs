@@ -5,7 +5,7 @@ use chrono::NaiveDateTime;
 use crate::backup::head::{self, Head};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::{Remote, StoredObject};
-use crate::backup::{Result, clock, object};
+use crate::backup::{Result, object, store_clock};
 
 const HISTORY_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// Limits on the objects fetched concurrently. A single object may exceed the byte limit.
@@ -145,7 +145,7 @@ impl Catalog {
             let prefix = format!("{history}/{directory}/");
             objects.extract_if(.., |object| object.name.starts_with(&prefix)).collect()
         };
-        let (mut heads, clock_readings) = (take(head::DIRECTORY), take(clock::STORE_CLOCK_DIRECTORY));
+        let (mut heads, clock_readings) = (take(head::DIRECTORY), take(store_clock::DIRECTORY));
         heads.retain(|head| Head::is_name(&head.name));
         let parse =
             |object: &StoredObject| Some(((Name::parse(&object.name)?, object.bytes), object.modified));

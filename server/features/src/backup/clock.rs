@@ -1,4 +1,4 @@
-//! The clocks of this machine, behind a seam that tests replace, and the clock of the store.
+//! The clocks of this machine, behind a seam that tests replace.
 
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
@@ -9,8 +9,6 @@ use ring::digest::{SHA256, digest};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::backup::point::Time;
-use crate::backup::remote::Remote;
-use crate::backup::{Result, object};
 
 pub(crate) trait Clock: Debug + Send + Sync {
     /// The time of day. It may jump in either direction.
@@ -70,26 +68,4 @@ impl Clock for SystemClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
     }
-}
-
-// Reads the store's clock: it writes an empty object, and looks up the modification time that the store gave it.
-
-pub(crate) const STORE_CLOCK_DIRECTORY: &str = "clock";
-const SECOND: i64 = 1_000_000;
-/// A slower write leaves too much doubt about the moment at which the store read its clock.
-const MAX_WRITE_MICROS: i64 = 2 * SECOND;
-
-/// The store's clock minus the uptime, in microseconds. `None` if the store was too slow.
-pub(crate) fn store_clock_offset(remote: &Remote, history: &str, clock: &dyn Clock) -> Result<Option<i64>> {
-    let id = u64::from_be_bytes(*object::random()?.first_chunk().expect("it has 32 bytes"));
-    let directory = format!("{history}/{STORE_CLOCK_DIRECTORY}");
-    let name = format!("{directory}/{id:016x}");
-    let sent = clock.uptime();
-    remote.put(&name, &[])?;
-    let took = clock.uptime().minus(sent);
-    let written = remote.list(&directory, None)?.into_iter().find(|object| object.name == name);
-    Ok(written.filter(|_| took <= MAX_WRITE_MICROS).map(|object| {
-        let truncation = if object.modified.0 % SECOND == 0 { SECOND / 2 } else { 0 };
-        object.modified.plus(truncation).minus(sent.plus(took / 2))
-    }))
 }

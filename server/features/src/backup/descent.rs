@@ -6,13 +6,13 @@
 use base::mutants::fault;
 use engine::View;
 use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
 
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::catalog::{Catalog, Checkpoint, Listed};
 use crate::backup::digest::Digest;
 use crate::backup::effects::Entry;
 use crate::backup::head::{Head, if_valid};
-use crate::backup::lineage::Anchor;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::{Error, Result};
@@ -28,6 +28,13 @@ pub(crate) enum Evidence {
     SameRecords,
     Unknown,
     Contradicted,
+}
+
+/// A state that both the history and this data directory have had, and the history's digest there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Anchor {
+    pub(crate) point: Point,
+    pub(crate) digest: Digest,
 }
 
 /// Where a new writer continues a history.

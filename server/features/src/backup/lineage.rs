@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use base::files;
-use serde::{Deserialize, Serialize};
 
 use crate::backup::buffer::ChangeBuffer;
 use crate::backup::catalog::{histories, is_history};
-use crate::backup::descent::{Continuation, Evidence, OwnPast};
-use crate::backup::digest::Digest;
+use crate::backup::descent::{Anchor, Continuation, Evidence, OwnPast};
 use crate::backup::head::{Head, HeadReader, Writer, if_valid, is_of_other_key};
 use crate::backup::point::Point;
 use crate::backup::remote::Remote;
@@ -181,13 +179,6 @@ pub(crate) fn reject_missing_key(remote: &Remote, histories: &[String]) -> Resul
 // The file in the data directory that ties a member to its history.
 //
 // The first line is the history's name. The second is the anchor in JSON; release cc8e807 wrote none.
-
-/// A state that both the history and this data directory have had, and the history's digest there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Anchor {
-    pub(crate) point: Point,
-    pub(crate) digest: Digest,
-}
 
 pub(crate) struct HistoryFile {
     path: PathBuf,

@@ -56,6 +56,7 @@ mod service;
 mod settings;
 mod shared;
 mod shipper;
+mod store_clock;
 #[cfg(test)]
 mod tests;
 mod timeline;

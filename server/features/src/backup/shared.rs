@@ -9,9 +9,9 @@ use tracing::{info, warn};
 
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::clock::{Clock, micros};
+use crate::backup::descent::Anchor;
 use crate::backup::digest::Digest;
 use crate::backup::head::Head;
-use crate::backup::lineage::Anchor;
 use crate::backup::location::Location;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;

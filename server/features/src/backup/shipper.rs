@@ -9,10 +9,10 @@ use tracing::{info, warn};
 
 use crate::backup::catalog::{histories, new_history};
 use crate::backup::clock::{Clock, micros};
-use crate::backup::descent::{Continuation, fingerprint};
+use crate::backup::descent::{Anchor, Continuation, fingerprint};
 use crate::backup::digest::Digest;
 use crate::backup::head::{Head, Writer};
-use crate::backup::lineage::{Anchor, Lineage, Lookup, reject_missing_key};
+use crate::backup::lineage::{Lineage, Lookup, reject_missing_key};
 use crate::backup::log_writer::LogWriter;
 use crate::backup::object::TARGET_OBJECT_BYTES;
 use crate::backup::point::{Point, Time};
@@ -20,7 +20,7 @@ use crate::backup::remote::Remote;
 use crate::backup::schedule::{Progress, Schedule};
 use crate::backup::shared::{BackupState, Role, Task, WriterSession};
 use crate::backup::timeline::Timeline;
-use crate::backup::{Result, clock};
+use crate::backup::{Result, store_clock};
 
 /// Clocks drift, so the writer reads the store's clock again after this time.
 const STORE_CLOCK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -250,7 +250,7 @@ impl Shipper {
         let mut timeline = head.timeline.clone();
         let is_same_boot = timeline.is_of_this_boot(&*self.clock);
         let store =
-            if is_same_boot { None } else { clock::store_clock_offset(&self.remote, history, &*self.clock)? };
+            if is_same_boot { None } else { store_clock::offset(&self.remote, history, &*self.clock)? };
         // A directory has a clock of its own only if it is shared with other machines.
         let has_own_clock = self.remote.location.directory().is_none() || self.lineage.has_seen_peer();
         let is_measured = is_same_boot || has_own_clock && store.is_some() && timeline.knows_store_clock();
@@ -313,7 +313,7 @@ impl Shipper {
     fn observe_clocks(&mut self, session: &mut WriterSession) -> Result<()> {
         self.record_jump(session, session.timeline.now(&*self.clock));
         if self.clock.uptime() >= self.store_clock_due {
-            let store = clock::store_clock_offset(&self.remote, &session.history, &*self.clock)?;
+            let store = store_clock::offset(&self.remote, &session.history, &*self.clock)?;
             // After a jump, it is unknown which wall clock the reading belongs to.
             if let Some(store) = store.filter(|_| !session.timeline.has_jumped(&*self.clock)) {
                 session.timeline.record_store_clock(store);

@@ -13,8 +13,7 @@ use state::maintenance::{Compacted, Maintainer, Options, Report};
 
 use super::{ARENA_CHUNK_BYTES, Applier};
 use crate::apply::Handles;
-use crate::member::advance_counter;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, advance_counter};
 
 impl Handles {
     /// Starts the writer and background threads, whose progress each scrape then reads.

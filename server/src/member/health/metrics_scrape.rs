@@ -9,7 +9,8 @@ use crate::Member;
 use crate::call_queue::CachedRead;
 use crate::config::FeatureGate;
 use crate::metrics::{
-    count_ending_threads, init_for_member, init_for_peer, render_limits, render_stages, render_wal_sync,
+    advance_counter, count_ending_threads, init_for_member, init_for_peer, render_limits, render_stages,
+    render_wal_sync,
 };
 
 impl Member {
@@ -222,9 +223,4 @@ fn observe_new_samples(latencies: &wal::Histogram, seen: &mut Vec<u64>, mut obse
         }
         seen[at] = count;
     }
-}
-
-/// Advances a counter to a total that is kept elsewhere.
-pub(crate) fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
-    counter.inc_by(total.saturating_sub(counter.get()));
 }

@@ -16,7 +16,6 @@ use std::sync::{Arc, OnceLock};
 use availability::Availability;
 pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 use health_history::{HealthHistory, HealthSettings};
-pub(crate) use metrics_scrape::advance_counter;
 use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
 pub use write_stalls::LogDisk;
