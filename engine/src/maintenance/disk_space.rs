@@ -61,6 +61,12 @@ impl GrowthSchedule {
         Some(write)
     }
 
+    /// Whether an attempt comes before a checkpoint that is due. Steady writes to a full file always make one due, and
+    /// only an attempt finds out that the disk has space again.
+    pub(super) fn is_overdue(&self, store: &Store, now: Instant) -> bool {
+        !store.tree.disk_state().can_grow() && self.has_new_checkpoint && now >= self.retry_at
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
     }

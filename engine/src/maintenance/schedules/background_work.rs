@@ -113,6 +113,12 @@ impl Schedules {
         }
 
         if due_in == Some(Duration::ZERO) {
+            if self.growth.is_overdue(store, now)
+                && let Some(growth) = self.growth.begin(store, now, self.defragmenter.is_running())
+            {
+                self.is_writing = true;
+                return Some(BackgroundWrite::Extents(growth));
+            }
             // A compaction at full speed may have deferred this.
             if store.compaction_is_within_list() {
                 store.publish();
