@@ -9,7 +9,7 @@ use base::files::{COMPRESSED_FORMAT, FORMAT, MarkerError, raise_marker};
 use tracing::{info, warn};
 use wal::EarlierWriters;
 
-use super::{DataDir, DataDirError, failed};
+use super::{DataDir, DataDirError, HeldLock, failed};
 use crate::compression::Compression;
 
 impl DataDir {
@@ -43,7 +43,7 @@ impl DataDir {
         // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
         match files::create_marker_with_format(&*self.disk, &self.path, format) {
             Ok(marker) => {
-                self.created_marker.get_or_init(|| marker);
+                self.created_marker.get_or_init(|| HeldLock(marker));
                 info!(path = %own.display(), "added the marker to the member directory");
             }
             Err(error) => {
@@ -93,7 +93,7 @@ pub(super) fn check_format(path: &Path, file: &Path, marker: &File) -> Result<()
 
 /// The releases that write to their log without a lock reject format 3, and each later one has waited for their writes before
 /// it has raised the format.
-pub(super) fn earlier_writers(markers: &[(PathBuf, File)]) -> EarlierWriters {
+pub(super) fn earlier_writers(markers: &[(PathBuf, HeldLock)]) -> EarlierWriters {
     let is_raised = |marker| stated_format(marker).is_ok_and(|format| format >= COMPRESSED_FORMAT);
     if !markers.is_empty() && markers.iter().all(|(_, marker)| is_raised(marker)) {
         EarlierWriters::Locking

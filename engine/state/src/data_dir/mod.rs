@@ -52,8 +52,10 @@ mod read_only;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Borrow;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -84,20 +86,36 @@ pub struct DataDir {
     /// A check has found the database, so the later ones require it.
     has_database: AtomicBool,
     /// The markers that existed when the directory was opened.
-    markers: Vec<(PathBuf, File)>,
+    markers: Vec<(PathBuf, HeldLock)>,
     /// The marker in `member/`, if this process has created it.
-    created_marker: OnceLock<File>,
+    created_marker: OnceLock<HeldLock>,
     /// See [`files::outside_locks`].
-    outside_locks: Vec<File>,
+    outside_locks: Vec<HeldLock>,
 }
 
-/// Closing the files is not enough: a child process that another thread is starting has copies of them until it executes.
 impl Drop for DataDir {
     fn drop(&mut self) {
+        drop(HeldLock(self.member.file()));
+    }
+}
+
+/// A locked file, which is unlocked when this is dropped, also by a failed opening. Closing it is not enough: a child
+/// process that another thread is starting has a copy of it until it executes.
+#[derive(Debug)]
+pub(crate) struct HeldLock<F: Borrow<File> = File>(pub(crate) F);
+
+impl<F: Borrow<File>> Drop for HeldLock<F> {
+    fn drop(&mut self) {
         // If this fails, closing the last copy unlocks the file.
-        for file in self.open_markers().chain(&self.outside_locks).chain([self.member.file()]) {
-            let _ = file.unlock();
-        }
+        let _ = self.0.borrow().unlock();
+    }
+}
+
+impl Deref for HeldLock {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.0
     }
 }
 
@@ -116,7 +134,7 @@ impl DataDir {
         disk: Arc<dyn Disk>,
         path: &Path,
         wal_dir: Option<&Path>,
-        lock_markers: impl FnOnce(&Path) -> Result<Vec<(PathBuf, File)>, DataDirError>,
+        lock_markers: impl FnOnce(&Path) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError>,
     ) -> Result<Self, DataDirError> {
         let mode = match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
@@ -139,6 +157,7 @@ impl DataDir {
             create_dirs(&member)?;
         }
         let member_dir = lock_member_dir(path)?;
+        let member_lock = HeldLock(member_dir.file());
         // This syncs its name. It comes after the locks, because a process that waits for them repeats the earlier steps.
         if !is_new {
             create_dirs(&member)?;
@@ -147,7 +166,7 @@ impl DataDir {
             OnceLock::new()
         } else {
             let marker = files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?;
-            OnceLock::from(marker)
+            OnceLock::from(HeldLock(marker))
         };
 
         let wal = log_path(path, wal_dir);
@@ -160,7 +179,9 @@ impl DataDir {
         let log_dir = Directory::open(&wal).map_err(failed("open", &wal))?;
         // Two members must not write to the same segments or the same database.
         let lock = |file: &PathBuf| {
-            files::lock_or_create(file).map_err(|error| not_locked(wal_dir.unwrap_or(path), error))
+            files::lock_or_create(file)
+                .map(HeldLock)
+                .map_err(|error| not_locked(wal_dir.unwrap_or(path), error))
         };
         let outside_locks = files::outside_locks(path, wal_dir).iter().map(lock).collect::<Result<_, _>>()?;
         let writers = earlier_writers(&markers);
@@ -169,6 +190,7 @@ impl DataDir {
             .map_err(failed("wait for earlier writes to", &wal))?;
         warn_of_other_entries(path, &wal);
 
+        std::mem::forget(member_lock);
         let data_dir = Self {
             disk,
             path: path.to_owned(),
@@ -268,7 +290,7 @@ impl DataDir {
     }
 
     fn open_markers(&self) -> impl Iterator<Item = &File> {
-        self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get())
+        self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get()).map(Deref::deref)
     }
 
     /// The file that caches the fastest durable-write method of the log.
@@ -341,7 +363,7 @@ fn warn_of_other_entries(path: &Path, wal: &Path) {
 fn check_contents(
     path: &Path,
     wal_dir: Option<&Path>,
-    markers: &[(PathBuf, File)],
+    markers: &[(PathBuf, HeldLock)],
 ) -> Result<bool, DataDirError> {
     let member = files::member(path);
     let wal = log_path(path, wal_dir);
@@ -370,11 +392,11 @@ fn check_contents(
     Ok(deciding_marker.is_some())
 }
 
-fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
+fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError> {
     let mut markers = Vec::new();
     for file in files::markers(path) {
         let marker = files::lock_existing(&file).map_err(|error| not_locked(path, error))?;
-        markers.push((file, marker));
+        markers.push((file, HeldLock(marker)));
     }
     Ok(markers)
 }

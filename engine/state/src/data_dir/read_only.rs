@@ -13,7 +13,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use wal::Directory;
 
-use super::{DataDir, DataDirError, check_contents, failed, log_path};
+use super::{DataDir, DataDirError, HeldLock, check_contents, failed, log_path};
 
 /// Which writers a read-only process keeps out.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl DataDir {
         let lock = |file: &Path| {
             let opened = files::open_to_read(file).map_err(failed("open", file))?;
             match opened.try_lock_shared() {
-                Ok(()) => Ok(opened),
+                Ok(()) => Ok(HeldLock(opened)),
                 Err(TryLockError::WouldBlock) => Err(locked(file)),
                 Err(TryLockError::Error(error)) => Err(failed("lock", file)(error)),
             }
@@ -63,6 +63,7 @@ impl DataDir {
             return Err(locked(member.path()));
         }
 
+        let member_lock = HeldLock(member.file());
         let mut outside_locks = Vec::new();
         for file in files::outside_locks(path, wal_dir) {
             if excluded == Writers::All && file.exists() {
@@ -70,6 +71,7 @@ impl DataDir {
             }
         }
         let wal = open(&log_path(path, wal_dir))?;
+        std::mem::forget(member_lock);
         Ok(DataDir {
             disk: Arc::new(OsDisk),
             path: path.to_owned(),
@@ -120,13 +122,13 @@ impl DataDir {
 }
 
 /// Opens the markers for writing, because the format may have to be raised.
-fn share_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
+fn share_markers(path: &Path) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError> {
     let mut markers = Vec::new();
     for file in files::markers(path) {
         let marker = files::open_above_stdio(|| File::options().read(true).write(true).open(&file))
             .map_err(failed("open", &file))?;
         lock_shared(path, &file, &marker)?;
-        markers.push((file, marker));
+        markers.push((file, HeldLock(marker)));
     }
     Ok(markers)
 }

@@ -1,11 +1,12 @@
 //! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
 
 use base::files;
 use base::files::{Contents, RESTORED, UNFINISHED};
 
+use crate::data_dir::HeldLock;
 use crate::snapshot::Error;
 
 /// Dropping it before [`NewDirectory::complete`] removes all that it created, and nothing else.
@@ -16,7 +17,7 @@ pub(crate) struct NewDirectory {
     created: Vec<PathBuf>,
     /// The database and the log files are this process's, and are incomplete.
     owns_state: bool,
-    locks: Vec<File>,
+    locks: Vec<HeldLock>,
 }
 
 impl NewDirectory {
@@ -78,11 +79,6 @@ impl NewDirectory {
         files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
         self.owns_state = false;
         self.created.clear();
-        // Closing is not enough: a child process that another thread is starting has copies of the files.
-        for lock in &self.locks {
-            // If this fails, closing the last copy unlocks the file.
-            let _ = lock.unlock();
-        }
         Ok(())
     }
 
@@ -101,7 +97,7 @@ impl NewDirectory {
 
     fn lock_outside(&mut self, lock: PathBuf) -> Result<(), Error> {
         let is_new = !lock.exists();
-        self.locks.push(files::lock_or_create(&lock).map_err(not_locked)?);
+        self.locks.push(HeldLock(files::lock_or_create(&lock).map_err(not_locked)?));
         if is_new {
             self.created.push(lock);
         }
@@ -116,10 +112,10 @@ impl NewDirectory {
             if *marker == own {
                 files::check_marker(&file).map_err(|error| at(marker, error))?;
             }
-            self.locks.push(file);
+            self.locks.push(HeldLock(file));
         }
         if !existing.contains(&own) {
-            self.locks.push(files::create_marker(&self.data_dir).map_err(not_locked)?);
+            self.locks.push(HeldLock(files::create_marker(&self.data_dir).map_err(not_locked)?));
             self.created.push(own);
         }
         Ok(())
