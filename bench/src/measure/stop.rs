@@ -159,7 +159,7 @@ mod tests {
     fn a_panic_runs_the_cleanups() {
         let parent = tempfile::tempdir().unwrap();
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "cleanup::tests::child_process_panics", "--ignored", "--nocapture"]);
+        command.args(["--exact", "measure::stop::tests::child_process_panics", "--ignored", "--nocapture"]);
         let output = command.env(DIR, parent.path()).output().unwrap();
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.code().is_none() && message.contains("planted"), "{message}");

@@ -268,6 +268,16 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         assert_eq!(error_of(sorted), (Code::ResourceExhausted, text.to_owned()));
         kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
         let canceled = events.message().await.unwrap().unwrap();
+        let advised = format!("{text}; a watcher with fragment has no such limit");
+        assert_eq!((canceled.canceled, canceled.cancel_reason, canceled.events.len()), (true, advised, 0));
+
+        // A revision with few records is read in one slice.
+        budget(&member, 16 * MIB);
+        fill(&mut kv, 40, 40_000).await;
+        budget(&member, MIB / 4);
+        let mut events = watch(&member, 1).await;
+        kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
+        let canceled = events.message().await.unwrap().unwrap();
         assert_eq!((canceled.canceled, &*canceled.cancel_reason, canceled.events.len()), (true, text, 0));
         member.stop();
     });

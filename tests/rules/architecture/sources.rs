@@ -106,10 +106,10 @@ fn unsafe_code_is_in_the_listed_modules() {
             "engine/src/mmap/",
             "server/base/src/allocator/glibc.rs",
             "server/net/src/resolver.rs",
+            // The signal mask and the scheduling that a new thread inherits: rustix has no safe calls for them.
+            "wal/base/src/threads/system.rs",
             "wal/src/io/unsynced_file.rs",
             "wal/src/io/uring.rs",
-            // The signal mask and the scheduling that a new thread inherits: rustix has no safe calls for them.
-            "wal/base/src/threads/system.rs"
         ]
     );
 }

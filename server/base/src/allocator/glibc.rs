@@ -80,6 +80,8 @@ mod tests {
     use std::sync::Barrier;
     use std::thread;
 
+    use harness::test_support::{child_argument, child_command};
+
     use super::*;
 
     fn anonymous_mib() -> usize {
@@ -88,9 +90,15 @@ mod tests {
         field.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
     }
 
-    /// One test, because the settings and the memory belong to the whole process.
+    /// One test, because the settings and the memory belong to the whole process. It runs in its own.
     #[test]
     fn a_trim_returns_what_other_threads_have_freed_and_arenas_are_bounded() {
+        if child_argument().is_none() {
+            let test = std::thread::current().name().unwrap().to_owned();
+            let output = child_command(&test, "").output().unwrap();
+            assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+            return;
+        }
         // SAFETY: it takes only numbers. Huge pages would round each arena up to 2 MiB.
         unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
         // glibc's limit on 192 cores.

@@ -113,7 +113,7 @@ mod tests {
             (&[("GRAVEN_SEED", "18446744073709551615")], "is too large"),
         ] {
             let mut child = Command::new(env::current_exe().unwrap());
-            child.args(["--ignored", "--exact", "tests::child_with_seeds"]);
+            child.args(["--ignored", "--exact", "test_size::tests::child_with_seeds"]);
             child.env_remove("GRAVEN_SEED").env_remove("GRAVEN_SEEDS").envs(variables.iter().copied());
             let output = child.output().unwrap();
             let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -124,12 +124,12 @@ mod tests {
     #[test]
     fn a_skip_is_printed_at_the_quick_size_and_fails_at_the_full_size() {
         for (size, passes, message) in [
-            ("quick", true, "skipped: tests::child: no such device"),
+            ("quick", true, "skipped: test_size::tests::child: no such device"),
             ("full", false, "this test cannot run here: no such device"),
             ("ful", false, "the sizes are quick and full"),
         ] {
             let mut child = Command::new(env::current_exe().unwrap());
-            child.args(["--ignored", "--exact", "tests::child"]).env("GRAVEN_TEST_SIZE", size);
+            child.args(["--ignored", "--exact", "test_size::tests::child"]).env("GRAVEN_TEST_SIZE", size);
             let output = child.output().unwrap();
             let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             assert!(output.status.success() == passes && text.contains(message), "{size}: {text}");

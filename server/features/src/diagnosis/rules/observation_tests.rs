@@ -143,5 +143,5 @@ fn a_slow_disk_names_the_limit_of_its_cgroup() {
     observations.details[0].write_limits = "wiops=20 on device 8:0".into();
     let findings = Cluster::new(members, Vec::new()).with_observations(observations).diagnose();
     let slow = findings.iter().find(|finding| finding.code == "disk-slow").unwrap();
-    assert!(slow.cause.ends_with("; its cgroup allows wiops=20 on device 8:0"), "{slow:?}");
+    assert!(slow.cause.ends_with("; its cgroup allows wiops=20 on device 8:0."), "{slow:?}");
 }
