@@ -15,8 +15,8 @@ pub fn bytes() -> u64 {
     engine::process_memory()
 }
 
-/// Like [`bytes`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and
-/// the start of a store asks several times. So the function repeats its result for a part of [`READ_INTERVAL`].
+/// Like [`bytes()`], for a caller that has just read `bytes_now`. A reading takes about 40 system calls, and
+/// the start of a store asks several times. So the function repeats its result for a part of `READ_INTERVAL`.
 pub fn recent_bytes(bytes_now: u64) -> impl Fn() -> u64 + Send + Sync {
     let last = Mutex::new((Instant::now(), bytes_now));
     move || {

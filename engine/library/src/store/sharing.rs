@@ -23,7 +23,8 @@ impl Store {
     /// It applies the new writes in memory, so its time grows with their size. It never waits for the writer, which
     /// need not be running.
     ///
-    /// Fails with [`Error::Io`], [`Error::Corrupt`] or [`Error::Unusable`] if the files cannot be read. That does not
+    /// Fails with [`Error::Io`](crate::Error::Io), [`Error::Corrupt`](crate::Error::Corrupt) or
+    /// [`Error::Unusable`](crate::Error::Unusable) if the files cannot be read. That does not
     /// poison the store: it stays at its revision, and the call may be repeated.
     pub fn refresh(&self) -> Result<Revision> {
         self.member.refresh()
@@ -34,7 +35,8 @@ impl Store {
     ///
     /// The writer cannot take that space back. If a reader hangs, end its process.
     ///
-    /// Fails with [`Error::Io`] if the system cannot list the locks of the readers, which does not poison the store.
+    /// Fails with [`Error::Io`](crate::Error::Io) if the system cannot list the locks of the readers,
+    /// which does not poison the store.
     pub fn readers(&self) -> Result<Vec<ReaderProcess>> {
         let held = self.member.held_bytes_by_process()?;
         Ok(held

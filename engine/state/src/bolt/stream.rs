@@ -40,7 +40,7 @@ impl StreamedBucket {
 
 impl<R: Read> BucketStream<R> {
     /// `stream` is positioned at the start of `bytes`, the range that
-    /// [`Sizes::previous_bucket`](crate::bolt::Sizes::previous_bucket) gave the sender. Nothing after that range is read.
+    /// `Sizes::previous_bucket` gave the sender. Nothing after that range is read.
     pub fn new(stream: R, bytes: Range<u64>) -> Result<Self, Error> {
         if !bytes.start.is_multiple_of(PAGE) || !bytes.end.is_multiple_of(PAGE) {
             return Err(Error::Foreign(format!("bytes {bytes:?} are not whole pages")));

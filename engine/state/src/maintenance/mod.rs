@@ -7,7 +7,7 @@
 //!    begins and ends checkpoints    <--                            scrubbing
 //! ```
 //!
-//! The owner of the store calls [`Maintainer::step`] between two batches (`maintainer/step.rs`), and gets a [`Report`].
+//! The owner of the store calls `Maintainer::step` between two batches (`maintainer/step.rs`), and gets a [`Report`].
 //! The server makes metrics of it, and the library wakes its callers. What is due, and when, is decided by
 //! [`engine::Schedules`] from numbers and times alone. This module has the threads, the limits and the log output.
 //!

@@ -11,7 +11,7 @@
 //! so a small response never waits for much of a large one.
 //!
 //! The memory that a client can hold here is bounded by the stream limit and the header limit, if the caller does two
-//! things: it stops reading while [`Connection::wants_input`] is false, and it limits [`Connection::unsent`].
+//! things: it stops reading while `Connection::wants_input` is false, and it limits [`Connection::unsent`].
 //!
 //! As in grpc-go, `:authority` may have any value, and frames on a stream that was never opened are ignored.
 
@@ -77,7 +77,7 @@ impl Default for Config {
 /// What a frame means for the caller. A stream has no more events after the caller has finished or reset it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event<'i> {
-    /// A new stream. Its headers are valid and in the caller's [`Fields`](super::Fields).
+    /// A new stream. Its headers are valid and in the caller's `Fields`.
     Request {
         /// The new stream.
         stream: StreamKey,
@@ -88,7 +88,7 @@ pub enum Event<'i> {
     RepeatedRequest {
         /// The new stream.
         stream: StreamKey,
-        /// The number that [`remember_head`](super::Connection::remember_head) returned for these headers.
+        /// The number that `remember_head` returned for these headers.
         head: usize,
         /// The request has no body.
         end_stream: bool,

@@ -281,7 +281,7 @@ impl Connection {
         self.stalled_streams(min_bytes, timeout, now).map(|(_, bytes)| bytes).sum()
     }
 
-    /// The streams that [`Connection::stalled_bytes`] counts, each with its queued bytes. It measures only the
+    /// The streams that `Connection::stalled_bytes` counts, each with its queued bytes. It measures only the
     /// streams that it has visited, so use it up.
     pub fn stalled_streams(
         &mut self,
