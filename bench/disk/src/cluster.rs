@@ -1,7 +1,6 @@
 //! `graven-disk cluster`: predicts the latencies of a cluster from the reports of its disks and its round trips.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -14,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 
-use crate::document::{Document, FORMAT, Timeouts};
+use crate::document::{Document, FORMAT, Timeouts, write_json};
 use crate::outcome::Outcome;
 use crate::overtime::Finding;
 
@@ -88,10 +87,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         doubts: &doubts,
     };
     show(&prediction);
-    if let Some(path) = json {
-        let text = serde_json::to_string_pretty(&prediction).expect("the prediction is plain data");
-        fs::write(path, text + "\n").map_err(Error::io("write", path))?;
-    }
+    json.iter().try_for_each(|path| write_json(&prediction, path))?;
     Ok(Outcome::Fit)
 }
 

@@ -24,7 +24,7 @@ mod endurance;
 mod endure;
 mod endure_banner;
 mod environment;
-pub mod honesty;
+mod honesty;
 mod matrix;
 mod member_calls;
 mod neighbors;
@@ -47,12 +47,13 @@ use std::process::ExitCode;
 
 use arguments::{Cli, Command};
 use bench::measure;
-use bench::measure::note;
+use bench::measure::{DirOwner, note};
 use clap::{CommandFactory, Parser};
 use document::Fitness;
 use outcome::Outcome;
 
-use crate::honesty::Judgment;
+/// Determines the name of the work directory.
+const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -67,7 +68,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Qualify(arguments) => qualify::run(&arguments),
         Command::Endure(arguments) => endure::run(&arguments),
         Command::Size(arguments) => size::run(&arguments),
-        Command::Honesty(arguments) => crate::honesty::run(&arguments, document::FORMAT).map(Outcome::from),
+        Command::Honesty(arguments) => honesty::run(&arguments),
         Command::Watch(arguments) => watch::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
@@ -75,13 +76,16 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::BesideFio(arguments) => recipes::run_beside_fio(&arguments),
         Command::ServeMember(arguments) => predict::serve(&arguments),
     };
-    match result {
-        Ok(outcome) => outcome.exit_code(),
-        Err(error) => {
-            note(format_args!("graven-disk: {error}"));
-            outcome::for_error(&error)
+    let outcome = result.unwrap_or_else(|error| {
+        note(format_args!("graven-disk: {error}"));
+        // Exit code 1 is reserved for an unfit disk.
+        if matches!(error, measure::Error::Interrupted) {
+            Outcome::Interrupted
+        } else {
+            Outcome::CouldNotTell
         }
-    }
+    });
+    ExitCode::from(outcome as u8)
 }
 
 impl From<Fitness> for Outcome {
@@ -90,16 +94,6 @@ impl From<Fitness> for Outcome {
             Fitness::Fit => Outcome::Fit,
             Fitness::Unfit => Outcome::Unfit,
             Fitness::CouldNotTell => Outcome::CouldNotTell,
-        }
-    }
-}
-
-impl From<Judgment> for Outcome {
-    fn from(judgment: Judgment) -> Outcome {
-        match judgment {
-            Judgment::Done | Judgment::Honest => Outcome::Fit,
-            Judgment::Dishonest => Outcome::Unfit,
-            Judgment::CannotTell => Outcome::CouldNotTell,
         }
     }
 }

@@ -6,18 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bench::measure::{
-    Align, AlignedBuffer, DeviceCounter, DirOwner, DirectIo, Error, Result, Setup, Stop, Storage, Table,
-    WorkDir, free_bytes, guard, note, parse_duration, print_line, public_path, units,
+    Align, AlignedBuffer, DeviceCounter, DirectIo, Error, Result, Setup, Stop, Storage, Table, WorkDir,
+    free_bytes, guard, note, parse_duration, print_line, public_path, units,
 };
 use clap::{Args, value_parser};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::honesty::Durability;
-use crate::member_calls;
+use crate::honesty::Plausibility;
 use crate::outcome::Outcome;
+use crate::{OWNER, member_calls};
 
-const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 const GIB: f64 = (1 << 30) as f64;
 /// The size of a sequential read or write.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -91,7 +90,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     note(format_args!("measuring {}: writes {}", public_path(&arguments.dir), units::bytes(file_bytes)));
     let setup = Setup::of(&arguments.dir);
     let refused_call = member_calls::refusal(dir.path())?;
-    let durability = crate::honesty::examine(dir.path(), SYNC_TIME, &stop)?;
+    let (durability, reason) = crate::honesty::examine(dir.path(), SYNC_TIME, &stop)?;
     let found = measure_rates(dir.path(), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();
     // A member keeps its old database while it receives a snapshot, and the log takes up to 1.5 GiB.
@@ -125,15 +124,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     let is_enough = rows.iter().all(|(_, needed, found, _)| found >= needed);
     match durability {
-        Durability::Plausible => {}
-        Durability::Doubtful(reason) if is_enough => {
+        Plausibility::Plausible => {}
+        Plausibility::Doubtful if is_enough => {
             print_line(format_args!("could not tell whether syncs reach a disk. {reason}"));
             return Ok(Outcome::CouldNotTell);
         }
-        Durability::Unknown(reason) | Durability::Doubtful(reason) => {
+        Plausibility::CannotTell | Plausibility::Doubtful => {
             print_line(format_args!("Syncs are not verified. {reason}"));
         }
-        Durability::InMemory(reason) | Durability::SyncsDropped(reason) => {
+        Plausibility::InMemory | Plausibility::Suspicious => {
             print_line(format_args!("unfit: a power cut can lose acknowledged writes. {reason}"));
             return Ok(Outcome::Unfit);
         }

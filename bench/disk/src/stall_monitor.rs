@@ -15,8 +15,9 @@ use std::{io, thread};
 use base::host::{self, Io};
 use bench::measure::disks::DeviceStack;
 use bench::measure::units::seconds;
-use bench::measure::{BLOCK, DirOwner, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
+use bench::measure::{BLOCK, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
+use crate::OWNER;
 use crate::document::{Kind, Measurement, Verdict};
 use crate::verdict::rules::STALL_US;
 
@@ -202,10 +203,10 @@ impl StallMonitor {
     }
 
     /// Creates the work directory, and watches its disk from then on.
-    pub(crate) fn create_work_dir(&self, dir: &Path, owner: DirOwner) -> Result<WorkDir> {
+    pub(crate) fn create_work_dir(&self, dir: &Path) -> Result<WorkDir> {
         // A killed run may have left terabytes, whose removal is slow on any disk.
-        let has_leftover = self.time(|| dir.join(owner.directory()).exists());
-        let create = || WorkDir::create(dir, owner);
+        let has_leftover = self.time(|| dir.join(OWNER.directory()).exists());
+        let create = || WorkDir::create(dir, OWNER);
         let work = if has_leftover {
             self.time_bulk("removing the files of an earlier run", create)
         } else {

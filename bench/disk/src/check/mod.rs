@@ -15,15 +15,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bench::measure::{
-    DirOwner, Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration,
-    units,
+    Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration, units,
 };
 use clap::Args;
 use find_nodes::Finder;
 use turns::MIN_NODES;
 pub(crate) use turns::Plan;
 
-use crate::document::{Document, Ending, Kind, Verdict};
+use crate::document::{Document, Ending, Kind, Verdict, write_json};
 use crate::outcome::Outcome;
 pub(crate) use crate::phase::Target;
 use crate::phase::Thresholds;
@@ -31,7 +30,6 @@ use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
 use crate::{report, saved, verdict};
 
-const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 const DEFAULT_TIME: Duration = Duration::from_secs(60);
 const DEFAULT_SEARCH_TIME: Duration = Duration::from_secs(720);
 /// The largest cluster that Kubernetes supports.
@@ -97,7 +95,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     };
     let outcome = document.verdict.insert(verdict).outcome;
     report::show(&document);
-    json.iter().try_for_each(|path| document.write(path))?;
+    json.iter().try_for_each(|path| write_json(&document, path))?;
     html.iter().try_for_each(|path| report::write_page(&document, path))?;
     Ok(outcome.into())
 }
@@ -129,7 +127,7 @@ fn measure(
     };
     let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
-    let work = stalls.create_work_dir(dir, OWNER)?;
+    let work = stalls.create_work_dir(dir)?;
     let remedy = "free some space, or give another DIR";
     stalls.time(|| guard::check_space_for_new_files(dir, cost.peak_bytes, cost.written, remedy))?;
     let free_bytes = Some(stalls.time(|| free_bytes(dir))?);

@@ -18,7 +18,7 @@ use super::load::{COMMIT_INTERVAL, Clock, WriteSlots, join, lock};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
-use crate::honesty::Durability;
+use crate::honesty::Plausibility;
 use crate::member_calls;
 use crate::neighbors::Neighbors;
 use crate::phase::Cost;
@@ -89,21 +89,17 @@ impl Plan {
     /// Chooses the method, and examines whether a member can start, and whether syncs are durable.
     pub(super) fn probe(&self, dir: &Path, stop: &Stop) -> Result<(Method, Measurement)> {
         let refused_call = member_calls::refusal(dir)?;
-        let durability = crate::honesty::examine(dir, Duration::from_millis(400), stop)?;
+        let (durability, reason) = crate::honesty::examine(dir, Duration::from_millis(400), stop)?;
         let mut disk = Measurement {
-            in_memory: matches!(durability, Durability::InMemory(_)),
-            syncs_doubted: matches!(durability, Durability::Doubtful(_)),
+            in_memory: durability == Plausibility::InMemory,
+            syncs_doubted: durability == Plausibility::Doubtful,
             refused_call,
             ..Measurement::default()
         };
         match durability {
-            Durability::Plausible => {}
-            Durability::Unknown(reason) | Durability::Doubtful(reason) => {
-                disk.unknown_durability = Some(reason)
-            }
-            Durability::InMemory(reason) | Durability::SyncsDropped(reason) => {
-                disk.lost_writes = Some(reason)
-            }
+            Plausibility::Plausible => {}
+            Plausibility::CannotTell | Plausibility::Doubtful => disk.unknown_durability = Some(reason),
+            Plausibility::InMemory | Plausibility::Suspicious => disk.lost_writes = Some(reason),
         }
         let method = match self.method {
             Method::Auto => wal::probe(dir, &wal::OsIo::new(), Instant::now).picked,

@@ -143,7 +143,7 @@ impl Document {
         first && disturbance.is_none() && over_time.is_none() && prediction.is_none() && verdict.is_none()
     }
 
-    /// Reads a file written by [`Document::write`].
+    /// Reads a file written by [`write_json`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
         Document::parse(path, read_text(path)?)
     }
@@ -162,13 +162,12 @@ impl Document {
         commit.chain(prediction).for_each(normalize_method);
         Ok(document)
     }
+}
 
-    /// Writes indented JSON with a final newline.
-    pub(crate) fn write(&self, path: &Path) -> Result<()> {
-        let mut text = serde_json::to_vec_pretty(self).expect("the document is plain data");
-        text.push(b'\n');
-        fs::write(path, text).map_err(Error::io("write", path))
-    }
+/// Writes indented JSON with a final newline.
+pub(crate) fn write_json(report: &impl Serialize, path: &Path) -> Result<()> {
+    let text = serde_json::to_string_pretty(report).expect("a report is plain data");
+    fs::write(path, text + "\n").map_err(Error::io("write", path))
 }
 
 /// Replaces a sync method name from an older report with the server's name for it.

@@ -16,7 +16,7 @@ pub(crate) use arguments::Arguments;
 use bench::measure::{Error, Result, Setup, check_outputs, guard};
 use session::Session;
 
-use crate::document::{Document, Ending, Kind, Measurement, Program};
+use crate::document::{Document, Ending, Kind, Measurement, Program, write_json};
 use crate::endurance::{Endurance, Load, Wear};
 use crate::outcome::Outcome;
 use crate::phase::Thresholds;
@@ -59,7 +59,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     });
     document.endurance = Some(endurance);
     report::show(&document);
-    json.iter().try_for_each(|path| document.write(path))?;
+    json.iter().try_for_each(|path| write_json(&document, path))?;
     html.iter().try_for_each(|path| report::write_page(&document, path))?;
     if document.ending == Ending::Interrupted { Err(Error::Interrupted) } else { outcome }
 }

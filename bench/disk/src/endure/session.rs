@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bench::measure::disks::{DeviceStack, WriteCache};
 use bench::measure::units::{bytes, seconds};
 use bench::measure::{
-    DirOwner, DirectIo, DriveSensors, Error, Progress, Result, Space, SpaceGuard, SpaceNeed, Stop, WorkDir,
-    free_bytes, note,
+    DirectIo, DriveSensors, Error, Progress, Result, Space, SpaceGuard, SpaceNeed, Stop, WorkDir, free_bytes,
+    note,
 };
 
 use super::arguments::Arguments;
@@ -16,13 +16,13 @@ use super::budget::{Budget, RESERVE};
 use super::files::Files;
 use super::recording::Recording;
 use super::writers::Writers;
+use crate::OWNER;
 use crate::check::Plan;
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Level, Load, LoadResult, Sample, cache_end, last, rate};
 use crate::stall_monitor::StallMonitor;
 
 pub(super) const AFTER_VERDICT: &str = "using up what came back during the verdict";
-const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SPACE_POLLS: usize = 300;
 /// Reading the temperature is a command to the drive.
@@ -56,7 +56,7 @@ impl Session<'_> {
         let check = Plan { nodes: arguments.target.nodes(), time, method: wal::Method::Auto };
         let was_killed = stalls.time(|| dir.join(OWNER.directory()).exists());
         // This comes first, because it frees the space that a killed run has left.
-        let (stop, work) = (Stop::listen()?, stalls.create_work_dir(dir, OWNER)?);
+        let (stop, work) = (Stop::listen()?, stalls.create_work_dir(dir)?);
         if was_killed || arguments.fill.is_some() {
             stalls.while_idle(|| wait_for_freed_space(&work, &stalls, &stop))?;
         }

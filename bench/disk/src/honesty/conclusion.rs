@@ -1,29 +1,69 @@
 //! `honesty verify`: selects the run, verifies it and prints the conclusion.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use bench::measure::{Error, Format, HOST, Result, Setup, note, print_line, public_command};
+use bench::measure::{Error, HOST, Result, Setup, guard, note, print_line, public_command};
+use clap::Args;
 
-use super::Judgment;
 use super::cut::location::{Uptime, location, public_location};
-use super::cut::record::{RecordedRun, Runs};
+use super::cut::record::{self, RecordedRun, Runs};
+use super::cut::reporter::fetch;
 use super::cut::run_dir::{self, RUN_DIR, RunDir};
 use super::cut::verify::{Finding, Kind, Verdict, seconds, verify};
+use crate::document::{FORMAT, write_json};
+use crate::outcome::Outcome;
 
 /// Further findings are only counted.
 const MAX_SHOWN: usize = 20;
 
-pub(super) struct VerifyOptions<'a> {
-    pub(super) run: Option<u64>,
-    pub(super) no_reboot: bool,
-    pub(super) json: Option<&'a Path>,
-    pub(super) clean: bool,
-    /// The format name and version of the JSON report.
-    pub(super) format: Format,
+#[derive(Args, Clone, Debug)]
+pub(super) struct Arguments {
+    /// The directory that was written to.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// The witness's record, or a copy of it.
+    #[arg(long, value_name = "FILE", group = "source")]
+    record: Option<PathBuf>,
+    /// Address of the witness, to download its record.
+    #[arg(long, value_name = "HOST:PORT", group = "source")]
+    witness: Option<String>,
+    /// Run to verify; needed if its directory does not identify it, or after a deliberate rollback.
+    #[arg(long, value_name = "ID", value_parser = run_id)]
+    run: Option<u64>,
+    /// Do not require a reboot: only the disk lost power, or it was rolled back.
+    #[arg(long)]
+    no_reboot: bool,
+    /// Write the findings to FILE as JSON.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Remove the run's directory afterwards if the disk was honest.
+    #[arg(long)]
+    clean: bool,
+}
+
+fn run_id(text: &str) -> std::result::Result<u64, String> {
+    u64::from_str_radix(text, 16)
+        .map_err(|_| "give the sixteen hexadecimal digits that write printed".to_owned())
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let Arguments { dir, record, witness, json, .. } = arguments;
+    json.iter().try_for_each(|json| guard::check_output("--json", json))?;
+    let unusable = |why: &str| {
+        Error::Usage(format!("{} {why}: give the directory that `honesty write` used", dir.display()))
+    };
+    if !dir.metadata().map_err(|error| unusable(&format!("cannot be used: {error}")))?.is_dir() {
+        return Err(unusable("is not a directory"));
+    }
+    let runs = match record {
+        Some(path) => record::read(path)?.0,
+        None => fetch(witness.as_ref().expect("clap requires one of them"))?,
+    };
+    judge(dir, &runs, arguments)
 }
 
 /// Verifies the run in `dir` against the record and prints the result.
-pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Result<Judgment> {
+fn judge(dir: &Path, runs: &Runs, options: &Arguments) -> Result<Outcome> {
     let run_dir = dir.join(RUN_DIR);
     let exists = run_dir.is_dir();
     let info = run_dir::read_info(&run_dir)?;
@@ -48,21 +88,18 @@ pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Res
     // With `--run`, the user has confirmed that later runs do not matter.
     let later: Vec<&RecordedRun> = runs.later(recorded).filter(|_| options.run.is_none()).collect();
     let conclusion = Conclusion::of(&verdict, &later, was_up);
-    let judgment = conclusion.judgment();
+    let outcome = conclusion.outcome();
     let setup = Setup::of(dir);
     print_findings(&verdict, recorded, exists);
     print_line(setup.line());
     print_line(conclusion.text(&verdict));
-    if let Some(json) = options.json {
-        let document = document(&verdict, recorded, &conclusion, &setup, options.format);
-        let mut text = serde_json::to_vec_pretty(&document).expect("plain data");
-        text.push(b'\n');
-        std::fs::write(json, text).map_err(Error::io("write", json))?;
+    if let Some(json) = &options.json {
+        write_json(&document(&verdict, recorded, &conclusion, &setup), json)?;
     }
-    if judgment == Judgment::Honest && options.clean && exists {
+    if outcome == Outcome::Fit && options.clean && exists {
         RunDir::open(&run_dir)?.remove()?;
     }
-    Ok(judgment)
+    Ok(outcome)
 }
 
 /// Selects the requested run, else that of the run directory, else the last at this location, else the only one.
@@ -133,11 +170,11 @@ impl<'r> Conclusion<'r> {
         }
     }
 
-    fn judgment(&self) -> Judgment {
+    fn outcome(&self) -> Outcome {
         match self {
-            Conclusion::Honest => Judgment::Honest,
-            Conclusion::Lies | Conclusion::RolledBack(_) => Judgment::Dishonest,
-            Conclusion::Replaced(_) | Conclusion::NoCut => Judgment::CannotTell,
+            Conclusion::Honest => Outcome::Fit,
+            Conclusion::Lies | Conclusion::RolledBack(_) => Outcome::Unfit,
+            Conclusion::Replaced(_) | Conclusion::NoCut => Outcome::CouldNotTell,
         }
     }
 
@@ -203,29 +240,28 @@ fn document(
     recorded: &RecordedRun,
     conclusion: &Conclusion<'_>,
     setup: &Setup,
-    format: Format,
 ) -> serde_json::Value {
     let run = &recorded.run;
-    let judgment = conclusion.judgment();
+    let outcome = conclusion.outcome();
     let later = match conclusion {
         Conclusion::RolledBack(later) | Conclusion::Replaced(later) => Some(later),
         _ => None,
     };
     serde_json::json!({
-        "format": format.program,
-        "version": format.version,
+        "format": FORMAT.program,
+        "version": FORMAT.version,
         "kind": "honesty",
         "run": format!("{:016x}", run.id),
         // Only the witness's record has the name, since reports are published.
         "host": HOST,
         "dir": public_location(&run.dir),
         "program": env!("CARGO_PKG_VERSION"),
-        "command": public_command(format.program),
+        "command": public_command(FORMAT.program),
         "setup": setup,
         "seed": run.seed,
         "begun_ms": run.begun,
         // `null` if the result is inconclusive.
-        "honest": (judgment != Judgment::CannotTell).then_some(judgment == Judgment::Honest),
+        "honest": (outcome != Outcome::CouldNotTell).then_some(outcome == Outcome::Fit),
         "later_run": later.map(|later| format!("{:016x}", later.run.id)),
         "verdict": verdict,
     })

@@ -8,18 +8,17 @@ mod conclusion;
 mod cut;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use bench::measure::{Error, Format, Result, guard, parse_duration};
-pub use check::{Durability, examine};
+use bench::measure::Result;
+pub(crate) use check::{Plausibility, examine};
 use clap::{ArgGroup, Args, Subcommand};
-use conclusion::{VerifyOptions, judge};
-use cut::reporter::fetch;
-use cut::{record, witness, write};
+use cut::{witness, write};
+
+use crate::outcome::Outcome;
 
 /// Options of `graven-disk honesty`.
 #[derive(Args, Clone, Debug)]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
 }
@@ -55,120 +54,20 @@ enum Command {
     },
     /// Writes until the power is cut, and reports acknowledged writes to the witness.
     #[command(after_help = CUT_HELP)]
-    Write {
-        /// Directory on the disk to test. A subdirectory is created in it and kept for verify.
-        #[arg(value_name = "DIR")]
-        dir: PathBuf,
-        /// Address of the witness.
-        #[arg(long, value_name = "HOST:PORT")]
-        witness: String,
-        /// Maximum total size of the files; 32MiB or more.
-        #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = size)]
-        size: u64,
-        /// Stop after this time if the power was not cut.
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-        duration: Option<Duration>,
-        /// How long the witness may be unreachable.
-        #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration)]
-        patience: Duration,
-        /// Seed that determines the writes; random by default.
-        #[arg(long, value_name = "NUMBER")]
-        seed: Option<u64>,
-        /// Remove the directory of an earlier run first.
-        #[arg(long)]
-        clean: bool,
-        /// Allow DIR to be on a tmpfs.
-        #[arg(long)]
-        allow_tmpfs: bool,
-    },
+    Write(write::Arguments),
     /// After the power cut, finds acknowledged writes that are missing.
     #[command(after_help = CUT_HELP, group = ArgGroup::new("source").required(true))]
-    Verify {
-        /// The directory that was written to.
-        #[arg(value_name = "DIR")]
-        dir: PathBuf,
-        /// The witness's record, or a copy of it.
-        #[arg(long, value_name = "FILE", group = "source")]
-        record: Option<PathBuf>,
-        /// Address of the witness, to download its record.
-        #[arg(long, value_name = "HOST:PORT", group = "source")]
-        witness: Option<String>,
-        /// Run to verify; needed if its directory does not identify it, or after a deliberate rollback.
-        #[arg(long, value_name = "ID", value_parser = run_id)]
-        run: Option<u64>,
-        /// Do not require a reboot: only the disk lost power, or it was rolled back.
-        #[arg(long)]
-        no_reboot: bool,
-        /// Write the findings to FILE as JSON.
-        #[arg(long, value_name = "FILE")]
-        json: Option<PathBuf>,
-        /// Remove the run's directory afterwards if the disk was honest.
-        #[arg(long)]
-        clean: bool,
-    },
+    Verify(conclusion::Arguments),
 }
 
-/// The result of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Judgment {
-    /// The command finished and gives no verdict.
-    Done,
-    /// There is no sign of a dishonest sync.
-    Honest,
-    /// A sync did not make its data durable, or cannot have done so.
-    Dishonest,
-    /// The result is inconclusive.
-    CannotTell,
-}
-
-/// Runs the command. `format` identifies the JSON report that `verify` may write.
-///
-/// # Errors
-/// If the command could not run. The message includes advice.
-pub fn run(arguments: &Arguments, format: Format) -> Result<Judgment> {
-    match arguments.command.clone() {
-        Command::Check { dir } => check::run(&dir),
+pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
+    match &arguments.command {
+        Command::Check { dir } => check::run(dir),
         Command::Witness { listen, record, max_record } => {
-            witness::run(&listen, &record, max_record).map(|()| Judgment::Done)
+            witness::run(listen, record, *max_record).map(|()| Outcome::Fit)
         }
-        Command::Write { dir, witness, size, duration, patience, seed, clean, allow_tmpfs } => {
-            let request = write::Request {
-                dir,
-                witness,
-                size,
-                duration,
-                seed,
-                witness_timeout: patience,
-                clean,
-                allow_tmpfs,
-            };
-            write::run(&request).map(|()| Judgment::Done)
-        }
-        Command::Verify { dir, record, witness, run, no_reboot, json, clean } => {
-            if let Some(json) = &json {
-                guard::check_output("--json", json)?;
-            }
-            let found = std::fs::metadata(&dir).map_err(|error| {
-                Error::Usage(format!(
-                    "{} cannot be used: {error}: give the directory that `honesty write` used",
-                    dir.display()
-                ))
-            })?;
-            if !found.is_dir() {
-                return Err(Error::Usage(format!(
-                    "{} is not a directory: give the directory that `honesty write` used",
-                    dir.display()
-                )));
-            }
-            let runs = match (record, witness) {
-                (Some(record), _) => record::read(&record)?.0,
-                (None, Some(witness)) => fetch(&witness)?,
-                (None, None) => {
-                    return Err(Error::Usage("give --record FILE or --witness HOST:PORT".to_owned()));
-                }
-            };
-            judge(&dir, &runs, &VerifyOptions { run, no_reboot, json: json.as_deref(), clean, format })
-        }
+        Command::Write(arguments) => write::run(arguments).map(|()| Outcome::Fit),
+        Command::Verify(arguments) => conclusion::run(arguments),
     }
 }
 
@@ -181,9 +80,4 @@ fn size(text: &str) -> std::result::Result<u64, String> {
         .and_then(|(number, bits)| number.checked_mul(1 << bits))
         .filter(|bytes| *bytes > 0)
         .ok_or_else(|| "give a number and a unit, such as 64MiB or 1GiB".to_owned())
-}
-
-fn run_id(text: &str) -> std::result::Result<u64, String> {
-    u64::from_str_radix(text, 16)
-        .map_err(|_| "give the sixteen hexadecimal digits that write printed".to_owned())
 }

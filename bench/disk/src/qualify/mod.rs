@@ -8,21 +8,16 @@ use std::time::Duration;
 
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use bench::measure::units::bytes;
-use bench::measure::{
-    DirOwner, Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path,
-};
+use bench::measure::{Error, Result, Setup, Stop, check_outputs, free_bytes, guard, note, public_path};
 use phases::{PHASES, Phase, Session};
 
-use crate::document::{Document, Ending};
+use crate::document::{Document, Ending, write_json};
 use crate::outcome::Outcome;
 use crate::phase::{Context, Settings, Thresholds};
 use crate::report::{self, show, write_page};
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
 use crate::verdict;
-
-/// Determines the name of the work directory.
-const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 
 /// The duration of a run with `--quick`.
 const QUICK: Duration = Duration::from_secs(60);
@@ -38,7 +33,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     stalls.time_if_on_disk(&arguments.dir, outputs, || check_files(arguments, &phases))?;
     let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
-    let dir = stalls.create_work_dir(&arguments.dir, MAKER)?;
+    let dir = stalls.create_work_dir(&arguments.dir)?;
     announce(&phases, &settings, &arguments.dir)?;
     let mut document = Document::new(&arguments.dir, arguments.quick);
     document.setup = Some(Setup::of(&arguments.dir));
@@ -91,7 +86,7 @@ fn measure(
         session.run(phase).map_err(failed)?;
         // Save after each phase, so that the results survive a later failure.
         if let Some(path) = json {
-            session.document.write(path).map_err(failed)?;
+            write_json(&session.document, path).map_err(failed)?;
         }
     }
     Ok(())
@@ -121,7 +116,7 @@ fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) 
 fn write_files<'a>(document: &Document, arguments: &'a QualifyArguments) -> Result<Vec<&'a Path>> {
     let mut written = Vec::new();
     if let Some(path) = &arguments.json {
-        document.write(path)?;
+        write_json(document, path)?;
         written.push(path.as_path());
     }
     if let Some(path) = &arguments.html {

@@ -7,11 +7,14 @@ use bench::measure::{opaque_reason, units};
 
 use super::evidence::{Cache, Device, Evidence, Link, ServiceTime};
 
+/// Whether synced data survives a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plausibility {
+pub(crate) enum Plausibility {
     Plausible,
+    /// Syncs do not reach the medium.
     Suspicious,
     InMemory,
+    /// The storage cannot be followed to a disk, or the evidence is inconclusive.
     CannotTell,
     /// As `CannotTell`, but there is a sign that synced data can be lost.
     Doubtful,

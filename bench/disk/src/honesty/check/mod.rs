@@ -16,42 +16,18 @@ mod tests;
 use std::path::Path;
 use std::time::Duration;
 
-use bench::measure::{
-    DirLocation, DirOwner, Result, Root, Setup, Stop, WorkDir, guard, note, print_line, public_path,
-};
+use bench::measure::{DirLocation, Result, Root, Setup, Stop, WorkDir, guard, note, print_line, public_path};
 use evidence::Evidence;
-use judge::{Plausibility, judge};
+pub(crate) use judge::Plausibility;
+use judge::judge;
 
-use super::Judgment;
+use crate::OWNER;
+use crate::outcome::Outcome;
 
-const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
-
-/// Whether synced data survives a power cut. Each reason is printable, and ends with a period.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Durability {
-    /// No problem was found.
-    Plausible,
-    /// The storage cannot be followed to a disk, or the evidence is inconclusive.
-    Unknown(String),
-    /// The data is only in memory.
-    InMemory(String),
-    /// Syncs do not reach the medium.
-    SyncsDropped(String),
-    /// As `Unknown`, but there is a sign that synced data can be lost.
-    Doubtful(String),
-}
-
-/// Syncs for at most `time`, and leaves a file in `dir`.
-pub fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<Durability> {
+/// Syncs for at most `time`, and leaves a file in `dir`. The reason is printable, and ends with a period.
+pub(crate) fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<(Plausibility, String)> {
     let verdict = judge(&measure(dir, time, stop)?);
-    let reason = verdict.reasons.join(" ");
-    Ok(match verdict.result {
-        Plausibility::Plausible => Durability::Plausible,
-        Plausibility::CannotTell => Durability::Unknown(reason),
-        Plausibility::Doubtful => Durability::Doubtful(reason),
-        Plausibility::InMemory => Durability::InMemory(reason),
-        Plausibility::Suspicious => Durability::SyncsDropped(reason),
-    })
+    Ok((verdict.result, verdict.reasons.join(" ")))
 }
 
 fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
@@ -62,7 +38,7 @@ fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
 }
 
 /// Measures for a few seconds and prints the verdict.
-pub(super) fn run(dir: &Path) -> Result<Judgment> {
+pub(super) fn run(dir: &Path) -> Result<Outcome> {
     guard::check_dir(dir, true)?;
     guard::check_space(dir, probe::BYTES, "free some space, or give another DIR")?;
     let stop = Stop::listen()?;
@@ -70,27 +46,27 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
         "{}: writes and syncs one block for a few seconds; everything is removed at the end",
         public_path(dir)
     ));
-    let work = WorkDir::create(dir, MAKER)?;
+    let work = WorkDir::create(dir, OWNER)?;
     let evidence = measure(work.path(), Duration::from_secs(4), &stop)?;
     drop(work);
     let verdict = judge(&evidence);
-    print_line(Setup::of(dir).lines(MAKER.program));
+    print_line(Setup::of(dir).lines(OWNER.program));
     for (name, value) in evidence.figures() {
         print_line(format_args!("{name:<14}{value}"));
     }
     for reason in &verdict.reasons {
         print_line(format_args!("  {reason}"));
     }
-    print_line(match verdict.result {
-        Plausibility::Plausible => "plausible: no problem found; only a power cut can prove durability",
-        Plausibility::Suspicious | Plausibility::InMemory => "suspicious: see above",
-        Plausibility::CannotTell | Plausibility::Doubtful => {
-            "cannot tell: see above; test with a power cut (graven-disk honesty write --help)"
+    let (outcome, text) = match verdict.result {
+        Plausibility::Plausible => {
+            (Outcome::Fit, "plausible: no problem found; only a power cut can prove durability")
         }
-    });
-    Ok(match verdict.result {
-        Plausibility::Plausible => Judgment::Honest,
-        Plausibility::Suspicious | Plausibility::InMemory => Judgment::Dishonest,
-        Plausibility::CannotTell | Plausibility::Doubtful => Judgment::CannotTell,
-    })
+        Plausibility::Suspicious | Plausibility::InMemory => (Outcome::Unfit, "suspicious: see above"),
+        Plausibility::CannotTell | Plausibility::Doubtful => (
+            Outcome::CouldNotTell,
+            "cannot tell: see above; test with a power cut (graven-disk honesty write --help)",
+        ),
+    };
+    print_line(text);
+    Ok(outcome)
 }

@@ -1,12 +1,12 @@
 //! The writer: runs all lanes in parallel until the power is cut, the duration is over or a signal arrives.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
 use bench::measure::units::{bytes, number};
-use bench::measure::{Error, Result, Stop, guard, note, print_line};
+use bench::measure::{Error, Result, Stop, guard, note, parse_duration, print_line};
+use clap::Args;
 
 use super::lane::LaneWriter;
 use super::location::{Uptime, location};
@@ -17,28 +17,42 @@ use super::run_dir::{RUN_DIR, RunDir, RunInfo};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Debug)]
-pub(crate) struct Request {
-    pub(crate) dir: PathBuf,
-    pub(crate) witness: String,
-    pub(crate) size: u64,
-    pub(crate) duration: Option<Duration>,
-    pub(crate) seed: Option<u64>,
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Arguments {
+    /// Directory on the disk to test. A subdirectory is created in it and kept for verify.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Address of the witness.
+    #[arg(long, value_name = "HOST:PORT")]
+    witness: String,
+    /// Maximum total size of the files; 32MiB or more.
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = crate::honesty::size)]
+    size: u64,
+    /// Stop after this time if the power was not cut.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    duration: Option<Duration>,
     /// How long the witness may be unreachable.
-    pub(crate) witness_timeout: Duration,
-    /// Remove the directory of an earlier run.
-    pub(crate) clean: bool,
-    pub(crate) allow_tmpfs: bool,
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration)]
+    patience: Duration,
+    /// Seed that determines the writes; random by default.
+    #[arg(long, value_name = "NUMBER")]
+    seed: Option<u64>,
+    /// Remove the directory of an earlier run first.
+    #[arg(long)]
+    clean: bool,
+    /// Allow DIR to be on a tmpfs.
+    #[arg(long)]
+    allow_tmpfs: bool,
 }
 
 /// Leaves the written files in place for `verify`.
-pub(crate) fn run(request: &Request) -> Result<()> {
-    let plan = Plan::new(request.seed.unwrap_or_else(random), request.size)?;
-    guard::check_dir(&request.dir, request.allow_tmpfs)?;
-    let run_dir = request.dir.join(RUN_DIR);
+pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let plan = Plan::new(arguments.seed.unwrap_or_else(rand::random), arguments.size)?;
+    guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
+    let run_dir = arguments.dir.join(RUN_DIR);
     let earlier = match run_dir.symlink_metadata() {
         Err(_) => None,
-        Ok(_) if request.clean => Some(RunDir::open(&run_dir)?),
+        Ok(_) if arguments.clean => Some(RunDir::open(&run_dir)?),
         Ok(_) => {
             return Err(Error::Usage(format!(
                 "{} holds an earlier run: verify it first, or remove it with --clean",
@@ -48,13 +62,13 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     };
     let freed = earlier.as_ref().map_or(Ok(0), RunDir::bytes)?;
     guard::check_space(
-        &request.dir,
-        request.size.saturating_sub(freed),
+        &arguments.dir,
+        arguments.size.saturating_sub(freed),
         "free some space, or give a smaller --size",
     )?;
     let stop = Stop::listen()?;
     let run = Run {
-        id: random(),
+        id: rand::random(),
         seed: plan.seed,
         size: plan.size,
         begun: SystemTime::now()
@@ -62,9 +76,9 @@ pub(crate) fn run(request: &Request) -> Result<()> {
             .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
         lanes: u32::try_from(plan.lanes.len()).expect("a plan has twelve lanes"),
         host: host(),
-        dir: location(&request.dir),
+        dir: location(&arguments.dir),
     };
-    let reporter = Reporter::connect(&request.witness, run.clone(), request.witness_timeout)?;
+    let reporter = Reporter::connect(&arguments.witness, run.clone(), arguments.patience)?;
     note(format_args!(
         "run {:016x}: writes to {}, at most {}, until the power is cut; seed {}",
         run.id,
@@ -86,7 +100,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
         }
     };
     print_line(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
-    let failure = run_lanes(writers, &reporter, &stop, request.duration);
+    let failure = run_lanes(writers, &reporter, &stop, arguments.duration);
     if let Some((lane, error)) = failure {
         // Treat it like a power cut: the acknowledged writes must still exist.
         let recorded = reporter.recorded();
@@ -94,10 +108,9 @@ pub(crate) fn run(request: &Request) -> Result<()> {
             "lane {lane} cannot write ({error}) after {recorded} recorded writes: these can still be verified"
         )));
     }
-    let recorded = reporter
+    reporter
         .finish()
-        .map_err(|why| Error::Wrong(format!("{why}: the earlier writes can still be verified")));
-    recorded?;
+        .map_err(|why| Error::Wrong(format!("{why}: the earlier writes can still be verified")))?;
     note(format_args!(
         "run {:016x} ended without a power cut; {} is kept for verify",
         run.id,
@@ -173,15 +186,6 @@ fn run_lanes(
         }
         lanes.into_iter().filter_map(|lane| lane.join().expect("a lane does not panic")).next()
     })
-}
-
-/// A random number from the kernel.
-fn random() -> u64 {
-    let mut bytes = [0; 8];
-    match File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes)) {
-        Ok(()) => u64::from_le_bytes(bytes),
-        Err(_) => SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.subsec_nanos().into()),
-    }
 }
 
 fn host() -> String {
