@@ -8,11 +8,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{self, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use base::host::{self, Io};
+use base::threads::lock;
 use bench::measure::disks::DeviceStack;
 use bench::measure::units::seconds;
 use bench::measure::{BLOCK, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
@@ -109,10 +110,6 @@ impl Record {
         let seconds = if paused > whole / 2.0 || !is_stall { whole - paused } else { whole };
         (seconds >= MIN_GAP).then_some(Gap { from, seconds, is_stall, ..Gap::default() })
     }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Gap>> {
-        self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl StallMonitor {
@@ -133,7 +130,7 @@ impl StallMonitor {
 
     /// Counts all the time of a short `call` as a wait for the disk.
     pub(crate) fn time<T>(&self, call: impl FnOnce() -> T) -> T {
-        let mut gaps = self.record.lock();
+        let mut gaps = lock(&self.record.gaps);
         let cpu_seconds = || (cpu::of_thread() + cpu::wait_of_thread()).as_secs_f64();
         let (from, cpu_before) = (self.record.now(), cpu_seconds());
         let result = call();
@@ -159,7 +156,7 @@ impl StallMonitor {
     pub(crate) fn while_idle<T>(&self, call: impl FnOnce() -> T) -> T {
         let was_idle = self.record.is_idle.swap(true, Ordering::Relaxed);
         // Waits for a test sync that has already begun.
-        drop(self.record.lock());
+        drop(lock(&self.record.gaps));
         let result = call();
         self.record.is_idle.store(was_idle, Ordering::Relaxed);
         result
@@ -173,14 +170,14 @@ impl StallMonitor {
             let time = seconds(gap.seconds);
             let doubt =
                 format!("{name} took {time}; it can be slow on a good disk, so it is not counted as a stall");
-            self.record.doubts.lock().unwrap_or_else(PoisonError::into_inner).push(doubt);
+            lock(&self.record.doubts).push(doubt);
         }
         result
     }
 
     /// Names the long waits that were not counted.
     pub(crate) fn with_doubts(&self, mut verdict: Verdict, kind: Kind) -> Verdict {
-        let doubts = self.record.doubts.lock().unwrap_or_else(PoisonError::into_inner);
+        let doubts = lock(&self.record.doubts);
         verdict.doubts.extend_from_slice(&doubts);
         // The other commands print only the summary.
         if kind != Kind::Qualify {
@@ -193,7 +190,7 @@ impl StallMonitor {
     pub(crate) fn add_wait(&self, latency: Duration) {
         if latency.as_secs_f64() >= MIN_GAP {
             let gap = self.record.gap_since(self.record.now() - latency.as_secs_f64(), true);
-            self.record.lock().extend(gap);
+            lock(&self.record.gaps).extend(gap);
         }
     }
 
@@ -236,7 +233,7 @@ impl StallMonitor {
     /// Records the speed of a load that has just ended. Durable writes leave nothing in a cache.
     pub(crate) fn describe_load(&self, began: Instant, bytes_in_flight: f64, latency: f64, is_durable: bool) {
         let from = began.saturating_duration_since(self.record.started).as_secs_f64();
-        for gap in self.record.lock().iter_mut().filter(|gap| gap.from + gap.seconds / 2.0 >= from) {
+        for gap in lock(&self.record.gaps).iter_mut().filter(|gap| gap.from + gap.seconds / 2.0 >= from) {
             gap.load_rate = bytes_in_flight / latency;
             gap.load_latency = latency;
             if is_durable {
@@ -247,7 +244,7 @@ impl StallMonitor {
 
     /// The gaps so far that are too long for a disk of this speed.
     pub(crate) fn gaps(&self, disk: &Measurement) -> Vec<Gap> {
-        self.record.lock().iter().filter(|gap| !gap.is_expected(disk)).copied().collect()
+        lock(&self.record.gaps).iter().filter(|gap| !gap.is_expected(disk)).copied().collect()
     }
 
     /// Raises the longest stall of `measurement` to that of the whole run.
@@ -392,7 +389,7 @@ mod tests {
             (15, 0.07, true, 2e6, 0.0),
         ] {
             let monitor = StallMonitor::start();
-            monitor.record.lock().push(stall);
+            lock(&monitor.record.gaps).push(stall);
             monitor.describe_load(monitor.started() + Duration::from_secs(began), 4e6, latency, is_durable);
             let mut disk = Measurement { burst_bytes_per_second: Some(burst_rate), ..Measurement::default() };
             monitor.add_to(&mut disk);
@@ -414,7 +411,7 @@ mod tests {
             (steady(500e6), 5e6, 6e6),
         ] {
             let monitor = StallMonitor::start();
-            monitor.record.lock().push(gap);
+            lock(&monitor.record.gaps).push(gap);
             let mut disk = Measurement { burst_bytes_per_second: Some(rate), ..Measurement::default() };
             monitor.add_to(&mut disk);
             assert_eq!(disk.longest_stall_us, longest_us);

@@ -5,9 +5,8 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use base::host::{Cgroups, IoLimit};
+use base::threads::lock;
 use bench::measure::{Storage, read_trimmed};
-
-use super::load::lock;
 
 /// The kernel enforces a limit in slices of 100 ms, so writes wait well before their mean reaches it.
 const REACHED_SHARE: f64 = 0.6;

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use bench::measure::{PauseMonitor, Progress, Stop};
 use wal::{DepthPolicy, Overlap, WriteDepth};
 
@@ -182,10 +183,6 @@ pub(super) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 // Limits the writes in flight by the policy of Graven's log, which follows the disk's latencies.
 
 pub(super) struct WriteSlots {
@@ -213,13 +210,9 @@ impl WriteSlots {
         WriteSlots { state: Mutex::new(state), freed: Condvar::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until another write may begin.
     pub(super) fn acquire(&self) -> Slot<'_> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.in_flight > 0 {
             state.policy.record_demand();
         }
@@ -231,14 +224,14 @@ impl WriteSlots {
     }
 
     pub(super) fn wants_padding(&self) -> bool {
-        self.state().policy.wants_padding()
+        lock(&self.state).policy.wants_padding()
     }
 }
 
 impl Slot<'_> {
     /// Records a successful write.
     pub(super) fn finish(self, latency: Duration) {
-        let mut state = self.slots.state();
+        let mut state = lock(&self.slots.state);
         let overlap = match self.began_alone {
             true if state.last_number == self.number => Overlap::Exclusive,
             true => Overlap::Leading,
@@ -250,7 +243,7 @@ impl Slot<'_> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.slots.state().in_flight -= 1;
+        lock(&self.slots.state).in_flight -= 1;
         self.slots.freed.notify_all();
     }
 }

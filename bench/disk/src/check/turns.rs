@@ -8,13 +8,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use base::threads::lock;
 use bench::measure::disks::DeviceStack;
 use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
 use super::files::{Files, SEGMENT_BYTES};
 use super::io_limits::IoLimits;
-use super::load::{COMMIT_INTERVAL, Clock, WriteSlots, join, lock};
+use super::load::{COMMIT_INTERVAL, Clock, WriteSlots, join};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};

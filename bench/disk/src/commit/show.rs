@@ -1,9 +1,7 @@
 //! Renders the results of the `log` phase as a table and as an HTML section.
 
 use bench::measure::Table;
-use bench::measure::report::{
-    Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section,
-};
+use bench::measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Section};
 use bench::measure::units::{bytes, micros, number, rounded};
 
 use super::{Commit, Knee, Point};
@@ -169,15 +167,15 @@ pub(crate) fn section(commit: &Commit) -> Section {
                  In the open loop, records arrive at random times, and latency is measured from the scheduled time. \
                  So a stall affects every record that was scheduled during it.")
             .with(
-                Figure::new(knee_title(commit), Picture::Knee(knee_chart))
+                Figure::new(knee_title(commit), knee_chart)
                     .caption(format!("Throughput against latency, open loop. {}", knee_text(commit))),
             )
             .with(
-                Figure::new(group_title(commit), Picture::Knee(group))
+                Figure::new(group_title(commit), group)
                     .caption("Throughput against latency, closed loop: 1 to 1,024 writers."),
             )
             .with(
-                Figure::new(percentiles_title(commit), Picture::Percentiles(percentiles))
+                Figure::new(percentiles_title(commit), percentiles)
                     .caption("Latency of a record by percentile, closed loop."),
             )
             .with(points(commit))

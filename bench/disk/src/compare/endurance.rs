@@ -37,8 +37,7 @@ pub(super) fn key_rows(disks: &[Disk]) -> [Row; 4] {
         Some(rate.map_or_else(not_steady, |rate| amount(rate, "/s", STEADY_ERROR)))
     });
     let iops = row(disks, "steady IOPS", Higher, |document| {
-        let level = document.endurance.as_ref()?.iops_load()?.level;
-        Some(if level.steady { Value::around(level.writes_per_second, STEADY_ERROR) } else { not_steady() })
+        Some(steady_rate(document.endurance.as_ref()?.iops_load()?))
     });
     let iops_load = |document: &Document| Some(document.endurance.as_ref()?.iops_load()?.title());
     let years = row(disks, "years with Graven", Higher, |document| {
@@ -71,6 +70,10 @@ fn is_wear_comparable(disks: &[Disk]) -> bool {
     node_difference(disks).is_none() && medians().all(|one| medians().all(|other| one <= 2.0 * other))
 }
 
+fn steady_rate(LoadResult { level, .. }: &LoadResult) -> Value {
+    if level.steady { Value::around(level.writes_per_second, STEADY_ERROR) } else { not_steady() }
+}
+
 fn not_steady() -> Value {
     Value::Text("not reached".to_owned(), Tone::Warn)
 }
@@ -79,20 +82,11 @@ pub(super) fn rows(disks: &[Disk]) -> Vec<Row> {
     let mut rows = Vec::from(key_rows(disks));
     for (load, unit) in [(Load::Bytes, "MiB"), (Load::Syncs, "syncs"), (Load::Random, "overwrites")] {
         rows.push(text_row(disks, &format!("{unit} before the rate fell"), |document| {
-            Some(
-                result(document, load)?
-                    .level
-                    .fall
-                    .map_or_else(|| "no fall".to_owned(), |at| rounded(at.writes)),
-            )
+            let fall = result(document, load)?.level.fall;
+            Some(fall.map_or_else(|| "no fall".to_owned(), |at| rounded(at.writes)))
         }));
         let steady = row(disks, &format!("{unit}/s in the steady state"), Higher, |document| {
-            let level = result(document, load)?.level;
-            Some(if level.steady {
-                Value::around(level.writes_per_second, STEADY_ERROR)
-            } else {
-                not_steady()
-            })
+            result(document, load).map(steady_rate)
         });
         rows.push(steady.ranked_if(difference(disks, endure_settings).is_none()));
     }

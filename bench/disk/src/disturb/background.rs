@@ -51,7 +51,7 @@ impl Kind {
 }
 
 pub(super) struct BackgroundLoad {
-    kind: Kind,
+    pub(super) kind: Kind,
     path: PathBuf,
 }
 
@@ -76,10 +76,6 @@ impl BackgroundLoad {
             }
         }
         Ok(all.into())
-    }
-
-    pub(super) fn kind(&self) -> Kind {
-        self.kind
     }
 
     /// Calls `run` with the load's byte counter while the load is running. Also returns its bytes per second.
@@ -196,7 +192,7 @@ mod tests {
                 });
             };
             let ((), moved) = load.beside(first).unwrap();
-            assert!(moved > 0.0, "{:?}", load.kind());
+            assert!(moved > 0.0, "{:?}", load.kind);
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub(crate) use background::CHECKPOINT_BYTES;
 use background::{BackgroundLoad, Kind};
-use bench::measure::report::{Bar, Bars, Figure, Picture, Scale, Section};
+use bench::measure::report::{Bar, Bars, Figure, Scale, Section};
 use bench::measure::units::{bytes, micros, rounded};
 use bench::measure::{Latencies, Progress, Result, Table};
 use serde::{Deserialize, Serialize};
@@ -102,7 +102,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         alone.latency.merge(&result.latency);
         alone.sync.merge(&result.sync);
         for (load, slices) in loads.iter_mut().zip(&mut beside) {
-            progress.stage(&format!("with the {}, round {round}", load.kind().name()));
+            progress.stage(&format!("with the {}, round {round}", load.kind.name()));
             log.wait_until_idle()?;
             log.series.disturb(true);
             let (result, moved) =
@@ -176,7 +176,7 @@ pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
                         micros(worst.latency.micros(0.99)),
                         micros(disturbance.alone.latency.micros(0.99))
                     ),
-                    Picture::Bars(bars),
+                    bars,
                 )
                 .caption("p99 of records; the lines reach from p50 to p99.9. The scale is logarithmic."),
             )

@@ -5,12 +5,13 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use base::threads::lock;
 use bench::measure::{DeviceCounter, Error, Result};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -138,10 +139,6 @@ impl<'a> Writers<'a> {
             budget_bytes.saturating_sub(counter.max_written_bytes().max(writes * write_bytes));
         Ok(ended_by?.unwrap_or(if writes == all_writes { EndedBy::Done } else { EndedBy::Budget }))
     }
-}
-
-fn lock(completions: &Mutex<Completions>) -> MutexGuard<'_, Completions> {
-    completions.lock().expect("a writer does not panic")
 }
 
 impl Run<'_> {

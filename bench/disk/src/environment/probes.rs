@@ -7,13 +7,12 @@ use std::path::Path;
 use std::time::Instant;
 
 use bench::measure::units::{micros, number};
-use bench::measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop, read_trimmed as read};
+use bench::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Latencies, Result, Stop, read_trimmed as read};
 use rustix::io::ReadWriteFlags;
 use wal::{RingSync, RingWriter};
 
 use super::{Fact, Level};
 
-const BLOCK: usize = 4096;
 /// Plain and durable writes alternate for this many pairs.
 const PAIRS: usize = 200;
 pub(super) const BYTES: u64 = (PAIRS * BLOCK * 2) as u64;
@@ -22,9 +21,7 @@ pub(super) const BYTES: u64 = (PAIRS * BLOCK * 2) as u64;
 const PROTECTED_RATIO: f64 = 1.5;
 
 pub(super) fn facts(dir: &Path, stop: &Stop) -> Result<Vec<Fact>> {
-    let mut facts = vec![ring(dir)?];
-    facts.push(protection(dir, stop)?);
-    Ok(facts)
+    Ok(vec![ring(dir)?, protection(dir, stop)?])
 }
 
 /// Tries a real write, because container runtimes block io_uring regardless of the sysctl.

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bench::measure::{AlignedBuffer, DirectIo};
+use bench::measure::{AlignedBuffer, BLOCK, DirectIo};
 use rustix::fs::OFlags;
 use rustix::io::ReadWriteFlags;
 use serde::{Deserialize, Serialize};
@@ -274,14 +274,8 @@ fn in_flight(
             pending += 1;
         }
     }
-    match failed {
-        Some(error) => Err(error),
-        None => Ok(recorder.visit()),
-    }
+    failed.map_or(Ok(recorder.visit()), Err)
 }
-
-/// An alignment that `O_DIRECT` accepts everywhere.
-const BLOCK: usize = 4096;
 
 /// Writes through the tokio-uring crate, with one task on a runtime on the calling thread.
 ///

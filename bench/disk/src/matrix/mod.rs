@@ -55,7 +55,7 @@ pub(crate) fn run(context: &Context) -> Result<Matrix> {
     let scratch = context.dir.scratch_dir("matrix")?;
     let probe = wal::probe(scratch.path(), &OsIo::new(), Instant::now);
     let generator = ChaCha8Rng::seed_from_u64(SEED);
-    let mut all = Rounds::prepare(scratch.path(), generator)?;
+    let mut all = Rounds::prepare(scratch.path(), generator);
     let started = Instant::now();
     let time = settings.scaled(TIME);
     let max = rounds(settings);

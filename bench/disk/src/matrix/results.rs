@@ -134,56 +134,36 @@ impl ProbePick {
         let equal = measured
             .get(1)
             .filter(|(_, second)| fastest.is_some_and(|(_, first)| second.low_us <= first.high_us));
-        let (agrees, text) = match (way, fastest) {
+        let (agrees, text) = match (way.map(|way| (way, way.name(), cell(way))), fastest) {
             (None, _) => (false, "the log's probe could not decide".to_owned()),
-            (Some(way), None) => {
-                (false, format!("the log would use {}; the matrix has no results", way.name()))
+            (Some((_, name, _)), None) => {
+                (false, format!("the log would use {name}; the matrix has no results"))
             }
-            (Some(way), Some((best, figures))) => match cell(way) {
-                Some(own) => {
-                    let slower = own.median_us / figures.median_us - 1.0;
-                    // Overlapping intervals mean that the difference is not significant.
-                    let agrees = slower <= MARGIN || own.low_us <= figures.high_us;
-                    let name = way.name();
-                    let text = if way == best {
-                        match equal {
-                            Some((other, _)) => format!(
-                                "the log would use {name}, the fastest of its methods in the matrix, but not \
-                                 significantly faster than {}",
-                                other.name()
-                            ),
-                            None => {
-                                format!("the log would use {name}, the fastest of its methods in the matrix")
-                            }
-                        }
-                    } else if agrees && slower > MARGIN {
-                        format!(
-                            "the log would use {name}; in the matrix {} is {} faster, but the difference is not \
-                             significant",
-                            best.name(),
-                            percent(slower)
-                        )
-                    } else if agrees {
-                        format!(
-                            "the log would use {name}; in the matrix {} is {} faster, which is within the margin",
-                            best.name(),
-                            percent(slower)
-                        )
-                    } else {
-                        format!(
-                            "the log would use {name}, but in the matrix {} is {} faster: start the server with \
-                             --wal-sync-method {}; the rest of this run uses that method unless --method is set",
-                            best.name(),
-                            percent(slower),
-                            best.name()
-                        )
-                    };
-                    (agrees, text)
-                }
-                None => {
-                    (false, format!("the log would use {}, which the matrix could not measure", way.name()))
-                }
-            },
+            (Some((_, name, None)), _) => {
+                (false, format!("the log would use {name}, which the matrix could not measure"))
+            }
+            (Some((way, name, Some(own))), Some((best, figures))) => {
+                let slower = own.median_us / figures.median_us - 1.0;
+                // Overlapping intervals mean that the difference is not significant.
+                let agrees = slower <= MARGIN || own.low_us <= figures.high_us;
+                let lead = format!("in the matrix {} is {} faster", best.name(), percent(slower));
+                let rest = if way == best {
+                    let equal = equal
+                        .map(|(other, _)| format!(", but not significantly faster than {}", other.name()));
+                    format!(", the fastest of its methods in the matrix{}", equal.unwrap_or_default())
+                } else if agrees && slower > MARGIN {
+                    format!("; {lead}, but the difference is not significant")
+                } else if agrees {
+                    format!("; {lead}, which is within the margin")
+                } else {
+                    format!(
+                        ", but {lead}: start the server with --wal-sync-method {}; the rest of this run uses that \
+                         method unless --method is set",
+                        best.name()
+                    )
+                };
+                (agrees, format!("the log would use {name}{rest}"))
+            }
         };
         ProbePick { way, fastest: fastest.map(|(way, _)| way), agrees, text }
     }

@@ -1,5 +1,6 @@
 //! Visits all cells in rounds, each in a new random order.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -36,7 +37,7 @@ fn unmeasured_writes(way: WriteMethod) -> usize {
 
 pub(super) struct Rounds {
     cell_samples: Vec<CellSamples>,
-    files: Vec<(Extents, bool, std::result::Result<TestFile, String>)>,
+    files: Vec<std::result::Result<TestFile, String>>,
     writers: Writers,
     generator: ChaCha8Rng,
 }
@@ -64,12 +65,12 @@ impl Rounds {
     }
 
     /// Creates the files. If one cannot be created, its cells record the reason.
-    pub(super) fn prepare(dir: &Path, generator: ChaCha8Rng) -> Result<Rounds> {
+    pub(super) fn prepare(dir: &Path, generator: ChaCha8Rng) -> Rounds {
         let mut files = Vec::new();
         let mut cell_samples = Vec::new();
         for extents in Extents::ALL {
             for direct in [false, true] {
-                files.push((extents, direct, TestFile::create(dir, extents, direct)));
+                files.push(TestFile::create(dir, extents, direct));
                 let test_file = files.len() - 1;
                 for way in WriteMethod::ALL.into_iter().filter(|way| way.is_direct() == direct) {
                     for bytes in SIZES {
@@ -88,7 +89,7 @@ impl Rounds {
             }
         }
         let bytes = pattern(SIZES[SIZES.len() - 1]);
-        Ok(Rounds { cell_samples, files, writers: Writers { open: Vec::new(), bytes }, generator })
+        Rounds { cell_samples, files, writers: Writers { open: HashMap::new(), bytes }, generator }
     }
 
     pub(super) fn cells(&self) -> usize {
@@ -105,7 +106,7 @@ impl Rounds {
             if samples.unsupported.is_some() || !number.is_multiple_of(round_interval(samples.bytes)) {
                 continue;
             }
-            let visit = match &mut self.files[samples.test_file].2 {
+            let visit = match &mut self.files[samples.test_file] {
                 Ok(test_file) => visit(samples, test_file, &mut self.writers, time),
                 Err(why) => Err(why.clone()),
             };
@@ -125,27 +126,8 @@ impl Rounds {
 
 /// One writer per file and method, kept open between visits.
 struct Writers {
-    open: Vec<(usize, WriteMethod, std::result::Result<Writer, String>)>,
+    open: HashMap<(usize, WriteMethod), std::result::Result<Writer, String>>,
     bytes: Vec<u8>,
-}
-
-impl Writers {
-    fn of(
-        &mut self,
-        samples: &CellSamples,
-        test_file: &TestFile,
-    ) -> std::result::Result<&mut Writer, String> {
-        let known = self.open.iter().position(|(at, way, _)| *at == samples.test_file && *way == samples.way);
-        let index = known.unwrap_or_else(|| {
-            self.open.push((
-                samples.test_file,
-                samples.way,
-                Writer::open(samples.way, test_file.path(), &self.bytes),
-            ));
-            self.open.len() - 1
-        });
-        self.open[index].2.as_mut().map_err(|why| why.clone())
-    }
 }
 
 fn visit(
@@ -155,7 +137,9 @@ fn visit(
     time: Duration,
 ) -> std::result::Result<Visit, String> {
     let bounds = Bounds { writes: writes(samples.bytes), time };
-    let writer = writers.of(samples, test_file)?;
+    let open = || Writer::open(samples.way, test_file.path(), &writers.bytes);
+    let writer = writers.open.entry((samples.test_file, samples.way)).or_insert_with(open);
+    let writer = writer.as_mut().map_err(|why| why.clone())?;
     let offsets = test_file.offsets(bounds.writes + unmeasured_writes(samples.way), samples.bytes);
     let offsets = offsets.map_err(|error| error.to_string())?;
     writer.visit(offsets.into_iter(), samples.bytes, bounds).map_err(|error| reason(&error, samples))
@@ -212,7 +196,7 @@ mod tests {
     #[test]
     fn every_cell_has_a_figure_or_a_reason() {
         let dir = harness::test_support::memory_dir();
-        let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
+        let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3));
         rounds.round(0, Duration::from_millis(1), &Stop::default()).unwrap();
         let cells = rounds.results();
         assert_eq!(cells.len(), 8 * 3 * 6);
@@ -239,7 +223,7 @@ mod tests {
     #[test]
     fn an_unsupported_cell_records_the_reason() {
         let dir = harness::test_support::memory_dir();
-        let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
+        let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3));
         // Simulate an extent state that the file system does not support.
         for (extents, _, test_file) in &mut rounds.files {
             if *extents == Extents::Unwritten {

@@ -1,9 +1,7 @@
 //! Renders the results of the `time` phase as text and as an HTML section.
 
 use bench::measure::Tone;
-use bench::measure::report::{
-    Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan,
-};
+use bench::measure::report::{Block, Figure, HeatMap, Line, Lines, Scale, Section, Span as PageSpan};
 use bench::measure::units::{micros, percent, rounded};
 
 use super::OverTime;
@@ -118,12 +116,12 @@ pub(crate) fn section(time: &OverTime) -> Section {
                         micros(time.syncs.total().micros(0.5)),
                         micros(time.syncs.total().micros(1.0))
                     ),
-                    Picture::HeatMap(whole),
+                    whole,
                 )
                 .caption("Every durable write of the run. Each column is a second; the darker, the more writes took that long."),
             )
             .with(
-                Figure::new(level_title(time), Picture::Lines(lines))
+                Figure::new(level_title(time), lines)
                     .caption("Durable writes of small batches, by the second."),
             )
             .with(
@@ -133,7 +131,7 @@ pub(crate) fn section(time: &OverTime) -> Section {
                         rounded(time.rate),
                         micros(time.steady.total().micros(0.99))
                     ),
-                    Picture::HeatMap(steady),
+                    steady,
                 )
                 .caption("Record latency under the steady load, measured from the scheduled time."),
             )

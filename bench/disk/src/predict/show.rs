@@ -1,8 +1,8 @@
 //! Renders the results of the `prediction` phase as a table and as an HTML section.
 
-use bench::measure::report::{Curve, Figure, Percentiles, Picture, Section};
+use bench::measure::Table;
+use bench::measure::report::{Curve, Figure, Percentiles, Section};
 use bench::measure::units::{micros, number, percent, rounded};
-use bench::measure::{Align, Table};
 
 use super::{Prediction, Puts};
 use crate::terminal::counted;
@@ -13,15 +13,8 @@ pub(crate) fn table(prediction: &Prediction) -> String {
 }
 
 fn puts(prediction: &Prediction) -> Table {
-    let mut table = Table::new([
-        ("clients", Align::Right),
-        ("puts/s", Align::Right),
-        ("mean", Align::Right),
-        ("p99", Align::Right),
-        ("puts per sync", Align::Right),
-        ("disk idle", Align::Right),
-        ("CPU per put", Align::Right),
-    ]);
+    let mut table =
+        Table::labeled(0, ["clients", "puts/s", "mean", "p99", "puts per sync", "disk idle", "CPU per put"]);
     // Version 1 reports have no percentiles or CPU times.
     for one in &prediction.puts {
         table.row([
@@ -115,7 +108,7 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
             format!("99 % of the puts of 64 clients take at most {}", micros(latency.micros(0.99)))
         });
         let picture = Percentiles { curves, ..Percentiles::default() };
-        section = section.with(Figure::new(title, Picture::Percentiles(picture)).caption(
+        section = section.with(Figure::new(title, picture).caption(
             "Latency of a put by percentile, as the client sees it. The percentile axis is logarithmic.",
         ));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bench::measure;
 use bench::measure::units::{micros, number};
-use bench::measure::{Align, DirOwner, Error, Result, Stop, Table, WorkDir, guard, note, print_line};
+use bench::measure::{DirOwner, Error, Result, Stop, Table, WorkDir, guard, note, print_line};
 use clap::Args;
 
 use super::{Job, RECIPES, run_job};
@@ -41,8 +41,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     guard::check_space_for_new_files(&arguments.dir, largest, written, "give fewer --writes")?;
     let stop = Stop::listen()?;
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
-    let heads = ["recipe", "", "ours", "fio", "ours / fio", "least", "most"];
-    let mut table = Table::new(heads.map(|head| (head, Align::Right)));
+    let mut table = Table::labeled(0, ["recipe", "", "ours", "fio", "ours / fio", "least", "most"]);
     for recipe in RECIPES {
         let job = Job { total: recipe.job.bytes as u64 * arguments.writes, bytes: recipe.job.bytes };
         let mut pairs: Vec<(Figures, Figures)> = Vec::new();

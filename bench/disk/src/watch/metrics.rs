@@ -6,19 +6,18 @@ use std::io::Read;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io, thread};
 
+use base::threads::lock;
 use bench::measure::{Error, Result, guard};
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
 use prometheus::{
     Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntGaugeVec, Opts, Registry, TextEncoder,
 };
-
-use super::Arguments;
 
 /// The start of the metrics text.
 pub(super) const PREFIX: &str = "# HELP graven_disk_watch_";
@@ -56,13 +55,8 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn new(arguments: &Arguments) -> Metrics {
-        let settings = [arguments.bytes.to_string(), arguments.rate.to_string()];
-        Metrics::of(&arguments.dir, arguments.stall, settings)
-    }
-
     /// `settings` are the values of the `bytes` and `rate` labels.
-    pub(super) fn of(dir: &Path, stall: Duration, settings: [String; 2]) -> Metrics {
+    pub(super) fn new(dir: &Path, stall: Duration, settings: [String; 2]) -> Metrics {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let labels = HashMap::from([("dir".to_owned(), dir.display().to_string())]);
         let options = |name: &str, help: &str| {
@@ -115,12 +109,12 @@ impl Metrics {
     }
 
     pub(super) fn begin(&self) {
-        *self.started.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *lock(&self.started) = Some(Instant::now());
     }
 
     /// Records the end of a write. `took` is `None` if it failed.
     pub(super) fn end(&self, took: Option<Duration>) {
-        let started = self.started.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let started = lock(&self.started).take();
         match took {
             Some(took) => {
                 self.syncs.observe(took.as_secs_f64());
@@ -139,7 +133,7 @@ impl Metrics {
     }
 
     pub(super) fn text(&self) -> Vec<u8> {
-        let started = *self.started.lock().unwrap_or_else(PoisonError::into_inner);
+        let started = *lock(&self.started);
         self.in_flight.set(started.map_or(0.0, |started| started.elapsed().as_secs_f64()));
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to a Vec cannot fail");
@@ -178,7 +172,7 @@ fn respond(metrics: &Metrics, method: &str, path: &str) -> HttpResponse {
 }
 
 /// Shorter than the usual Prometheus scrape intervals.
-const INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Exports the metrics to a file for node-exporter's textfile collector.
 ///
@@ -210,18 +204,14 @@ impl TextFile {
     }
 
     /// Writes the metrics now and then periodically.
-    pub(super) fn start(&mut self, metrics: Arc<Metrics>) -> Result<()> {
-        self.start_with_interval(INTERVAL, metrics)
-    }
-
-    fn start_with_interval(&mut self, interval: Duration, metrics: Arc<Metrics>) -> Result<()> {
+    pub(super) fn start(&mut self, interval: Duration, metrics: Arc<Metrics>) -> Result<()> {
         replace(&self.next, &self.path, &metrics)?;
         let (wake, woken) = mpsc::channel();
         let (next, path, failed) = (self.next.clone(), self.path.clone(), Arc::clone(&self.failed));
         let thread = thread::Builder::new().name("textfile".to_owned()).spawn(move || {
             while woken.recv_timeout(interval) != Err(RecvTimeoutError::Disconnected) {
                 if let Err(error) = replace(&next, &path, &metrics) {
-                    *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                    *lock(&failed) = Some(error);
                     return;
                 }
             }
@@ -240,7 +230,7 @@ impl TextFile {
 
     /// Returns the error if an update has failed.
     pub(super) fn check(&self) -> Result<()> {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
+        lock(&self.failed).take().map_or(Ok(()), Err)
     }
 }
 
@@ -289,7 +279,7 @@ mod tests {
     }
 
     fn metrics() -> Arc<Metrics> {
-        Arc::new(Metrics::of(
+        Arc::new(Metrics::new(
             Path::new("/data"),
             Duration::from_millis(100),
             [4096.to_string(), 1.to_string()],
@@ -309,7 +299,7 @@ mod tests {
         let path = dir.path().join("watch.prom");
         let metrics = metrics();
         let mut file = TextFile::new(&path).unwrap();
-        file.start_with_interval(Duration::from_millis(10), Arc::clone(&metrics)).unwrap();
+        file.start(Duration::from_millis(10), Arc::clone(&metrics)).unwrap();
         assert_eq!(in_flight(&path), 0.0);
         metrics.begin();
         // The write never completes.
@@ -333,7 +323,7 @@ mod tests {
         fs::write(&path, metrics().text()).unwrap();
         drop(TextFile::new(&path).unwrap());
         assert!(path.exists(), "a file that was never written is not removed");
-        TextFile::new(&path).unwrap().start(metrics()).unwrap();
+        TextFile::new(&path).unwrap().start(INTERVAL, metrics()).unwrap();
         assert!(!path.exists());
     }
 
@@ -343,7 +333,7 @@ mod tests {
         let inner = dir.path().join("inner");
         fs::create_dir(&inner).unwrap();
         let mut file = TextFile::new(&inner.join("watch.prom")).unwrap();
-        file.start_with_interval(Duration::from_millis(5), metrics()).unwrap();
+        file.start(Duration::from_millis(5), metrics()).unwrap();
         fs::rename(&inner, dir.path().join("gone")).unwrap();
         wait_until("the error is reported", || file.check().is_err());
     }

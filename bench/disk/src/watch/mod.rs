@@ -78,7 +78,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut textfile = arguments.textfile.as_deref().map(TextFile::new).transpose()?;
     guard::check_space(&arguments.dir, Probe::file_bytes(arguments.bytes), "free some space")?;
     let stop = Stop::listen()?;
-    let metrics = Arc::new(Metrics::new(arguments));
+    let settings = [arguments.bytes.to_string(), arguments.rate.to_string()];
+    let metrics = Arc::new(Metrics::new(&arguments.dir, arguments.stall, settings));
     // Bind first, so that an address in use is rejected before anything is written.
     if let Some(address) = &arguments.listen {
         let bound = metrics::listen(address, Arc::clone(&metrics))?;
@@ -86,7 +87,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
     if let Some(file) = &mut textfile {
-        file.start(Arc::clone(&metrics))?;
+        file.start(metrics::INTERVAL, Arc::clone(&metrics))?;
     }
     if let Some(file) = &arguments.textfile {
         print_line(format_args!("writing to {}", file.display()));
@@ -119,9 +120,8 @@ fn watch(
     let mut due = Instant::now();
     loop {
         match stop.sleep(due.saturating_duration_since(Instant::now())) {
-            Ok(()) => {}
             Err(Error::Interrupted) => return Ok(latencies),
-            Err(error) => return Err(error),
+            slept => slept?,
         }
         metrics.begin();
         let before = Instant::now();

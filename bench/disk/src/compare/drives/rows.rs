@@ -71,10 +71,7 @@ pub(super) fn rate(drives: &[Drive], kind: &Measured) -> Row {
         };
         let may_be_cached =
             if is_write { may_lead_by_its_cache(drives, report) } else { report.may_read_a_cache };
-        let [low, high] = range(result.bytes_per_second, result.seconds);
-        let low = if may_be_cached { 0.0 } else { low };
-        let high = if is_of_machine(result.limit) { f64::INFINITY } else { high };
-        Some(Value::Figure(text, [low, high]))
+        Some(Value::Figure(text, range(result.bytes_per_second, result.seconds, result.limit, may_be_cached)))
     });
     rates.ranked_if(difference(drives, fixed_callers).is_none())
 }
@@ -97,10 +94,8 @@ pub(super) fn ceilings(drives: &[Drive]) -> Vec<Row> {
                 DeviceLoad::DurableWrite => may_lead_by_its_cache(drives, report),
                 DeviceLoad::RandomRead => report.may_read_a_cache,
             };
-            let [low, high] = range(ceiling.bytes_per_second, ceiling.seconds);
-            let low = if may_be_cached { 0.0 } else { low };
-            let high = if is_of_machine(ceiling.limit) { f64::INFINITY } else { high };
-            Some(Value::Figure(text, [low, high]))
+            let Ceiling { bytes_per_second, seconds, limit, .. } = *ceiling;
+            Some(Value::Figure(text, range(bytes_per_second, seconds, limit, may_be_cached)))
         })
     };
     kinds.into_iter().map(of_kind).collect()
@@ -112,11 +107,11 @@ fn may_lead_by_its_cache(drives: &[Drive], report: &Report) -> bool {
 }
 
 /// The true rate of a very short measurement is unknown.
-fn range(rate: f64, seconds: f64) -> [f64; 2] {
-    if seconds < MIN_RELIABLE_SECONDS {
-        return [0.0, f64::INFINITY];
-    }
-    [rate / (1.0 + RATE_ERROR), rate * (1.0 + RATE_ERROR)]
+fn range(rate: f64, seconds: f64, limit: Limit, may_be_cached: bool) -> [f64; 2] {
+    let is_short = seconds < MIN_RELIABLE_SECONDS;
+    let low = if is_short || may_be_cached { 0.0 } else { rate / (1.0 + RATE_ERROR) };
+    let high = if is_short || is_of_machine(limit) { f64::INFINITY } else { rate * (1.0 + RATE_ERROR) };
+    [low, high]
 }
 
 fn row(drives: &[Drive], name: String, value: impl Fn(&Report) -> Option<Value>) -> Row {

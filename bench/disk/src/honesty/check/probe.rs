@@ -7,11 +7,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bench::measure::disks::Counts;
-use bench::measure::{AlignedBuffer, DirectIo, Error, Latencies, Result, Stop};
+use bench::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Latencies, Result, Stop};
 
 use super::evidence::{Evidence, ServiceTime};
 
-const BLOCK: usize = 4096;
 /// The maximum number of samples for each kind of write.
 const MAX_SAMPLES: u64 = 400;
 /// Syncing alternates with idle intervals, which reveal the I/O of other processes.

@@ -15,6 +15,8 @@ const MAX_RECENT_ACKS: usize = 16_384;
 
 const MAX_RUNS: usize = 1000;
 
+const NOT_A_RECORD: &str = "is not a witness's record: give the file that the witness wrote with --record";
+
 #[derive(Clone, Debug)]
 pub(crate) struct RecordedRun {
     pub(crate) run: Run,
@@ -95,6 +97,28 @@ impl Runs {
         }
     }
 
+    /// Copies the state needed to validate `lines`: their runs, without the recent acks.
+    fn clone_for_check(&self, lines: &[Line]) -> Runs {
+        let ids = lines.iter().filter_map(|line| match line {
+            Line::Run(run) => Some(run.id),
+            Line::Ack(ack) => Some(ack.run),
+            Line::End(run) => Some(*run),
+            _ => None,
+        });
+        let bare = |found: &RecordedRun| RecordedRun {
+            run: found.run.clone(),
+            lanes: found
+                .lanes
+                .iter()
+                .map(|lane| LaneRecord { last: lane.last, ..LaneRecord::default() })
+                .collect(),
+            ended: found.ended,
+            number: found.number,
+        };
+        let ids: std::collections::BTreeSet<_> = ids.collect();
+        Runs(ids.into_iter().filter_map(|id| Some((id, bare(self.0.get(&id)?)))).collect())
+    }
+
     /// Applies a line that [`Runs::check`] has reported as new.
     fn add(&mut self, line: &Line) {
         match line {
@@ -149,10 +173,7 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
         let line = match read_line(from) {
             Ok(line) => line,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(record_error(
-                    name,
-                    "is not a witness's record: give the file that the witness wrote with --record",
-                ));
+                return Err(record_error(name, NOT_A_RECORD));
             }
             Err(error) => return Err(record_error(name, &format!("cannot be read: {error}"))),
         };
@@ -174,12 +195,7 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
                 return Err(record_error(name, &format!("rejected the request: {reason}")));
             }
             Err(what) if number == 1 && what.starts_with("a newer") => return Err(record_error(name, &what)),
-            _ if number == 1 => {
-                return Err(record_error(
-                    name,
-                    "is not a witness's record: give the file that the witness wrote with --record",
-                ));
-            }
+            _ if number == 1 => return Err(record_error(name, NOT_A_RECORD)),
             Ok(Line::Recorded(lines))
                 if source == Source::Witness && lines == number - 1 && bad.is_none() =>
             {
@@ -282,30 +298,6 @@ impl RecordFile {
             }
         }
         Ok(())
-    }
-}
-
-impl Runs {
-    /// Copies the state needed to validate `lines`: their runs, without the recent acks.
-    fn clone_for_check(&self, lines: &[Line]) -> Runs {
-        let ids = lines.iter().filter_map(|line| match line {
-            Line::Run(run) => Some(run.id),
-            Line::Ack(ack) => Some(ack.run),
-            Line::End(run) => Some(*run),
-            _ => None,
-        });
-        let bare = |found: &RecordedRun| RecordedRun {
-            run: found.run.clone(),
-            lanes: found
-                .lanes
-                .iter()
-                .map(|lane| LaneRecord { last: lane.last, ..LaneRecord::default() })
-                .collect(),
-            ended: found.ended,
-            number: found.number,
-        };
-        let ids: std::collections::BTreeSet<_> = ids.collect();
-        Runs(ids.into_iter().filter_map(|id| Some((id, bare(self.0.get(&id)?)))).collect())
     }
 }
 

@@ -68,13 +68,8 @@ impl Reporter {
             state: Mutex::new(State { recorded: vec![0; run.lanes as usize], ..State::default() }),
             changed: Condvar::new(),
         });
-        let connected = handshake(address, &run).map_err(|error| {
-            let advice = match error {
-                ConnectError::BadAddress(_) => ADDRESS_ADVICE,
-                _ => "start `graven-disk honesty witness` there first",
-            };
-            Error::Usage(format!("--witness {address}: {}: {advice}", error.text()))
-        })?;
+        let advice = "start `graven-disk honesty witness` there first";
+        let connected = handshake(address, &run).map_err(|error| error.explain(address, advice))?;
         let (address, thread_shared) = (address.to_owned(), Arc::clone(&shared));
         let thread =
             std::thread::spawn(move || run_connections(&thread_shared, &address, &run, connected.0, timeout));
@@ -115,10 +110,7 @@ impl Reporter {
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
-        match self.shared.lock().failed.take() {
-            Some(reason) => Err(reason),
-            None => Ok(()),
-        }
+        self.failure().map_or(Ok(()), Err)
     }
 }
 
@@ -293,10 +285,13 @@ enum ConnectError {
 const ADDRESS_ADVICE: &str = "give HOST:PORT of the machine that runs `graven-disk honesty witness`";
 
 impl ConnectError {
-    fn text(&self) -> &str {
-        match self {
-            ConnectError::Unreachable(text) | ConnectError::No(text) | ConnectError::BadAddress(text) => text,
-        }
+    /// `advice` is for a valid address.
+    fn explain(self, address: &str, advice: &str) -> Error {
+        let (why, advice) = match self {
+            ConnectError::Unreachable(why) | ConnectError::No(why) => (why, advice),
+            ConnectError::BadAddress(why) => (why, ADDRESS_ADVICE),
+        };
+        Error::Usage(format!("--witness {address}: {why}: {advice}"))
     }
 }
 
@@ -337,14 +332,8 @@ fn dial(address: &str, request: &Line) -> std::result::Result<TcpStream, Connect
 }
 
 pub(crate) fn fetch(address: &str) -> Result<Runs> {
-    let stream = dial(address, &Line::Fetch).map_err(|error| {
-        let advice = match error {
-            ConnectError::BadAddress(_) => ADDRESS_ADVICE,
-            _ => "start `graven-disk honesty witness` there with its record, or give a copy of the record with \
-                 --record",
-        };
-        Error::Usage(format!("--witness {address}: {}: {advice}", error.text()))
-    })?;
+    let advice = "start `graven-disk honesty witness` there with its record, or give a copy of the record with --record";
+    let stream = dial(address, &Line::Fetch).map_err(|error| error.explain(address, advice))?;
     let name = format!("the witness at {address}");
     let (runs, _) =
         record::read_from(&mut BufReader::new(stream), Path::new(&name), record::Source::Witness)?;

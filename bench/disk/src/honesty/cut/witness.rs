@@ -4,12 +4,13 @@ use std::io::{self, BufReader, BufWriter, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::threads::lock;
 use bench::measure::{Error, Result, Stop, note, print_line};
 
-use super::protocol::{Line, Run, read_line};
+use super::protocol::{Line, read_line};
 use super::record::RecordFile;
 
 /// A writer sends a heartbeat every few seconds. One that is silent for this long has lost power.
@@ -76,15 +77,20 @@ fn serve(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> 
         respond(Line::No(reason.clone()))?;
         Err(io::Error::new(io::ErrorKind::InvalidData, reason))
     };
-    let run = match read_handshake(&mut from) {
-        Ok(Some(run)) => run,
-        Ok(None) => return send_record(stream, record_file),
-        Err(HandshakeError::Connection(error)) => return Err(error),
-        Err(HandshakeError::Reason(reason)) => return reject(reason),
+    let mut next = || read_line(&mut from).map(|line| Line::decode(&line));
+    let first = match next()? {
+        Ok(line) => line,
+        Err(what) => return reject(what),
+    };
+    let run = match (first, next()?) {
+        (Line::Head, Ok(Line::Run(run))) => run,
+        (Line::Head, Ok(Line::Fetch)) => return send_record(stream, record_file),
+        (_, Ok(_)) => return reject("the first lines must be the version and the run".to_owned()),
+        (_, Err(what)) => return reject(what),
     };
     let id = run.id;
     let last = {
-        let mut record_file = record_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut record_file = lock(record_file);
         record_file.append(&[Line::Run(run.clone())]).map(|()| {
             let found = record_file.runs().get(id).expect("appended above");
             found.lanes.iter().map(|lane| lane.last).collect()
@@ -121,7 +127,7 @@ fn serve(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> 
             }
         }
         acknowledged += batch.iter().filter(|line| matches!(line, Line::Ack(_))).count() as u64;
-        let recorded = record_file.lock().unwrap_or_else(PoisonError::into_inner).append(&batch);
+        let recorded = lock(record_file).append(&batch);
         if let Err(reason) = recorded {
             return reject(reason);
         }
@@ -129,13 +135,8 @@ fn serve(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> 
     }
 }
 
-enum HandshakeError {
-    Connection(io::Error),
-    Reason(String),
-}
-
 fn send_record(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> {
-    let mut content = record_file.lock().unwrap_or_else(PoisonError::into_inner).content()?;
+    let mut content = lock(record_file).content()?;
     let mut to = BufWriter::new(stream);
     let mut lines = 0;
     loop {
@@ -148,17 +149,4 @@ fn send_record(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Resul
     }
     to.write_all(Line::Recorded(lines).encode().as_bytes())?;
     to.flush()
-}
-
-/// Reads the first two lines. Returns the run, or `None` if the client requests the record.
-fn read_handshake(from: &mut BufReader<&TcpStream>) -> std::result::Result<Option<Run>, HandshakeError> {
-    let mut next = || {
-        let line = read_line(from).map_err(HandshakeError::Connection)?;
-        Line::decode(&line).map_err(HandshakeError::Reason)
-    };
-    match (next()?, next()?) {
-        (Line::Head, Line::Run(run)) => Ok(Some(run)),
-        (Line::Head, Line::Fetch) => Ok(None),
-        _ => Err(HandshakeError::Reason("the first lines must be the version and the run".to_owned())),
-    }
 }
