@@ -15,7 +15,6 @@ thread_local! {
 
 /// Numbers of different pages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PageCounts {
     /// Branches, leaves, and pages that are in no tree.
     pub index: u64,

@@ -53,7 +53,6 @@ pub struct Compressor {
 
 /// One compressed block.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct CompressedBlock<'a> {
     /// It refers to no earlier block.
     pub begins_context: bool,

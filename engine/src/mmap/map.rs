@@ -93,13 +93,6 @@ impl Drop for Mapping {
     }
 }
 
-/// Released programs may rely on this implementation.
-impl Drop for Map {
-    fn drop(&mut self) {
-        self.mappings().clear();
-    }
-}
-
 impl Map {
     /// Maps `file` over `reserve` bytes. The file may be shorter; pages beyond its end are never touched.
     pub fn of_file(file: &std::fs::File, reserve: u64) -> io::Result<Self> {

@@ -36,7 +36,6 @@ const LONG_CHUNK_BYTES: usize = HUGE_PAGE_BYTES as usize;
 
 /// How the background writes of a tree use the device.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct WriteSettings {
     /// Whether written pages are read back. A meta page always is.
     pub reads_back: bool,

@@ -7,7 +7,6 @@ use crate::mvcc::{Contents, Revision};
 
 /// The result of [`Contents::freed_by_compaction`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FreedBytes {
     /// The revision to compact at.
     pub revision: i64,

@@ -46,7 +46,6 @@ const MAX_DICTIONARY_BYTES: usize = 1 << 20;
 
 /// What a store compresses: see [`Store::set_compression`](crate::Store::set_compression).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Compression {
     /// The values of keys with these prefixes stay plain, and never enter a dictionary.
     pub uncompressed_prefixes: Arc<[Vec<u8>]>,

@@ -23,7 +23,6 @@ pub struct StoredChange<'v> {
 
 /// A change whose value is not yet decompressed.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ChangeRef<'v> {
     /// The revision of the change.
     pub revision: Revision,

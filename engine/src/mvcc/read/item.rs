@@ -135,7 +135,6 @@ impl<'k, 'v> Item<'k, 'v> {
 
 /// A key and its value at a revision. Both live as long as the view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyValueRef<'v> {
     /// The key.
     pub key: &'v [u8],

@@ -4,7 +4,6 @@
 
 /// A missing defense against a killed process, or against a directory that is not what it seems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OperatorFault {
     /// Opens the log while a write of a killed process is in flight.
     IgnoresLateWrites,

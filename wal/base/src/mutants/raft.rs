@@ -4,7 +4,6 @@
 
 /// A bug in the threads that step raft and run its jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DriverFault {
     /// A thread unlocks raft, and does not wake the worker that it has chosen to go on.
     SkipsWakeup,

@@ -22,7 +22,6 @@ pub struct Progress {
 
 /// The state of the work at one moment. It is displayed as `1.2 GB of 4.0 GB (30%), 120 MB/s, 23s left`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProgressReport {
     /// The bytes so far.
     pub done_bytes: u64,

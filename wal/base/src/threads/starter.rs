@@ -6,7 +6,6 @@
 //! which only makes the store slower.
 
 use std::cell::OnceCell;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -31,8 +30,7 @@ pub struct Starter(Option<Arc<Owner>>);
 struct Owner {
     thread: KernelThread,
     requests: Mutex<Vec<Arc<Request>>>,
-    /// Released types that contain a pool are unwind safe.
-    wake: AssertUnwindSafe<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 struct Request {
@@ -51,11 +49,8 @@ enum Stage {
 impl Starter {
     /// Makes the calling thread an owner for the rest of its life. It must call [`Starter::serve`] after each wake-up.
     pub fn make_current_thread_owner() {
-        let new_owner = || Owner {
-            thread: KernelThread::current(),
-            requests: Mutex::default(),
-            wake: Default::default(),
-        };
+        let new_owner =
+            || Owner { thread: KernelThread::current(), requests: Mutex::default(), wake: OnceLock::new() };
         OWNED.with(|owned| {
             owned.get_or_init(|| Arc::new(new_owner()));
         });

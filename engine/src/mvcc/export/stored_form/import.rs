@@ -35,7 +35,6 @@ const MAX_SAMPLED_KEYS: usize = 1024;
 
 /// A store cannot be built from a stream. It must then be discarded.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum ImportError {
     /// The stream broke off.
     Read(io::Error),
