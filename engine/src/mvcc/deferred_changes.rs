@@ -117,7 +117,7 @@ mod tests {
             let key = vec![number % 7; [1, 200, 3000][usize::from(number % 3)]];
             write.put(&key, &vec![batch; usize::from(number).pow(3) * 2], (number % 4).into()).unwrap();
             write.delete(&[(number + batch) % 7]).unwrap();
-            write.finish_into(&mut changes).unwrap();
+            changes.extend(write.finish().unwrap().changes);
         }
         store.compact(store.revision()).unwrap();
         store.publish();

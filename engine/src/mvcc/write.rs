@@ -232,13 +232,6 @@ impl<'s> Write<'s> {
         Ok(FinishedWrite { revision, changes: std::mem::take(&mut self.changes) })
     }
 
-    /// As [`Write::finish`], with the changes appended to a list that the caller keeps; returns the revision.
-    pub fn finish_into(self, changes: &mut Vec<Change>) -> Result<i64, Error> {
-        let mut finished = self.finish()?;
-        changes.append(&mut finished.changes);
-        Ok(finished.revision)
-    }
-
     /// Ends the write at `revision` without reporting its changes.
     pub(super) fn finish_at(mut self, revision: i64) {
         assert!(

@@ -285,7 +285,7 @@ fn a_hash_walk_continues_in_newer_views() {
     let whole = first.hash_kv(15).unwrap();
     let at_compaction = first.hash_at_compaction(15).unwrap();
     let mut walk = first.hash_begin(15).unwrap();
-    let mut held = first.hash_begin_at_compaction(15).unwrap();
+    let mut held = first.contents().hash_begin_at_compaction(15).unwrap();
     drop(first);
     let mut slices = 0;
     let found = loop {

@@ -363,11 +363,11 @@ mod tests {
         let mut store = Store::open(Arc::new(file), FAKE_DISK_OPTIONS).unwrap();
         let mut write = store.begin();
         write.put(b"key", b"value", 0).unwrap();
-        write.finish_into(&mut Vec::new()).unwrap();
+        write.finish().unwrap();
         store.compact(2).unwrap();
         let mut write = store.begin();
         write.delete(b"key").unwrap();
-        write.finish_into(&mut Vec::new()).unwrap();
+        write.finish().unwrap();
         store.publish();
         let (reader, hashes) = (store.reader(), CompactionHashes::default());
         hashes.compute(reader.view(), &reader, 3).unwrap();

@@ -29,7 +29,6 @@ use crate::mvcc::inconsistencies::{display_key, inconsistent, malformed_head, mi
 use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::item::Item;
 use crate::mvcc::read::key_state::Stored;
-use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{End, Head, KeyRange};
 use crate::{limits, schema};
 
@@ -200,21 +199,6 @@ impl<'v> Contents<'v> {
             )));
         }
         Ok(Item::new(key, head, *self, stored))
-    }
-
-    pub(in crate::mvcc) fn long_lease_keys(&self, lease: i64, keys: &mut Vec<Bytes>) -> Result<(), Error> {
-        let prefix = lease.to_be_bytes();
-        let mut cursor = self.cursor(schema::LONG_LEASE_KEYS);
-        let mut found = cursor.seek(&prefix)?;
-        while found {
-            let Some(newest) = cursor.key().strip_prefix(&prefix[..]) else { break };
-            let revision = revision_of(newest)?;
-            let key = self.record(revision)?.key();
-            let key = key.ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
-            keys.push(Bytes::copy_from_slice(key));
-            found = cursor.next()?;
-        }
-        Ok(())
     }
 }
 

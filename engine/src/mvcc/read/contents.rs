@@ -130,22 +130,13 @@ impl<'v> Contents<'v> {
 
     /// The keys attached to a lease, ascending.
     pub fn lease_keys(&self, lease: i64) -> Result<Vec<Bytes>, Error> {
-        let prefix = lease.to_be_bytes();
-        let mut cursor = self.cursor(schema::LEASE_KEYS);
         let mut keys = Vec::new();
-        let mut found = cursor.seek(&prefix)?;
-        while found {
-            let Some(key) = cursor.key().strip_prefix(&prefix[..]) else { break };
+        self.visit_lease_keys(lease, |key| {
             keys.push(Bytes::copy_from_slice(key));
-            found = cursor.next()?;
-        }
-
+            true
+        })?;
         // The long keys of a lease are stored in the order of their revisions.
-        let short_keys = keys.len();
-        self.long_lease_keys(lease, &mut keys)?;
-        if keys.len() > short_keys {
-            keys.sort_unstable();
-        }
+        keys.sort_unstable();
         Ok(keys)
     }
 

@@ -172,11 +172,6 @@ impl View {
         self.contents().hash_begin(at)
     }
 
-    /// See [`Contents::hash_begin_at_compaction`].
-    pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
-        self.contents().hash_begin_at_compaction(at)
-    }
-
     /// See [`Contents::hash_slice`].
     pub fn hash_slice(&self, walk: &mut HashWalk, max_records: usize) -> Result<HashProgress, Error> {
         self.contents().hash_slice(walk, max_records)

@@ -163,7 +163,7 @@ fn s05_authorization_matches_a_key_by_key_check() {
         for key in keys {
             let mut write = store.begin();
             write.put(key.as_bytes(), b"", lease).unwrap();
-            write.finish_into(&mut Vec::new()).unwrap();
+            write.finish().unwrap();
         }
     }
     let trees = sized(4000, 50_000);
