@@ -126,8 +126,8 @@ mod tests;
 extern crate self as engine;
 
 pub use btree::{
-    BucketReport, ExpiryCause, Finding, Holes, NotCached, PinnedFile, Report, ScrubCursor, ScrubProgress,
-    ViewPriority, WarmUp, WriteSettings,
+    BucketReport, Defragment, ExpiryCause, Finding, Holes, NotCached, Options, PinnedFile, Report,
+    ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings,
 };
 pub use error::Error;
 pub use file::{File, OsFile};
@@ -143,12 +143,12 @@ pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};
 pub use mvcc::testing;
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, ChangeRef, Changes, Checkpoint,
-    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, DeferredChanges, Defragment, End,
-    EtcdRecord, ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, FoundKey, HashKv, HashProgress,
-    HashWalk, Head, HeldView, History, ImportError, Inspection, Item, KeyRange, KeySizes, KeyValueRef,
-    KeyValues, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision,
-    RevisionError, Sizes, Slice, SortedLeaseKeys, Steps, Store, StoreEvent, StoredChange, StoredForm,
-    StoredImport, StoredRecord, SystemBucket, View, Write, WriteHints, applied, audit, check, inspect,
+    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, DeferredChanges, End, EtcdRecord,
+    ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, FoundKey, HashKv, HashProgress, HashWalk,
+    Head, HeldView, History, ImportError, Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues,
+    MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Range, ReadAhead, Reader, Revision, RevisionError, Sizes,
+    Slice, SortedLeaseKeys, Steps, Store, StoreEvent, StoredChange, StoredForm, StoredImport, StoredRecord,
+    SystemBucket, View, Write, WriteHints, applied, audit, check, inspect,
 };
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};

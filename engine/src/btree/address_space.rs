@@ -11,7 +11,7 @@ use std::sync::atomic::{Ordering, fence};
 use rustix::io::Errno;
 
 use super::checkpoint::meta::META_PAGE_COUNT;
-use super::{Tree, TreeOptions};
+use super::{Options, Tree};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
@@ -21,12 +21,14 @@ use crate::mmap::{Arena, ArenaWriter, Map, mapped_bytes_of_process, within_limit
 pub(super) const NO_ADDRESS_SPACE: &str = "reserve address space (ulimit -v)";
 
 const MIN_MAP_BYTES: u64 = 1 << 20;
+/// The most address space for the arena.
+const MAX_ARENA_BYTES: u64 = 64 << 30;
 /// The files of a process get half of its limit, and the changes of a store an eighth.
 const FILE_SHARE: u64 = 2;
 const ARENA_SHARE: u64 = 8;
 
 /// Maps a file of `len` bytes. Also returns the length up to which the file may grow.
-pub(super) fn map_file(file: &dyn File, options: &TreeOptions, len: u64) -> Result<(Map, u64), Error> {
+pub(super) fn map_file(file: &dyn File, options: &Options, len: u64) -> Result<(Map, u64), Error> {
     let max_bytes = whole_pages(within_limit(options.reserve_bytes, FILE_SHARE)).max(len);
     // A new file gets its meta pages at once.
     let needed = len.max(META_PAGE_COUNT * PAGE_BYTES as u64).min(max_bytes);
@@ -64,8 +66,8 @@ pub(super) fn grow_map(file: &dyn File, map: &Map, needed: u64, max_bytes: u64) 
     Ok(())
 }
 
-pub(super) fn arena(file: &dyn File, options: &TreeOptions) -> Result<(Arc<Arena>, ArenaWriter), Error> {
-    let max_bytes = within_limit(options.memory_bytes as u64, ARENA_SHARE) as usize;
+pub(super) fn arena(file: &dyn File) -> Result<(Arc<Arena>, ArenaWriter), Error> {
+    let max_bytes = within_limit(MAX_ARENA_BYTES, ARENA_SHARE) as usize;
     if file.reserves_at_once() {
         Arena::reserve(max_bytes).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))
     } else {

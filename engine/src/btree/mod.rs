@@ -48,7 +48,7 @@ pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
 pub(crate) use search::read::{BucketView, Floor, PREFETCHED_LEAVES, ReadTxn};
 pub(crate) use search::run_table::ValidRuns;
-pub(crate) use space::defragment::Defragment;
+pub use space::defragment::Defragment;
 pub(crate) use space::disk_state::DiskState;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
@@ -79,18 +79,17 @@ impl Weight {
     }
 }
 
+/// Options of a store.
 #[derive(Clone, Debug)]
-pub(crate) struct TreeOptions {
+pub struct Options {
     /// The most address space for the file, in bytes; the file cannot grow beyond.
-    pub(crate) reserve_bytes: u64,
+    pub reserve_bytes: u64,
     /// The minimum growth step of the file, in bytes. A larger file grows by a sixteenth of its length.
-    pub(crate) grow_bytes: u64,
-    /// The most address space for the arena, in bytes.
-    pub(crate) memory_bytes: usize,
+    pub grow_bytes: u64,
 }
 
-impl Default for TreeOptions {
+impl Default for Options {
     fn default() -> Self {
-        TreeOptions { reserve_bytes: 256 << 30, grow_bytes: 1 << 20, memory_bytes: 64 << 30 }
+        Options { reserve_bytes: 256 << 30, grow_bytes: 1 << 20 }
     }
 }

@@ -19,7 +19,7 @@ use super::space::free_map::{self, FreeMap};
 use super::space::reserve::Reserve;
 use super::tail::OpenValue;
 use super::working_state::WorkingState;
-use super::{Cursor, TreeOptions, WriteSettings};
+use super::{Cursor, Options, WriteSettings};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
@@ -69,22 +69,22 @@ fn grow_pages(grow_bytes: u64) -> u64 {
 
 impl Tree {
     /// Opens the newest durable state, or initializes an empty file. An existing file is synced but not written.
-    pub(crate) fn open(file: Arc<dyn File>, options: TreeOptions) -> Result<Tree, Error> {
+    pub(crate) fn open(file: Arc<dyn File>, options: Options) -> Result<Tree, Error> {
         let tree = Tree::open_with(file, options, IfNew::Create)?;
         Ok(tree.expect("a new file was initialized"))
     }
 
     /// Like [`Tree::open`], but leaves a file without a state unchanged, and returns `None` for it.
-    pub(crate) fn open_existing(file: Arc<dyn File>, options: TreeOptions) -> Result<Option<Tree>, Error> {
+    pub(crate) fn open_existing(file: Arc<dyn File>, options: Options) -> Result<Option<Tree>, Error> {
         Tree::open_with(file, options, IfNew::Skip)
     }
 
-    fn open_with(file: Arc<dyn File>, options: TreeOptions, if_new: IfNew) -> Result<Option<Tree>, Error> {
+    fn open_with(file: Arc<dyn File>, options: Options, if_new: IfNew) -> Result<Option<Tree>, Error> {
         let name = file.describe();
         Tree::open_named(file, options, if_new).map_err(|e| e.with_file_name(&name))
     }
 
-    fn open_named(file: Arc<dyn File>, options: TreeOptions, if_new: IfNew) -> Result<Option<Tree>, Error> {
+    fn open_named(file: Arc<dyn File>, options: Options, if_new: IfNew) -> Result<Option<Tree>, Error> {
         // The previous process may have died between writing a meta page and syncing it. This process will overwrite
         // the pages that are free in that state, so a power cut must no longer be able to undo it.
         let len = file.len().map_err(|e| Error::io("length", 0, e))?;
@@ -96,7 +96,7 @@ impl Tree {
 
         let (map, max_bytes) = address_space::map_file(&*file, &options, len)?;
         let found = meta::read_state(&*file, &map, len)?;
-        let (arena, arena_writer) = address_space::arena(&*file, &options)?;
+        let (arena, arena_writer) = address_space::arena(&*file)?;
         let map_growth = MapGrowth::new(&map);
         let pager = Pager::new(map, arena, len / PAGE_BYTES as u64, file.describe());
         let pager = Arc::new(pager.growing_to(max_bytes).with_device(&file));

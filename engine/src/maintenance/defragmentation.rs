@@ -20,9 +20,10 @@
 use base::mutants::fault;
 
 use super::disk_space;
+use crate::btree::Defragment;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::{Defragment, OldDictionaries, ReadAhead, Removals, Store};
+use crate::mvcc::{OldDictionaries, ReadAhead, Removals, Store};
 
 /// A defragmentation that only shrinks repacks extents if more than this percentage is dropped. Compaction alone uses
 /// 50.
@@ -176,12 +177,12 @@ impl Defragmentation {
             Stage::Rewrite => (Stage::Rewritten, NeedsCheckpoint),
             Stage::Rewritten => (self.after_rewrite(store)?, More),
             Stage::Clean => match store.defragment_slice(pages)? {
-                Done { .. } => (Stage::Cleaned, NeedsCheckpoint),
+                Done => (Stage::Cleaned, NeedsCheckpoint),
                 next => (Stage::Clean, next),
             },
-            Stage::Cleaned => (begin_moving(store)?, More),
+            Stage::Cleaned => (begin_moving(store), More),
             Stage::Move => match store.defragment_slice(pages)? {
-                Done { .. } if self.erased.is_some() => (Stage::Moved, More),
+                Done if self.erased.is_some() => (Stage::Moved, More),
                 next => (Stage::Move, next),
             },
             Stage::Moved => {
@@ -194,7 +195,7 @@ impl Defragmentation {
             }
             Stage::Zero => {
                 self.is_incomplete |= store.tree.zeroing_lacked_space();
-                (Stage::Zero, Done { file_bytes: store.tree.file_bytes() })
+                (Stage::Zero, Done)
             }
         };
         self.stage = stage;
@@ -203,7 +204,7 @@ impl Defragmentation {
 
     fn after_repacking(&self, store: &mut Store) -> Result<Stage, Error> {
         if self.erased.is_none() {
-            return begin_moving(store);
+            return Ok(begin_moving(store));
         }
         fault!(ErasureFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
         store.rewrite_values()?;
@@ -222,7 +223,7 @@ fn begin_cleaning(store: &mut Store) -> Stage {
     Stage::Clean
 }
 
-fn begin_moving(store: &mut Store) -> Result<Stage, Error> {
-    store.defragment_begin()?;
-    Ok(Stage::Move)
+fn begin_moving(store: &mut Store) -> Stage {
+    store.defragment_begin();
+    Stage::Move
 }

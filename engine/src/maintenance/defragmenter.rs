@@ -7,9 +7,10 @@ use super::checkpoint_schedule::Urgency;
 use super::defragmentation::Defragmentation;
 use super::pacer::Pacer;
 use super::{CheckpointPolicy, Schedules, WriteOutcome};
+use crate::btree::Defragment;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::{Defragment, ReadAhead, Sizes, Store};
+use crate::mvcc::{ReadAhead, Sizes, Store};
 
 /// The time that each step of an offline defragmentation is taken to last. Nothing waits for it.
 const OFFLINE_STEP: Duration = Duration::from_millis(10);
@@ -195,12 +196,12 @@ impl Defragmenter {
                 Ok((is_next_ready, None))
             }
             Defragment::NeedsCheckpoint => Ok((false, None)),
-            Defragment::Done { .. } if current.repeats => {
+            Defragment::Done if current.repeats => {
                 current.steps = current.goal.steps();
                 current.repeats = false;
                 Ok((true, None))
             }
-            Defragment::Done { .. } => Ok((false, self.end(store, now))),
+            Defragment::Done => Ok((false, self.end(store, now))),
         }
     }
 

@@ -19,34 +19,11 @@ use super::read::view::{Reader, View};
 use super::reporter::Reporter;
 use super::write::WriteState;
 use super::{Applied, Revision, StoreEvent, SystemBucket, Write};
-use crate::btree::{Tree, TreeOptions, Weight};
+use crate::btree::{Options, Tree, Weight};
 use crate::error::Error;
 use crate::file::File;
 use crate::reader_locks::ReaderLocks;
 use crate::schema;
-
-/// Options of a store.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The most address space for the file, in bytes; the file can't grow beyond.
-    pub reserve_bytes: u64,
-    /// The file grows in steps of this many bytes.
-    pub grow_bytes: u64,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        let TreeOptions { reserve_bytes, grow_bytes, .. } = TreeOptions::default();
-        Options { reserve_bytes, grow_bytes }
-    }
-}
-
-impl Options {
-    fn of_tree(self) -> TreeOptions {
-        let Options { reserve_bytes, grow_bytes } = self;
-        TreeOptions { reserve_bytes, grow_bytes, ..TreeOptions::default() }
-    }
-}
 
 /// The result of opening a store, and its current generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,12 +88,12 @@ impl Store {
     /// Opens the newest durable state, or creates an empty store in an empty file. Reads the meta page and
     /// no keys.
     pub fn open(file: Arc<dyn File>, options: Options) -> Result<Store, Error> {
-        Store::of_tree(Tree::open(file, options.of_tree())?)
+        Store::of_tree(Tree::open(file, options)?)
     }
 
     /// Like [`Store::open`], but never writes. Returns `None` for a file that `open` would initialize.
     pub fn open_existing(file: Arc<dyn File>, options: Options) -> Result<Option<Store>, Error> {
-        Tree::open_existing(file, options.of_tree())?.map(Store::of_tree).transpose()
+        Tree::open_existing(file, options)?.map(Store::of_tree).transpose()
     }
 
     fn of_tree(mut tree: Tree) -> Result<Store, Error> {

@@ -266,7 +266,7 @@ fn writes_and_truncates_in_small_paced_chunks() {
     while !store.compact_slice(1000).unwrap().done {}
     checkpoint(&mut store);
     let mut run = Defragmentation::default();
-    while !matches!(run.slice(&mut store, 1000).unwrap(), Defragment::Done { .. }) {
+    while !matches!(run.slice(&mut store, 1000).unwrap(), Defragment::Done) {
         if run.wants_checkpoint() {
             checkpoint(&mut store);
             run.checkpoint_completed();

@@ -128,14 +128,14 @@ impl Run {
     }
 
     fn defragment(&mut self) {
-        self.store.defragment_begin().unwrap();
+        self.store.defragment_begin();
         for _ in 0..10_000 {
             let ahead = self.store.defragment_read_ahead();
             self.read(ahead);
             match self.slice(|store| store.defragment_slice(20).unwrap()) {
                 Defragment::More => {}
                 Defragment::NeedsCheckpoint => checkpoint(&mut self.store),
-                Defragment::Done { .. } => return,
+                Defragment::Done => return,
             }
         }
         panic!("defragmenting does not end");

@@ -50,7 +50,7 @@ fn compact(store: &mut Store) {
 
 fn defragment(store: &mut Store) {
     let mut run = Defragmentation::default();
-    while !matches!(run.slice(store, 1000).unwrap(), Defragment::Done { .. }) {
+    while !matches!(run.slice(store, 1000).unwrap(), Defragment::Done) {
         if run.wants_checkpoint() {
             checkpoint(store);
             run.checkpoint_completed();

@@ -66,7 +66,7 @@ fn one_schedule() {
         })
         .collect();
     store.require_read_ahead();
-    store.defragment_begin().unwrap();
+    store.defragment_begin();
     for number in 2..6 {
         overwrite(&mut store, number);
         shorten(&mut store);

@@ -246,14 +246,14 @@ mod long {
         assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after compaction");
 
         let before = store.sizes().file_bytes;
-        store.defragment_begin().unwrap();
+        store.defragment_begin();
         let after = loop {
             let ahead = store.defragment_read_ahead();
             read_ahead(&mut store, ahead);
             match store.defragment_slice(500).unwrap() {
                 Defragment::More => {}
                 Defragment::NeedsCheckpoint => store.checkpoint_now().unwrap(),
-                Defragment::Done { file_bytes } => break file_bytes,
+                Defragment::Done => break store.sizes().file_bytes,
             }
         };
         store.publish();

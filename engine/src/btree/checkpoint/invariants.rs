@@ -119,14 +119,13 @@ mod tests {
 
     use super::*;
     use crate::btree::page::header;
-    use crate::btree::{Tree, TreeOptions, Weight};
+    use crate::btree::{Options, Tree, Weight};
     use crate::file::File;
     use crate::mmap::PageRange;
     use crate::schema::KEYS;
     use crate::tests::campaign::memory_file;
 
-    const OPTIONS: TreeOptions =
-        TreeOptions { reserve_bytes: 1 << 30, grow_bytes: 16 << 10, memory_bytes: 1 << 30 };
+    const OPTIONS: Options = Options { reserve_bytes: 1 << 30, grow_bytes: 16 << 10 };
 
     /// A tree of two levels, with a checkpoint.
     fn tree(file: &Arc<dyn File>) -> Tree {

@@ -22,7 +22,7 @@ use base::mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Tree, TreeOptions, UserMeta, Weight};
+use super::{Options, Tree, UserMeta, Weight};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::USER_META_BYTES;
@@ -35,8 +35,8 @@ fn random(seed: u64) -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(seed)
 }
 
-fn small_options() -> TreeOptions {
-    TreeOptions { reserve_bytes: 1 << 30, grow_bytes: 16 << 10, memory_bytes: 1 << 30 }
+fn small_options() -> Options {
+    Options { reserve_bytes: 1 << 30, grow_bytes: 16 << 10 }
 }
 
 fn user_meta(number: u64) -> UserMeta {

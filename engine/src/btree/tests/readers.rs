@@ -9,7 +9,7 @@ use harness::test_size::{sized, variable};
 use rand::RngExt;
 
 use super::{Model, assert_intact, change, dump, memory_file, open, plant, random, user_meta};
-use crate::btree::{ReadTxn, Tree, TreeOptions, Weight};
+use crate::btree::{Options, ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::KEYS;
 
@@ -114,7 +114,7 @@ fn views_do_not_change_during_writes() {
 /// Puts a key into a published leaf, and then reads the view from before on another thread. The flag orders the two in
 /// time without synchronizing them, so ThreadSanitizer reports every byte that both use without the leaf's own atomics.
 fn read_after_unsynchronized_put(key: u128) {
-    let mut tree = Tree::open(Arc::new(memory_file()), TreeOptions::default()).unwrap();
+    let mut tree = Tree::open(Arc::new(memory_file()), Options::default()).unwrap();
     for key in [1_u128, 3] {
         tree.put(KEYS, &key.to_be_bytes(), b"old", Weight::Live).unwrap();
     }
@@ -163,7 +163,7 @@ fn reuse_under_a_reader_is_found() {
 
 #[test]
 fn a_view_keeps_its_references_while_the_map_grows_and_then_gives_the_old_mappings_back() {
-    let mut tree = Tree::open(Arc::new(memory_file()), TreeOptions::default()).unwrap();
+    let mut tree = Tree::open(Arc::new(memory_file()), Options::default()).unwrap();
     let value = |key: u8| vec![key; 512 << 10];
     let store = |tree: &mut Tree, key: u8| {
         tree.put(KEYS, &[key], &value(key), Weight::Live).unwrap();

@@ -6,8 +6,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
+use crate::btree::Options;
 use crate::maintenance::compaction_lag::MIN_OVERDUE_REVISIONS;
-use crate::mvcc::{Applied, Options};
+use crate::mvcc::Applied;
 use crate::tests::memory_file;
 use crate::{BackgroundWriteDone, Error, Goal, READ_AHEAD_BYTES, ReadAhead, SliceKind};
 

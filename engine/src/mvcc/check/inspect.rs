@@ -8,7 +8,7 @@ use crate::btree::{self, Meta, Report};
 use crate::error::Error;
 use crate::file::File;
 use crate::mvcc::layout::state::State;
-use crate::mvcc::{Applied, Options, Store};
+use crate::mvcc::{Applied, Store};
 
 /// The durable state that a meta page describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub fn inspect(file: &dyn File) -> Result<Inspection, Error> {
 pub fn audit(file: Arc<dyn File>) -> Result<Vec<String>, Error> {
     match btree::newest_meta(&*file)? {
         None => Ok(Vec::new()),
-        Some(_) => Store::open(file, Options::default())?.contents().audit(),
+        Some(_) => Store::open(file, btree::Options::default())?.contents().audit(),
     }
 }
 

@@ -1,24 +1,8 @@
 //! Online defragmentation of a store.
 
-use crate::btree;
+use crate::btree::Defragment;
 use crate::error::Error;
 use crate::mvcc::{Store, SystemBucket};
-
-/// The result of one slice of defragmentation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Defragment {
-    /// More work remains, and the next slice can run at any time.
-    More,
-    /// The caller must publish and complete a checkpoint, including its swap, before the next slice. That checkpoint
-    /// starts even if nothing has changed. Several may be needed: they free the old pages, and one of them truncates
-    /// the file.
-    NeedsCheckpoint,
-    /// The file cannot shrink further. Pages of long-lived views, and runs that fit no hole, stay in place.
-    Done {
-        /// The new length of the file.
-        file_bytes: u64,
-    },
-}
 
 /// Changes whenever a requested defragmentation would have more to erase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,15 +27,10 @@ impl Store {
         if !self.is_checkpointed() {
             return Ok(());
         }
-        match self.compact_and_defragment_quickly() {
+        match self.compact_quickly().and_then(|()| self.defragment_quickly()) {
             Err(error) if error.is_lack_of_space() => Ok(()),
             result => result,
         }
-    }
-
-    fn compact_and_defragment_quickly(&mut self) -> Result<(), Error> {
-        self.compact_quickly()?;
-        self.defragment_quickly()
     }
 
     fn compact_quickly(&mut self) -> Result<(), Error> {
@@ -84,7 +63,7 @@ impl Store {
                     self.checkpoint_now()?;
                     checkpoints += 1;
                 }
-                Defragment::Done { .. } => break,
+                Defragment::Done => break,
             }
         }
         Ok(())
@@ -103,10 +82,9 @@ impl Store {
     }
 
     /// Starts a defragmentation, or restarts the one in progress.
-    pub fn defragment_begin(&mut self) -> Result<(), Error> {
+    pub fn defragment_begin(&mut self) {
         self.assert_no_partial_write();
         self.tree.defragment_begin();
-        Ok(())
     }
 
     /// Visits up to `max_pages` pages and 64 times as many holes, and marks pages near the end of the file dirty so
@@ -114,10 +92,6 @@ impl Store {
     /// are larger than a slice. Publish afterwards. Returns `Done` if no defragmentation is in progress.
     pub fn defragment_slice(&mut self, max_pages: usize) -> Result<Defragment, Error> {
         self.assert_no_partial_write();
-        Ok(match self.tree.defragment_slice(max_pages)? {
-            btree::Defragment::More => Defragment::More,
-            btree::Defragment::NeedsCheckpoint => Defragment::NeedsCheckpoint,
-            btree::Defragment::Done => Defragment::Done { file_bytes: self.tree.file_bytes() },
-        })
+        self.tree.defragment_slice(max_pages)
     }
 }

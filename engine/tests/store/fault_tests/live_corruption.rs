@@ -132,12 +132,12 @@ impl Trial {
         match step {
             Checkpoint => store.checkpoint_now(),
             Step::Defragment(pages) => {
-                store.defragment_begin()?;
+                store.defragment_begin();
                 loop {
                     match store.defragment_slice(pages)? {
                         Defragment::More => store.publish(),
                         Defragment::NeedsCheckpoint => store.checkpoint_now()?,
-                        Defragment::Done { .. } => return Ok(()),
+                        Defragment::Done => return Ok(()),
                     }
                 }
             }

@@ -249,12 +249,12 @@ impl Writer {
 
     fn defragment(&mut self) -> Result<(), Problem> {
         if !self.defragmenting && self.random.random_range(0..30) == 0 {
-            self.store.defragment_begin()?;
+            self.store.defragment_begin();
             self.defragmenting = true;
         }
         if self.defragmenting {
             let slice = self.store.defragment_slice(self.random.random_range(1..60))?;
-            if matches!(slice, Defragment::Done { .. }) {
+            if matches!(slice, Defragment::Done) {
                 self.defragmenting = false;
                 self.coverage.defragmented += 1;
             }
@@ -327,13 +327,13 @@ impl Writer {
                 self.take(done)?;
             }
         }
-        self.store.defragment_begin()?;
+        self.store.defragment_begin();
         for _ in 0..1000 {
             let slice = self.store.defragment_slice(50)?;
             self.store.publish();
             self.note_length();
             match slice {
-                Defragment::Done { .. } => return check_view(&self.store.reader().view(), &self.model),
+                Defragment::Done => return check_view(&self.store.reader().view(), &self.model),
                 Defragment::More => {}
                 Defragment::NeedsCheckpoint => {
                     if let Some(checkpoint) = self.store.begin_checkpoint() {

@@ -280,11 +280,11 @@ impl Runner {
     }
 
     fn defragment(&mut self, pages: usize) -> Result<(), Error> {
-        self.store.defragment_begin()?;
+        self.store.defragment_begin();
         // Held views can keep it from finishing. Give up then, like the server.
         for _ in 0..60 {
             match self.store.defragment_slice(pages)? {
-                Defragment::Done { .. } => break,
+                Defragment::Done => break,
                 Defragment::More => self.publish(),
                 Defragment::NeedsCheckpoint => {
                     self.publish();

@@ -173,7 +173,7 @@ impl Run {
             self.forget();
         }
         if self.rng.random_bool(checkpoint / 3.0) {
-            self.store.defragment_begin().map_err(text)?;
+            self.store.defragment_begin();
         }
         if self.rng.random_bool(checkpoint) {
             let pages = self.rng.random_range(1..60);

@@ -150,12 +150,12 @@ fn warn_of_remaining_data(data_dir: &Path, log_dir: &Path, entries: Option<usize
 
 fn shrink(store: &mut Store) -> Result<(), engine::Error> {
     let max_dirty_bytes = CheckpointPolicy::dirty_bytes_for(engine::process_memory());
-    store.defragment_begin()?;
+    store.defragment_begin();
     loop {
         match store.defragment_slice(SLICE_PAGES)? {
             Defragment::More if store.checkpoint_backlog().dirty_bytes < max_dirty_bytes => store.publish(),
             Defragment::More | Defragment::NeedsCheckpoint => store.checkpoint_now()?,
-            Defragment::Done { .. } => return store.checkpoint_now(),
+            Defragment::Done => return store.checkpoint_now(),
         }
     }
 }

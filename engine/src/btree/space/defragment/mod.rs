@@ -34,11 +34,16 @@ use crate::btree::cache::read_ahead::{DefragmentReadAhead, ReadAheadWindow};
 use crate::btree::walk::WalkPosition;
 use holes::HoleFinder;
 
-/// What the caller must do next.
+/// The result of one slice of defragmentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Defragment {
+pub enum Defragment {
+    /// More work remains, and the next slice can run at any time.
     More,
+    /// The caller must publish and complete a checkpoint, including its swap, before the next slice. That checkpoint
+    /// starts even if nothing has changed. Several may be needed: they free the old pages, and one of them truncates
+    /// the file.
     NeedsCheckpoint,
+    /// The file cannot shrink further. Pages of long-lived views, and runs that fit no hole, stay in place.
     Done,
 }
 
