@@ -53,7 +53,7 @@ impl Store {
     /// store skips this.
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
-            let positions = self.publisher.reader().find_positions(keys, MissingLeaves::Read);
+            let positions = self.reader.find_positions(keys, MissingLeaves::Read);
             self.offer_hints(positions);
         }
     }
@@ -65,7 +65,7 @@ impl Store {
         }
         let mut keys = keys.into_iter().peekable();
         while keys.peek().is_some() {
-            self.publisher.reader().find_positions(keys.by_ref(), MissingLeaves::Read);
+            self.reader.find_positions(keys.by_ref(), MissingLeaves::Read);
         }
     }
 }

@@ -99,9 +99,7 @@ impl Store {
     /// Whether the last completed checkpoint contains every change. False after a failure, with unpublished changes,
     /// and during a checkpoint.
     pub fn is_checkpointed(&self) -> bool {
-        self.appender.open_extent().is_none()
-            && self.state == *self.publisher.state()
-            && self.tree.is_checkpointed()
+        self.appender.open_extent().is_none() && self.state == self.published && self.tree.is_checkpointed()
     }
 
     /// Starts a checkpoint of the published state. Returns `None` if one is in progress, nothing has changed, or a
@@ -131,7 +129,7 @@ impl Store {
         if self.state.revision == self.opened_revision && self.tree.dirty_bytes() <= MAX_DIRECT_BYTES {
             tree.bypass_cache();
         }
-        let position = WritePosition::new(self.publisher.state().applied, self.appender.appended());
+        let position = WritePosition::new(self.published.applied, self.appender.appended());
         Some(Checkpoint { tree, position })
     }
 

@@ -119,7 +119,7 @@ impl Store {
         self.assert_no_partial_write();
         self.tree.abort_exclusive()?;
         self.exclusive = None;
-        self.state = *self.publisher.state();
+        self.state = self.published;
         self.appender.roll_back(self.durable.appended());
         self.publish();
         while self.release_memory() {}

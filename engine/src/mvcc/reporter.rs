@@ -111,7 +111,7 @@ impl Reporter {
 impl Store {
     /// Notifies `observer` of the published state and of all later changes.
     pub fn observe(&mut self, observer: Observer) {
-        self.reporter.observe(observer, self.publisher.reader());
+        self.reporter.observe(observer, &self.reader);
     }
 
     /// Notifies the observer that a batch is published. [`Store::publish`] cannot, because it may be called within an
@@ -136,7 +136,7 @@ impl Store {
     /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.
     pub fn take_changes(&mut self) -> Option<DeferredChanges> {
         let summaries = self.reporter.take_deferred()?;
-        Some(DeferredChanges::new(self.publisher.reader().view(), summaries))
+        Some(DeferredChanges::new(self.reader.view(), summaries))
     }
 }
 

@@ -72,13 +72,16 @@ pub struct Store {
     pub(super) has_spills: bool,
     pub(super) appender: Appender,
     pub(super) reporter: Reporter,
-    pub(super) publisher: Publisher,
+    pub(super) reader: Reader,
+    /// The counters of the newest view. The writer has its own copy, so that it reads them without taking a view.
+    pub(super) published: State,
 
     /// The position of the last completed checkpoint.
     pub(super) durable: WritePosition,
     pub(super) opened_revision: i64,
     pub(super) compactor: Compactor,
     pub(super) compressor: Compressor,
+    pub(super) cores: CoreCount,
 
     /// The values that were decompressed through [`Store::contents`] since the last write or publish.
     retained: Retained,
@@ -118,7 +121,7 @@ impl Store {
             State { revision: state.revision - i64::from(is_deletion), ..state }
         });
 
-        let publisher = Publisher::new(&mut tree, state);
+        let reader = Reader::new(View::new(tree.publish(), state));
         Ok(Store {
             tree,
             state,
@@ -127,18 +130,20 @@ impl Store {
             has_spills: false,
             appender: Appender::default(),
             reporter: Reporter::default(),
-            publisher,
+            reader,
+            published: state,
             durable: WritePosition::new(state.applied, Appended::default()),
             opened_revision: state.revision,
             compactor: Compactor::default(),
-            compressor: Compressor::new(CoreCount::detected()),
+            compressor: Compressor::default(),
+            cores: CoreCount::detected(),
             retained: Retained::default(),
         })
     }
 
     /// The handle through which readers get the newest published view.
     pub fn reader(&self) -> Reader {
-        self.publisher.reader().clone()
+        self.reader.clone()
     }
 
     /// Changes [`Options::grow_bytes`].
@@ -159,9 +164,12 @@ impl Store {
         other.assert_no_partial_write();
         let replaced = std::mem::replace(self, other);
         self.ignore_read_ahead_of(&replaced);
+        self.cores = replaced.cores;
         self.inherit_compression(replaced.compressor);
-        self.publisher.inherit(replaced.publisher);
-        self.reporter.inherit(replaced.reporter, self.publisher.reader());
+        // The readers of the replaced store hold clones of its handle, so that handle stays.
+        let own_reader = std::mem::replace(&mut self.reader, replaced.reader);
+        self.reader.publish(own_reader.view());
+        self.reporter.inherit(replaced.reporter, &self.reader);
     }
 
     /// The current revision, published or not; 1 in a new store.
@@ -203,7 +211,10 @@ impl Store {
         let state = self.state;
         fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable_applied(), ..state });
         self.tree.set_meta(state.encode());
-        self.publisher.publish(&mut self.tree, &self.state);
+        self.published = self.state;
+        let txn = self.tree.publish();
+        self.reader.publish(View::new(txn, self.state));
+        self.tree.after_publish();
         if self.has_spills {
             self.end_spills();
         }
@@ -323,7 +334,7 @@ impl Store {
 
     /// Whether the newest view has every change.
     pub(super) fn is_published(&self) -> bool {
-        self.state == *self.publisher.state() && self.tree.is_published()
+        self.state == self.published && self.tree.is_published()
     }
 }
 
@@ -334,44 +345,4 @@ fn newest_revision(tree: &Tree) -> Result<i64, Error> {
     let extent = records::extent(bucket, found)?;
     let last = extent.last().ok_or_else(|| malformed_extent(extent.first))?;
     Ok(last.main)
-}
-
-/// Passes the writer's state to the readers.
-///
-/// The newest view. The writer has its own copy of the counters, so that it reads them without taking a view.
-pub(super) struct Publisher {
-    reader: Reader,
-    state: State,
-}
-
-impl Publisher {
-    /// Publishes the first view of a tree.
-    pub(super) fn new(tree: &mut Tree, state: State) -> Publisher {
-        Publisher { reader: Reader::new(View::new(tree.publish(), state)), state }
-    }
-
-    #[inline]
-    pub(super) fn reader(&self) -> &Reader {
-        &self.reader
-    }
-
-    /// The counters of the newest view.
-    #[inline]
-    pub(super) fn state(&self) -> &State {
-        &self.state
-    }
-
-    #[inline]
-    pub(super) fn publish(&mut self, tree: &mut Tree, state: &State) {
-        self.state = *state;
-        let txn = tree.publish();
-        self.reader.publish(View::new(txn, *state));
-        tree.after_publish();
-    }
-
-    /// Switches the readers of a replaced store to this one. They hold clones of its handle, so that handle stays.
-    pub(super) fn inherit(&mut self, replaced: Publisher) {
-        let own_reader = std::mem::replace(&mut self.reader, replaced.reader);
-        self.reader.publish(own_reader.view());
-    }
 }

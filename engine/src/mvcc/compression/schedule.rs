@@ -58,12 +58,12 @@ struct Replacement {
     repeated_passes: u32,
 }
 
-/// The writer's state of compression.
+/// The writer's state of compression. By default it compresses nothing.
+#[derive(Default)]
 pub(crate) struct Compressor {
     settings: Option<Compression>,
     /// Settings that wait until the store is large: see [`Compression::only_in_large_store`].
     deferred: Option<Compression>,
-    cores: CoreCount,
     /// The extents from this key on are new: no job has visited them.
     next: Revision,
     /// The keys of the extents that the rewrite has yet to visit.
@@ -111,28 +111,6 @@ struct Adoption {
 }
 
 impl Compressor {
-    /// It compresses nothing.
-    pub(crate) fn new(cores: CoreCount) -> Compressor {
-        Compressor {
-            settings: None,
-            deferred: None,
-            cores,
-            next: Revision::default(),
-            rewrite: None,
-            suspended: None,
-            min_dictionary: 0,
-            replacement: None,
-            encoder: None,
-            running: None,
-            retries: 0,
-            probes: None,
-            only_short_from: None,
-            was_useless: false,
-            is_behind: false,
-            awaits_checkpoint: false,
-        }
-    }
-
     /// See [`Store::extent_changed`].
     pub(crate) fn extent_changed(&mut self, first: Revision) {
         let Some(running) = &mut self.running else { return };
@@ -211,7 +189,7 @@ impl Store {
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
             probes: (!self.state.compressed && pass == Pass::NewHistory).then_some(0),
-            ..Compressor::new(self.compressor.cores)
+            ..Compressor::default()
         };
         self.compressor.is_behind = self.has_enough_new_extents();
     }
@@ -231,17 +209,16 @@ impl Store {
 
     /// Replaces the machine's count. [`Store::install`] keeps the setting.
     pub fn set_cores(&mut self, cores: CoreCount) {
-        self.compressor.cores = cores;
+        self.cores = cores;
     }
 
     /// The most threads on which a [`BackgroundWriter`](crate::BackgroundWriter) compresses, including its own.
     pub fn compression_threads(&self) -> usize {
-        self.compressor.cores.half().min(MAX_COMPRESSION_THREADS)
+        self.cores.half().min(MAX_COMPRESSION_THREADS)
     }
 
     /// Takes the settings of the store that [`Store::install`] has replaced.
     pub(in crate::mvcc) fn inherit_compression(&mut self, replaced: Compressor) {
-        self.set_cores(replaced.cores);
         self.set_compression(replaced.settings.or(replaced.deferred));
     }
 
@@ -258,8 +235,7 @@ impl Store {
         let next = self.end_of_closed_extents();
         let settings = self.compressor.settings.take();
         let rewrite = Some(Revision::default()..next);
-        self.compressor =
-            Compressor { settings, next, rewrite, min_dictionary, ..Compressor::new(self.compressor.cores) };
+        self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
         self.save_progress();
         Ok(())
     }
