@@ -14,7 +14,7 @@ use crate::error::Error;
 pub type FailStop = Arc<dyn Fn(&Error) + Send + Sync>;
 
 /// The owner of a log. Stored when the log is created, and checked whenever it is opened.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// Cluster ID.
     pub cluster_id: u64,

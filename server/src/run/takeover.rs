@@ -68,15 +68,15 @@ pub(super) fn prepare<'c>(
 
 fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &Hosting) -> Result<()> {
     let started = Instant::now();
-    let takeover = Takeover::open(dirs)?;
-    let mut takeover = if hosting.is_embedded() { takeover.without_signal_handler() } else { takeover };
-    let (identity, total_bytes) = (takeover.identity(), takeover.database_bytes());
-    let others = takeover.state().members.iter().filter(|member| member.id != identity.member_id);
+    let mut takeover = Takeover::open(dirs)?;
+    takeover.handles_signals = !hosting.is_embedded();
+    let (identity, total_bytes) = (takeover.directory.identity(), takeover.database_bytes());
+    let others = takeover.state.members.iter().filter(|member| member.id != identity.member_id);
     let mut urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
-    if takeover.is_joining() {
+    if takeover.directory.is_joining() {
         let first = peers_of_joiner(config, client, identity, urls, hosting)?;
         urls = first.peer_urls_of_others();
-        takeover = takeover.with_first_peers(first.encode()?);
+        takeover.first_peers = Some(first.encode()?);
     }
     bootstrap::reject_outdated(
         &config.cluster,
@@ -85,22 +85,22 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
         &urls,
         2 * config.cluster.election,
     )?;
-    if takeover.release().is_none() {
+    if takeover.release.is_none() {
         if let Some(release) = release_of_peers(client, &urls, 2 * config.cluster.election) {
             takeover = takeover.with_release_of_peers(release);
         }
         warn!(
-            assumed_version = %takeover.reported_release(),
+            assumed_version = %takeover.reported,
             "etcd's files have no cluster version; --reported-version replaces the assumed one"
         );
     }
-    if takeover.has_lost_database() {
+    if takeover.directory.has_lost_database() {
         warn!("etcd's database is missing or empty; applying its whole log");
     }
-    if takeover.has_v2_keys() {
+    if takeover.directory.has_v2_keys() {
         warn!("etcd has keys of the v2 API, which are not taken over; they remain only in member/replaced");
     }
-    if let Some(torn) = takeover.torn_tail() {
+    if let Some(torn) = takeover.directory.torn_tail() {
         warn!(
             name: "starting",
             path = %torn.path.display(),
@@ -108,8 +108,8 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
             "dropping a torn, unacknowledged write of etcd's"
         );
     }
-    let state = takeover.state();
-    if takeover.is_ahead_of_log() {
+    let state = &takeover.state;
+    if takeover.directory.is_ahead_of_log() {
         warn!(
             applied_index = state.applied.index,
             "etcd's log ends before its database; continuing from the database"
@@ -118,7 +118,7 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
     info!(
         member_id = %format_args!("{:x}", identity.member_id),
         cluster_id = %format_args!("{:x}", identity.cluster_id),
-        cluster_version = takeover.release().map(|release| release.to_string()),
+        cluster_version = takeover.release.map(|release| release.to_string()),
         term = state.hard_state.term,
         vote = %format_args!("{:x}", state.hard_state.vote),
         applied_index = state.applied.index,

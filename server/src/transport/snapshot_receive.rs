@@ -68,14 +68,7 @@ fn resolve_members(mut stored: Membership, head: &SnapshotHeader) -> Result<Memb
         )));
     }
     let (described, removed) = etcd::decode_v2_store(&head.data).unwrap_or_default();
-    let as_record = |etcd::Member { id, name, peer_urls, client_urls, is_learner }| MemberRecord {
-        id,
-        name,
-        peer_urls,
-        client_urls,
-        is_learner,
-    };
-    let known: Vec<_> = described.into_iter().map(as_record).chain(stored.members.drain(..)).collect();
+    let known: Vec<_> = described.iter().map(etcd::record_of).chain(stored.members.drain(..)).collect();
     stored.removed.extend(removed);
     for id in head.membership.members() {
         let member = known.iter().find(|member| member.id == id && !stored.removed.contains(&id));

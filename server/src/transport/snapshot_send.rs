@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::graven::MemberRecord;
 use base::text::Counted;
 use engine::{StoredForm, View};
 use etcd_store::etcd;
@@ -126,14 +125,7 @@ impl Prepared {
 /// Returns the part of the snapshot head that depends on the state, and the database writer.
 pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHeader, SnapshotWriter), snapshot::Error> {
     let Membership { members, removed, cluster_version, .. } = Membership::load(snapshot.state.contents())?;
-    let to_etcd_member = |MemberRecord { id, name, peer_urls, client_urls, is_learner }| etcd::Member {
-        id,
-        name,
-        peer_urls,
-        client_urls,
-        is_learner,
-    };
-    let members: Vec<_> = members.into_iter().map(to_etcd_member).collect();
+    let members: Vec<_> = members.iter().map(etcd::member_of).collect();
     // Only a snapshot for a peer has the witness.
     let mut meta = SnapshotMeta::of(&snapshot.state)?;
     meta.members.extend(Witness::load(snapshot.state.contents())?.map(|witness| witness.record()));

@@ -64,13 +64,10 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         ))
     })?;
     let cluster = if flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
-    let max_learners = usize::try_from(flags.uint("max-learners")).unwrap_or(usize::MAX);
-    let mut export = Export::of(&Directories::new(&data_dir, wal_dir.as_deref()))
-        .with_max_learners(max_learners)
-        .with_progress(|report| write_err(&format!("exporting: {report}\n")));
-    if flags.is_changed("quota-backend-bytes") {
-        export = export.with_quota(flags.int("quota-backend-bytes"));
-    }
+    let mut export = Export::of(&Directories::new(&data_dir, wal_dir.as_deref()));
+    export.max_learners = usize::try_from(flags.uint("max-learners")).unwrap_or(usize::MAX);
+    export.on_progress = |report| write_err(&format!("exporting: {report}\n"));
+    export.quota = flags.is_changed("quota-backend-bytes").then(|| flags.int("quota-backend-bytes"));
     let message = match to {
         Some(to) => to_new_directory(&export, &data_dir, wal_dir.as_deref(), &to, release, cluster),
         None if path("to").is_some() || cluster == Cluster::Forced => {

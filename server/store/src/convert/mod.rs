@@ -21,20 +21,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use api::graven::MemberRecord;
 use base::text::byte_size;
 pub use export::{Export, Exported, record_quota};
 pub use source::{CountedFile, import};
 pub use swap::{Directories, Swap};
 pub use takeover::{Takeover, reported_version_file};
 
-use crate::etcd::Member;
-
-/// Errors of a conversion.
-///
 /// A directory can't be converted. Its state is unchanged.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// etcd's files can't be read or written, or the membership forbids the conversion.
     #[error(transparent)]
@@ -97,20 +91,6 @@ impl Error {
     }
 }
 
-// Converts between etcd's and Graven's record of a member.
-
-pub(crate) fn member_of(record: &MemberRecord) -> Member {
-    let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record.clone();
-    Member { id, peer_urls, is_learner, name, client_urls }
-}
-
-pub(crate) fn record_of(member: &Member) -> MemberRecord {
-    let Member { id, peer_urls, is_learner, name, client_urls } = member.clone();
-    MemberRecord { id, name, peer_urls, client_urls, is_learner }
-}
-
-/// Cluster versions.
-///
 /// The major and minor version of etcd. Shown as `3.6`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release(u32, u32);
@@ -144,8 +124,6 @@ impl fmt::Display for Release {
     }
 }
 
-/// Checks that the new files fit beside the old ones.
-///
 /// The bytes that a conversion writes, and that the converted member needs to start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequiredSpace {
@@ -154,6 +132,7 @@ pub(crate) struct RequiredSpace {
 }
 
 impl RequiredSpace {
+    /// Checks that the new files fit beside the old ones.
     pub(crate) fn check(self, dirs: &Directories) -> Result<(), Error> {
         let (member, wal) = (dirs.member(), dirs.wal());
         if device(&member)? == device(&wal)? {

@@ -7,13 +7,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use engine::Store;
-use replication::{Identity, InitialMember};
+use replication::InitialMember;
 use rustix::buffer::spare_capacity;
 use state::bolt::{Entry, Reader, Source};
 use state::snapshot::{Compacted, InitialLog, Membership, NewMember};
 
-use crate::convert::{Error, record_of};
-use crate::etcd::{Directory, State};
+use crate::convert::Error;
+use crate::etcd::{Directory, State, record_of};
 
 /// Progress is reported once for this many bytes.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -106,12 +106,10 @@ impl Source for CountedFile<'_> {
 /// first start. Returns the revision of the database.
 pub fn import(from: &Directory, state: State, data_dir: &Path, wal_dir: Option<&Path>) -> Result<i64, Error> {
     let State { member, requests } = state;
-    let crate::etcd::Identity { cluster_id, member_id } = from.identity();
     let members =
         vec![InitialMember { id: member.id, context: state::snapshot::encode_member(&record_of(&member)) }];
     let database = Database::open(from.database())?;
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(Error::Target)?;
     database.restore_into(new.store(), &|_| ())?;
-    let identity = Identity { cluster_id, member_id };
-    new.complete(InitialLog { identity, members, requests }).map_err(Error::Target)
+    new.complete(InitialLog { identity: from.identity(), members, requests }).map_err(Error::Target)
 }

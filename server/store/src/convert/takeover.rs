@@ -10,13 +10,13 @@ use std::time::Duration;
 use base::files::OsDisk;
 use base::{files, threads};
 use engine::{Applied, OsFile, Store, SystemBucket};
-use replication::{EntryKind, Identity};
+use replication::EntryKind;
 use state::snapshot::{CONF_STATE_KEY, Membership};
 
 use crate::convert::source::Database;
-use crate::convert::{Directories, Error, Release, RequiredSpace, Swap, record_of};
+use crate::convert::{Directories, Error, Release, RequiredSpace, Swap};
 use crate::etcd;
-use crate::etcd::{Directory, HardState, RaftState, TornTail};
+use crate::etcd::{Directory, RaftState, record_of};
 
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -42,24 +42,29 @@ const REPORTED_VERSION: &str = "reported-version";
 /// The directory of a stopped etcd, read and validated. etcd cannot start while this value exists.
 pub struct Takeover {
     dirs: Directories,
-    directory: Directory,
+    /// etcd's files.
+    pub directory: Directory,
     /// `None` if the log has the whole state.
     database: Option<Database>,
-    state: RaftState,
+    /// The membership, the hard state and the entries that the database has not applied.
+    pub state: RaftState,
     membership: Membership,
-    release: Option<Release>,
-    /// The version that the member reports afterwards.
-    reported: Release,
-    handles_signals: bool,
-    /// The text of `member/first-peers`.
-    first_peers: Option<String>,
+    /// The cluster version, if it is decided.
+    pub release: Option<Release>,
+    /// The version that the member will report: the cluster version, or else the lowest version that its etcd can have.
+    /// A higher one could raise the cluster version, and that etcd would not start again.
+    pub reported: Release,
+    /// Whether to install a handler for SIGBUS; see [`OsFile::without_signal_handler`].
+    pub handles_signals: bool,
+    /// The text of `member/first-peers`, from which a joining member learns its peers. Such a member needs it.
+    pub first_peers: Option<String>,
 }
 
 impl Takeover {
     /// Reads etcd's log and the head of its database. Changes nothing.
     pub fn open(dirs: &Directories) -> Result<Takeover, Error> {
         let directory = Directory::open_for_replay(dirs.data_dir(), dirs.wal_dir())?;
-        let state = directory.raft_state_of_any_member()?;
+        let state = directory.raft_state()?;
         let database =
             (!directory.has_lost_database()).then(|| Database::open(directory.database())).transpose()?;
         let mut membership = database.as_ref().map(Database::membership).transpose()?.unwrap_or_default();
@@ -90,63 +95,10 @@ impl Takeover {
         })
     }
 
-    /// Installs no handler for SIGBUS; see [`OsFile::without_signal_handler`].
-    pub fn without_signal_handler(self) -> Takeover {
-        Takeover { handles_signals: false, ..self }
-    }
-
-    /// The member and its cluster.
-    pub fn identity(&self) -> Identity {
-        let etcd::Identity { cluster_id, member_id } = self.directory.identity();
-        Identity { cluster_id, member_id }
-    }
-
-    /// The membership, the hard state and the entries that the database has not applied.
-    pub fn state(&self) -> &RaftState {
-        &self.state
-    }
-
-    /// The cluster version, if it is decided.
-    pub fn release(&self) -> Option<Release> {
-        self.release
-    }
-
-    /// The version that the member will report: the cluster version, or else the lowest version that its etcd can have.
-    /// A higher one could raise the cluster version, and that etcd would not start again.
-    pub fn reported_release(&self) -> Release {
-        self.reported
-    }
-
     /// Reports the cluster version that the peers know, if the directory has none.
     #[must_use]
     pub fn with_release_of_peers(self, release: Release) -> Takeover {
         Takeover { reported: self.release.unwrap_or(release.clamp(Release::OLDEST, Release::NEWEST)), ..self }
-    }
-
-    /// Whether the member has not yet applied the entry that adds it. It then needs [`Takeover::with_first_peers`].
-    pub fn is_joining(&self) -> bool {
-        self.directory.is_joining()
-    }
-
-    /// Sets the text of the file from which a joining member learns its peers.
-    #[must_use]
-    pub fn with_first_peers(self, text: String) -> Takeover {
-        Takeover { first_peers: Some(text), ..self }
-    }
-
-    /// Whether etcd's database is missing or empty, so that the member applies the whole log.
-    pub fn has_lost_database(&self) -> bool {
-        self.database.is_none()
-    }
-
-    /// Whether the database has applied entries that a crash has kept from reaching the log.
-    pub fn is_ahead_of_log(&self) -> bool {
-        self.directory.is_ahead_of_log()
-    }
-
-    /// Whether etcd has keys of the v2 API, which are not converted.
-    pub fn has_v2_keys(&self) -> bool {
-        self.directory.has_v2_keys()
     }
 
     /// The length of etcd's database, with its free pages.
@@ -154,15 +106,10 @@ impl Takeover {
         self.database.as_ref().map_or(0, Database::file_bytes)
     }
 
-    /// The last write of etcd's log, if it was torn. It was never acknowledged, and is dropped.
-    pub fn torn_tail(&self) -> Option<&TornTail> {
-        self.directory.torn_tail()
-    }
-
     /// Converts the directory. `progress` gets the number of bytes of the database that have been read. Returns the
     /// directories in which etcd's files are kept.
     pub fn run(mut self, segment_bytes: u64, progress: &dyn Fn(u64)) -> Result<Vec<PathBuf>, Error> {
-        if self.is_joining() && self.first_peers.is_none() {
+        if self.directory.is_joining() && self.first_peers.is_none() {
             return Err(Error::unusable(self.dirs.data_dir(), "its member has not finished joining"));
         }
         self.check_space(segment_bytes)?;
@@ -250,9 +197,9 @@ impl Takeover {
     }
 
     fn write_log(&self, dir: &Path, segment_bytes: u64) -> Result<(), Error> {
-        let RaftState { applied, hard_state: HardState { term, vote, commit }, ref entries, .. } = self.state;
+        let RaftState { applied, hard_state, ref entries, .. } = self.state;
         let write = || {
-            let metadata = wal::Metadata(replication::encode_identity(self.identity()));
+            let metadata = wal::Metadata(replication::encode_identity(self.directory.identity()));
             let start = wal::Start { index: applied.index, term: applied.term };
             let options = wal::Options { segment_bytes, ..wal::Options::default() };
             let mut log = wal::Wal::create(dir, Arc::new(wal::OsIo::new()), metadata, start, options)?;
@@ -267,10 +214,7 @@ impl Takeover {
                 let etcd::Position { index, term } = entry.at;
                 batch.push(wal::Entry { index, term, kind: kind as u8, data: entry.data.clone() });
             }
-            log.append(&wal::Batch {
-                entries: &batch,
-                hard_state: Some(wal::HardState { term, vote, commit }),
-            })?;
+            log.append(&wal::Batch { entries: &batch, hard_state: Some(hard_state) })?;
             log.close()
         };
         write().map_err(Error::at(dir))

@@ -7,15 +7,16 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use replication::{Identity, Position};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 use state::bolt::{Entry, Reader};
 
-use crate::etcd::log::{Identity, Log, TornTail, between};
+use crate::etcd::log::{Log, TornTail, between};
 use crate::etcd::members::{Member, Members};
-use crate::etcd::snapshot::{self, Position};
+use crate::etcd::snapshot;
 use crate::etcd::v2_store::V2Store;
-use crate::etcd::{Error, RaftState};
+use crate::etcd::{Error, RaftState, covering};
 
 /// A stopped member's directory, read-only. Its lock prevents etcd from starting while this value exists.
 ///
@@ -221,17 +222,6 @@ impl Directory {
         Ok(State { member, requests: self.log.requests(self.applied(), last)? })
     }
 
-    /// Reads what the member needs besides its database to go on in its cluster.
-    pub fn raft_state(&self) -> Result<RaftState, Error> {
-        let state = self.raft_state_of_any_member()?;
-        if self.is_joining() {
-            let id = self.log.identity.member_id;
-            let reason = format!("member {id:x} has not finished joining: run etcd until it has caught up");
-            return Err(Error::foreign(self.database(), reason));
-        }
-        Ok(state)
-    }
-
     /// Whether the member has not yet applied the entry that adds it. Its files may name none of its peers.
     pub fn is_joining(&self) -> bool {
         // A founder that has applied nothing is added by the first entries.
@@ -239,8 +229,8 @@ impl Directory {
         !self.members_at(index).known.contains_key(&self.log.identity.member_id)
     }
 
-    /// Like [`Directory::raft_state`], but also for a member that is joining.
-    pub(crate) fn raft_state_of_any_member(&self) -> Result<RaftState, Error> {
+    /// Reads what the member needs besides its database to go on in its cluster, also if it is joining.
+    pub fn raft_state(&self) -> Result<RaftState, Error> {
         let (id, index) = (self.log.identity.member_id, self.applied());
         self.log.check_entries(self.base.index, self.log.last)?;
         let term_at = |index| {
@@ -248,7 +238,7 @@ impl Directory {
             term.ok_or_else(|| Error::foreign(self.database(), format!("the log has no entry {index}")))
         };
         let applied = Position { index, term: term_at(index)? };
-        let hard_state = self.log.hard_state.covering(index, term_at(self.log.last)?);
+        let hard_state = covering(self.log.hard_state, index, term_at(self.log.last)?);
         let members = self.members_at(index);
         if members.is_removed(id) || index == 0 && self.members_at(hard_state.commit).is_removed(id) {
             return Err(Error::Removed(id));
@@ -362,23 +352,23 @@ fn lock(database: &Path) -> Result<File, Error> {
 
 /// What etcd's database records about its member: the last applied entry, the versions and the membership.
 #[derive(Default)]
-pub(crate) struct Database {
-    pub(crate) path: PathBuf,
+struct Database {
+    path: PathBuf,
     /// The file is missing or empty, or etcd was killed before it created the bucket of keys.
-    pub(crate) is_lost: bool,
+    is_lost: bool,
     /// etcd 3.4 records no term.
-    pub(crate) applied: Position,
-    pub(crate) cluster_version: Option<String>,
+    applied: Position,
+    cluster_version: Option<String>,
     /// etcd records it since 3.6.
-    pub(crate) storage_version: Option<String>,
+    storage_version: Option<String>,
     /// Up to etcd 3.5, this may include removed members and miss promotions.
-    pub(crate) members: Members,
+    members: Members,
     /// The ids of the current and the removed members.
-    pub(crate) member_ids: BTreeSet<u64>,
+    member_ids: BTreeSet<u64>,
 }
 
 impl Database {
-    pub(crate) fn read(path: PathBuf) -> Result<Database, Error> {
+    fn read(path: PathBuf) -> Result<Database, Error> {
         let failed = |source| Error::Database { path: path.clone(), source };
         let reader = Reader::open(File::open(&path).map_err(Error::io("open", &path))?).map_err(failed)?;
         let mut database = Database { path: path.clone(), ..Database::default() };
@@ -422,7 +412,7 @@ impl Database {
     }
 
     /// Whether it lists the members of a cluster whose version is at least 3.`minor`.
-    pub(crate) fn has_members_since(&self, minor: u32) -> bool {
+    fn has_members_since(&self, minor: u32) -> bool {
         let found = || self.cluster_version.as_deref()?.strip_prefix("3.")?.split('.').next()?.parse().ok();
         !self.members.known.is_empty() && found() >= Some(minor)
     }

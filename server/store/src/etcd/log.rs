@@ -9,22 +9,13 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use replication::{Identity, Position};
 
 use crate::etcd::members::Change;
 use crate::etcd::record::{self, Location, Next, Records};
 use crate::etcd::request::{Effect, MEMBERSHIP, effect_of, is_v2, version_set_by};
-use crate::etcd::snapshot::Position;
 use crate::etcd::wire::{self, Entry, Metadata, SnapshotRecord};
 use crate::etcd::{Error, HardState, LogEntry};
-
-/// The ids in a log's metadata.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster's id.
-    pub cluster_id: u64,
-    /// The member's id.
-    pub member_id: u64,
-}
 
 /// An incomplete last write, which was never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,13 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::graven::MemberRecord;
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::etcd::wire::ConfChange;
 
-const DEFAULT_MAX_LEARNERS: usize = 1;
+/// The default of etcd's `--max-learners`, and the fixed limit of etcd 3.5.
+pub(crate) const DEFAULT_MAX_LEARNERS: usize = 1;
 
 /// A member as etcd describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,9 +35,21 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
+/// Converts Graven's record of a member to etcd's.
+pub fn member_of(record: &MemberRecord) -> Member {
+    let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record.clone();
+    Member { id, peer_urls, is_learner, name, client_urls }
+}
+
+/// The inverse of [`member_of`].
+pub fn record_of(member: &Member) -> MemberRecord {
+    let Member { id, peer_urls, is_learner, name, client_urls } = member.clone();
+    MemberRecord { id, name, peer_urls, client_urls, is_learner }
+}
+
 /// A cluster's members, and the ids of removed ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
+pub(crate) struct Members {
     pub(crate) known: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
 }
@@ -90,25 +104,25 @@ impl Change {
 
 impl Members {
     /// Starts from a stored membership.
-    pub fn new(members: impl IntoIterator<Item = Member>, removed: &[u64]) -> Members {
+    pub(crate) fn new(members: impl IntoIterator<Item = Member>, removed: &[u64]) -> Members {
         let known = members.into_iter().map(|member| (member.id, member)).collect();
         Members { known, removed: removed.iter().copied().collect() }
     }
 
     /// Applies an entry's `raftpb.ConfChange`. The error describes an invalid one.
-    pub fn apply_entry(&mut self, data: &Bytes) -> Result<(), String> {
+    pub(crate) fn apply_entry(&mut self, data: &Bytes) -> Result<(), String> {
         let change = ConfChange::decode(data.clone()).map_err(|error| format!("is garbled: {error}"))?;
         self.apply(&Change::of(&change)?, None);
         Ok(())
     }
 
     /// The current members, sorted by id.
-    pub fn current(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn current(&self) -> impl Iterator<Item = &Member> {
         self.known.values()
     }
 
     /// Whether the member was removed.
-    pub fn is_removed(&self, id: u64) -> bool {
+    pub(crate) fn is_removed(&self, id: u64) -> bool {
         self.removed.contains(&id)
     }
 

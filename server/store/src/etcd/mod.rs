@@ -25,17 +25,17 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 pub use directory::{Cluster, Directory, State, single_member};
-pub use log::{Identity, TornTail};
-pub use members::{Member, Members};
+pub use log::TornTail;
+pub(crate) use members::{DEFAULT_MAX_LEARNERS, Members};
+pub use members::{Member, member_of, record_of};
+pub use replication::{Identity, Position};
 pub(crate) use request::portable;
-pub use snapshot::Position;
 pub use v2_store::{decode_v2_store, encode_v2_store};
+pub use wal::HardState;
 pub use write::{LogStart, LogWriter};
 
 use crate::etcd::request::version_set_by;
 
-/// Errors of reading and writing a data directory.
-///
 /// An etcd data directory can't be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -105,25 +105,11 @@ impl Error {
     }
 }
 
-/// A member's promises to its peers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HardState {
-    /// The highest term that it has seen.
-    pub term: u64,
-    /// The member it voted for in that term; 0 for none.
-    pub vote: u64,
-    /// The last entry that it knows to be committed.
-    pub commit: u64,
-}
-
-impl HardState {
-    /// Brings a stored hard state up to date. Applied entries are committed, even if the log does not record that. And
-    /// a crash may have kept a new leader's entries or snapshot without its term; no vote was sent in that term.
-    #[must_use]
-    pub fn covering(self, applied: u64, last_term: u64) -> HardState {
-        let (term, vote) = if self.term < last_term { (last_term, 0) } else { (self.term, self.vote) };
-        HardState { term, vote, commit: self.commit.max(applied) }
-    }
+/// Brings a stored hard state up to date. Applied entries are committed, even if the log does not record that. And
+/// a crash may have kept a new leader's entries or snapshot without its term; no vote was sent in that term.
+pub(crate) fn covering(stored: HardState, applied: u64, last_term: u64) -> HardState {
+    let (term, vote) = if stored.term < last_term { (last_term, 0) } else { (stored.term, stored.vote) };
+    HardState { term, vote, commit: stored.commit.max(applied) }
 }
 
 /// An entry of the log.
@@ -146,7 +132,6 @@ impl LogEntry {
 
 /// The raft state of a stopped member.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RaftState {
     /// The last entry applied to the database.
     pub applied: Position,

@@ -10,21 +10,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message as _;
+use replication::Position;
 
 use crate::etcd::Error;
 use crate::etcd::members::Member;
 use crate::etcd::record::MAX_RECORD_BYTES;
 use crate::etcd::v2_store::{self, V2Store, encode_v2_store};
 use crate::etcd::wire::{ConfState, Snapshot, SnapshotFile, SnapshotMetadata};
-
-/// A log entry's index and term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
-    /// Index of the entry.
-    pub index: u64,
-    /// Its term.
-    pub term: u64,
-}
 
 pub(crate) struct LoadedSnapshot {
     pub(crate) path: PathBuf,

@@ -4,13 +4,12 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
+use replication::{Identity, Position};
 
-use crate::etcd::log::Identity;
 use crate::etcd::members::Member;
 use crate::etcd::record::{self, append};
 use crate::etcd::request::{MEMBERSHIP, NORMAL};
-use crate::etcd::snapshot::{self, Position, conf_state_of};
+use crate::etcd::snapshot::{self, conf_state_of};
 use crate::etcd::wire::{self, Entry, Metadata, SnapshotRecord};
 use crate::etcd::{Error, HardState, LogEntry};
 
@@ -23,6 +22,8 @@ pub struct LogStart {
     pub identity: Identity,
     /// The cluster's members.
     pub members: Vec<Member>,
+    /// The ids of its removed members.
+    pub removed: Vec<u64>,
     /// The cluster's version.
     pub version: String,
     /// The last entry applied to the database.
@@ -43,17 +44,7 @@ pub struct LogWriter {
 impl LogWriter {
     /// Writes the snapshot and the log's first records. Both directories must exist and contain neither.
     pub fn begin(snap_dir: &Path, wal_dir: &Path, start: &LogStart) -> Result<LogWriter, Error> {
-        LogWriter::begin_with_removed(snap_dir, wal_dir, start, &[])
-    }
-
-    /// Like [`LogWriter::begin`], for a cluster from which these members were removed.
-    pub fn begin_with_removed(
-        snap_dir: &Path,
-        wal_dir: &Path,
-        start: &LogStart,
-        removed: &[u64],
-    ) -> Result<LogWriter, Error> {
-        let LogStart { identity, members, version, at } = start;
+        let LogStart { identity, members, removed, version, at } = start;
         snapshot::write(snap_dir, *at, members, removed, version)?;
         let path = wal_dir.join(format!("{:016x}-{:016x}.wal", 0, 0));
         let file = snapshot::create_new(&path)?;
@@ -72,14 +63,8 @@ impl LogWriter {
         Ok(log)
     }
 
-    /// Appends a committed entry: an `InternalRaftRequest`, or empty. At an existing index it replaces that entry and
-    /// all later ones.
-    pub fn add_entry(&mut self, at: Position, data: Bytes) -> Result<(), Error> {
-        self.add_log_entry(LogEntry { at, is_membership: false, data })
-    }
-
-    /// Like [`LogWriter::add_entry`], for any kind of entry.
-    pub fn add_log_entry(&mut self, LogEntry { at, is_membership, data }: LogEntry) -> Result<(), Error> {
+    /// Appends an entry. At an existing index it replaces that entry and all later ones.
+    pub fn add_entry(&mut self, LogEntry { at, is_membership, data }: LogEntry) -> Result<(), Error> {
         self.last = at;
         let kind = if is_membership { MEMBERSHIP } else { NORMAL };
         let data = (!data.is_empty()).then_some(data);

@@ -7,7 +7,7 @@ use etcd_store::etcd::{
     Directory, Error, HardState, LogEntry, LogStart, LogWriter, Member, Position, RaftState,
 };
 
-use crate::support::{APPLIED, IDENTITY, database, member, put};
+use crate::support::{APPLIED, IDENTITY, database, make, member, put};
 
 const OWN: u64 = IDENTITY.member_id;
 
@@ -23,9 +23,9 @@ fn read(
     [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a directory"));
     database(&snap.join("db"), applied);
     let at = Position { index: APPLIED, term: 3 };
-    let start = LogStart { identity: IDENTITY, members, version: "3.5.0".into(), at };
-    let mut log = LogWriter::begin_with_removed(&snap, &wal, &start, &[9])?;
-    entries.iter().try_for_each(|entry| log.add_log_entry(entry.clone()))?;
+    let start = LogStart { identity: IDENTITY, members, removed: vec![9], version: "3.5.0".into(), at };
+    let mut log = LogWriter::begin(&snap, &wal, &start)?;
+    entries.iter().try_for_each(|entry| log.add_entry(entry.clone()))?;
     log.finish_with(state)?;
     Directory::open(dir.path(), None)?.raft_state()
 }
@@ -59,11 +59,11 @@ fn drops_replaced_entries_and_brings_the_hard_state_up_to_date() {
 }
 
 #[test]
-fn rejects_a_member_that_is_not_listed() {
-    let state = HardState { term: 3, vote: 0, commit: 21 };
-    let error =
-        read(vec![member(1)], &[request(21, 3, Bytes::new())], state, 21).expect_err("it has no peers");
-    assert!(error.to_string().contains("has not finished joining"), "{error}");
+fn a_member_that_is_not_listed_is_joining() {
+    for (id, is_joining) in [(1, true), (OWN, false)] {
+        let test_dir = make(vec![member(id)], &[]);
+        assert_eq!(Directory::open(test_dir.dir.path(), None).expect("valid").is_joining(), is_joining);
+    }
 }
 
 #[test]

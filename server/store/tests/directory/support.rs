@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use etcd_store::etcd::{Identity, LogStart, LogWriter, Member, Position};
+use etcd_store::etcd::{Identity, LogEntry, LogStart, LogWriter, Member, Position};
 use state::bolt;
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xcdf8, member_id: 0x8e9e };
@@ -53,10 +53,12 @@ pub(crate) fn make(members: Vec<Member>, entries: &[Bytes]) -> TestDir {
     [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a directory"));
     database(&snap.join("db"), APPLIED);
     let at = Position { index: APPLIED, term: 3 };
-    let start = LogStart { identity: IDENTITY, members, version: "3.5.0".into(), at };
+    let start = LogStart { identity: IDENTITY, members, removed: Vec::new(), version: "3.5.0".into(), at };
     let mut log = LogWriter::begin(&snap, &wal, &start).expect("nothing is there");
     for (index, entry) in (APPLIED + 1..).zip(entries) {
-        log.add_entry(Position { index, term: 3 }, entry.clone()).expect("the write succeeds");
+        let at = Position { index, term: 3 };
+        log.add_entry(LogEntry { at, is_membership: false, data: entry.clone() })
+            .expect("the write succeeds");
     }
     log.finish().expect("the write succeeds");
     TestDir { log: wal.join("0000000000000000-0000000000000000.wal"), dir }

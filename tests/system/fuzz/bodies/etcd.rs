@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
-use etcd_store::etcd::{Cluster, Directory, Identity, LogStart, LogWriter, Member, Position};
+use etcd_store::etcd::{Cluster, Directory, Identity, LogEntry, LogStart, LogWriter, Member, Position};
 use state::bolt;
 
 const ENTRY: u8 = 2;
@@ -36,6 +36,7 @@ impl Base {
         let beginning = LogStart {
             identity: Identity { cluster_id: 9, member_id: 7 },
             members: vec![member],
+            removed: Vec::new(),
             version: "3.5.0".into(),
             at: Position { index: 1, term: 1 },
         };
@@ -44,7 +45,8 @@ impl Base {
         let v2 = [&b"\x08\x01\x12\x03PUT\x1a\x17/0/members/7/attributes"[..], b"\x22\x02{}"].concat();
         let put = &b"\x22\x06\x0a\x01k\x12\x01v"[..];
         for (index, entry) in (2..).zip([put, b"", &v2, b"\xaa\x51\x07\x08\x07\x12\x03\x0a\x01a"]) {
-            log.add_entry(Position { index, term: 1 }, entry.to_vec().into()).expect("the write succeeds");
+            let (at, data) = (Position { index, term: 1 }, entry.to_vec().into());
+            log.add_entry(LogEntry { at, is_membership: false, data }).expect("the write succeeds");
         }
         log.finish().expect("the write succeeds");
         // As if the member had received a snapshot and not yet installed it.

@@ -11,9 +11,9 @@ use prost::Message as _;
 use replication::{EntryKind, Identity, MarkerFile, MembershipChange};
 use wal::{Entry, Summary};
 
-use crate::convert::{Error, Release, member_of, record_of};
+use crate::convert::{Error, Release};
 use crate::etcd;
-use crate::etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
+use crate::etcd::{Cluster, HardState, LogEntry, LogWriter, Position, covering, member_of, record_of};
 
 /// A validated log. Its proposals are not loaded into memory.
 pub(super) struct Log {
@@ -51,11 +51,11 @@ impl Log {
                 _ => _ = unsupported.get_or_insert(entry.index),
             }
         }
-        let wal::HardState { term, vote, commit } = summary.hard_state.unwrap_or_default();
-        let before = replication::Position { index: summary.start.index, term: summary.start.term };
-        let range = replication::LogRange { before, last: summary.last_index, commit };
+        let stored = summary.hard_state.unwrap_or_default();
+        let before = Position { index: summary.start.index, term: summary.start.term };
+        let range = replication::LogRange { before, last: summary.last_index, commit: stored.commit };
         let term_at = |index| summary.term_at(index).expect("only indexes in the log are queried");
-        let position = replication::Position { index: applied.index, term: applied.term };
+        let position = Position { index: applied.index, term: applied.term };
         range.check_state(position, term_at).map_err(Error::at(dir))?;
         if let Some(index) = unsupported {
             let reason = format!(
@@ -64,8 +64,7 @@ impl Log {
             );
             return Err(Error::unusable(dir, reason));
         }
-        let hard_state =
-            HardState { term, vote, commit }.covering(applied.index, term_at(summary.last_index));
+        let hard_state = covering(stored, applied.index, term_at(summary.last_index));
         let release = notable.iter().filter_map(|entry| Release::parse(&entry.cluster_version()?)).max();
         notable.retain(|entry| entry.is_membership);
         if notable.iter().any(|entry| MembershipChange::is_forced_removal(&entry.data)) {
@@ -101,7 +100,7 @@ impl Log {
         self.each_entry(after, |LogEntry { at, is_membership, data }| {
             let data = etcd::portable(if is_membership { Bytes::new() } else { data })
                 .map_err(|reason| Error::unusable(&self.dir, format_args!("entry {} {reason}", at.index)))?;
-            Ok(new.add_entry(at, data)?)
+            Ok(new.add_entry(LogEntry { at, is_membership: false, data })?)
         })
     }
 
@@ -109,7 +108,7 @@ impl Log {
     pub(super) fn copy_entries(&self, after: u64, new: &mut LogWriter) -> Result<(), Error> {
         self.each_entry(after, |entry| {
             let cleared = if entry.is_membership { None } else { clear_lease_checkpoints(&entry.data) };
-            Ok(new.add_log_entry(LogEntry { data: cleared.unwrap_or(entry.data), ..entry })?)
+            Ok(new.add_entry(LogEntry { data: cleared.unwrap_or(entry.data), ..entry })?)
         })
     }
 

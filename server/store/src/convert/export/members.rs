@@ -7,11 +7,8 @@ use engine::Applied;
 use replication::witness::is_witness;
 
 use super::log::Log;
-use crate::convert::{Error, Release, member_of, record_of};
-use crate::etcd::{LogEntry, Members};
-
-/// The default of etcd's `--max-learners`, and the fixed limit of etcd 3.5.
-pub(super) const DEFAULT_MAX_LEARNERS: usize = 1;
+use crate::convert::{Error, Release};
+use crate::etcd::{DEFAULT_MAX_LEARNERS, LogEntry, Members, member_of, record_of};
 
 /// Applies the committed entries at the start of the log that only add members, and returns the last one's position.
 /// etcd's files need that for a database that has applied nothing: if its log began with entry 1, etcd would send a new

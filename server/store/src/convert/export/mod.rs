@@ -24,11 +24,11 @@ use replication::witness::is_witness;
 use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 
 use self::log::Log;
-use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};
+use self::members::ExportedMembership;
 use self::quota::Forecast;
 pub use self::quota::record_quota;
-use crate::convert::{Directories, Error, Release, RequiredSpace, Swap, member_of};
-use crate::etcd::{Cluster, LogStart, LogWriter, Position};
+use crate::convert::{Directories, Error, Release, RequiredSpace, Swap};
+use crate::etcd::{Cluster, DEFAULT_MAX_LEARNERS, LogStart, LogWriter, Position, covering, member_of};
 
 /// etcd extends the last file of its log to 64 MB, and preallocates the next.
 const ETCD_LOG_BYTES: u64 = 128_000_000;
@@ -37,14 +37,16 @@ const ETCD_LOG_BYTES: u64 = 128_000_000;
 pub struct Export {
     dirs: Directories,
     database: PathBuf,
-    quota: Option<i64>,
-    max_learners: usize,
-    on_progress: fn(ProgressReport),
+    /// The `--quota-backend-bytes` that etcd will have. By default it is that of the member's last start.
+    pub quota: Option<i64>,
+    /// The `--max-learners` that etcd will have. By default it is 1.
+    pub max_learners: usize,
+    /// Gets the reports while a large database is written.
+    pub on_progress: fn(ProgressReport),
 }
 
 /// The result of an export.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Exported {
     /// The revision of the database. The log may have later ones.
     pub revision: i64,
@@ -71,24 +73,6 @@ impl Export {
         }
     }
 
-    /// Sets the `--quota-backend-bytes` that etcd will have. By default it is that of the member's last start.
-    #[must_use]
-    pub fn with_quota(self, bytes: i64) -> Export {
-        Export { quota: Some(bytes), ..self }
-    }
-
-    /// Sets the `--max-learners` that etcd will have. By default it is 1.
-    #[must_use]
-    pub fn with_max_learners(self, max_learners: usize) -> Export {
-        Export { max_learners, ..self }
-    }
-
-    /// Sets the function that gets the reports while a large database is written.
-    #[must_use]
-    pub fn with_progress(self, on_progress: fn(ProgressReport)) -> Export {
-        Export { on_progress, ..self }
-    }
-
     /// Creates the directory of a single-member cluster of version `release`. Fails if the data exceeds etcd's quota.
     pub fn create_directory(&self, to: &Path, release: Release, cluster: Cluster) -> Result<Exported, Error> {
         let target = Target::begin(to)?;
@@ -108,7 +92,7 @@ impl Export {
             // etcd's files cannot represent a state before the first entry, which adds a member.
             meta.applied = log.first_entry()?;
         }
-        let start = log_start(&log, &meta);
+        let start = log_start(&log, &meta, Vec::new());
         let (writer, exported) = self.measure(&view, meta, &log)?;
         write_database(&writer, &target.snap(), self.on_progress)?;
         let mut new = LogWriter::begin(&target.snap(), &target.wal(), &start)?;
@@ -152,7 +136,7 @@ impl Export {
                 .try_for_each(|found| self.check_release(release, found))?;
         }
         membership.check_learners(self.max_learners, cluster).map_err(Error::at(self.dirs.data_dir()))?;
-        let start = log_start(&log, &meta);
+        let start = log_start(&log, &meta, removed);
         let (writer, exported) = self.measure(&view, meta, &log)?;
         RequiredSpace { database_bytes: writer.file_bytes(), log_bytes: log.bytes + ETCD_LOG_BYTES }
             .check(&self.dirs)?;
@@ -160,9 +144,9 @@ impl Export {
         let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;
         let snap_dir = swap.create_dir("snap")?;
         write_database(&writer, &snap_dir, self.on_progress)?;
-        let mut new = LogWriter::begin_with_removed(&snap_dir, &swap.new_wal_dir(), &start, &removed)?;
+        let mut new = LogWriter::begin(&snap_dir, &swap.new_wal_dir(), &start)?;
         log.copy_entries(start.at.index, &mut new)?;
-        new.finish_with(log.hard_state.covering(start.at.index, start.at.term))?;
+        new.finish_with(covering(log.hard_state, start.at.index, start.at.term))?;
         Ok(Exported { release: cluster, replaced: swap.commit("graven")?, ..exported })
     }
 
@@ -243,13 +227,11 @@ impl Export {
     }
 }
 
-fn log_start(log: &Log, meta: &SnapshotMeta) -> LogStart {
+fn log_start(log: &Log, meta: &SnapshotMeta, removed: Vec<u64>) -> LogStart {
     LogStart {
-        identity: crate::etcd::Identity {
-            cluster_id: log.identity.cluster_id,
-            member_id: log.identity.member_id,
-        },
+        identity: log.identity,
         members: meta.members.iter().map(member_of).collect(),
+        removed,
         version: meta.version.clone(),
         at: Position { index: meta.applied.index, term: meta.applied.term },
     }

@@ -135,12 +135,12 @@ fn the_data_must_fit_the_quota_of_the_last_start_or_the_given_one() {
         error.contains("again with --quota-backend-bytes=6291456 and start etcd with the same flag"),
         "{error}"
     );
-    assert!(member.rejection(&member.export().with_quota(4_000_000)).contains("NOSPACE"));
+    assert!(member.rejection(&Export { quota: Some(4_000_000), ..member.export() }).contains("NOSPACE"));
     let to = member.0.path().join("new");
     let create = |export: Export| export.create_directory(&to, Release::NEWEST, Cluster::AsIs);
     assert!(create(member.export()).is_err() && !to.exists());
-    let needed = create(member.export().with_quota(-1)).unwrap().min_quota_bytes;
-    member.export().with_quota(needed.cast_signed()).in_place(None).unwrap();
+    let needed = create(Export { quota: Some(-1), ..member.export() }).unwrap().min_quota_bytes;
+    Export { quota: Some(needed.cast_signed()), ..member.export() }.in_place(None).unwrap();
     assert!(member.0.path().join("member/snap/db").metadata().unwrap().len() < needed);
 }
 
@@ -189,8 +189,8 @@ fn compression_changes_no_hash_snapshot_or_export() {
 #[test]
 fn entries_in_the_log_count_against_the_quota() {
     let member = Stopped::new(5, &[OWN], |_| (), &vec![put(2100); 500]);
-    assert!(member.rejection(&member.export().with_quota(2_000_000)).contains("NOSPACE"));
-    member.export().with_quota(3_000_000).in_place(None).unwrap();
+    assert!(member.rejection(&Export { quota: Some(2_000_000), ..member.export() }).contains("NOSPACE"));
+    Export { quota: Some(3_000_000), ..member.export() }.in_place(None).unwrap();
 }
 
 #[test]
@@ -198,12 +198,14 @@ fn the_learners_must_be_within_etcds_limit() {
     let later = [change(ADD_LEARNER, 3), change(ADD_LEARNER, 4), change(REMOVE, 4)];
     let member = Stopped::new(5, &[OWN], |_| (), &later);
     assert!(member.rejection(&member.export()).contains("Give --max-learners=2"));
-    member.export().with_max_learners(2).in_place(None).unwrap();
+    Export { max_learners: 2, ..member.export() }.in_place(None).unwrap();
 
     let version =
         |store: &mut Store| store.system_put(SystemBucket::Cluster, snapshot::VERSION_KEY, b"3.5.0").unwrap();
     let member = Stopped::new(5, &[OWN], version, &later);
-    assert!(member.rejection(&member.export().with_max_learners(2)).contains("etcd 3.5 would reject"));
+    assert!(
+        member.rejection(&Export { max_learners: 2, ..member.export() }).contains("etcd 3.5 would reject")
+    );
 }
 
 #[test]
@@ -253,7 +255,7 @@ fn a_takeover_reports_no_newer_version_than_etcd_can_have() {
         let member = Stopped::new(5, &[OWN], |_| (), &[]);
         member.export().in_place(None).unwrap();
         let takeover = Takeover::open(&member.dirs()).unwrap();
-        assert_eq!(takeover.release(), None);
+        assert_eq!(takeover.release, None);
         let takeover = of_peers.into_iter().fold(takeover, Takeover::with_release_of_peers);
         takeover.run(SEGMENT_BYTES, &|_| ()).unwrap();
         assert_eq!(fs::read_to_string(reported_version_file(member.0.path())).unwrap(), reported);

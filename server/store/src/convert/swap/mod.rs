@@ -107,7 +107,7 @@ impl Swap {
         let name = format!("{}-{old_owner}", self.next_number()?);
         let kept = |root| RootedPath::root(root).join(REPLACED).join(&name);
         let (old_files, old_log) = (kept(Root::Member), kept(self.log_root).join("wal"));
-        let journal = Journal::new(self.log_root, self.moves(&old_files, &old_log)?);
+        let journal = Journal { log_root: self.log_root, moves: self.moves(&old_files, &old_log)? };
         self.create_dirs(&old_files, &self.dirs.member())?;
         self.create_dirs(&old_log, &self.dirs.path(&RootedPath::root(self.log_root)))?;
 
@@ -260,10 +260,6 @@ struct Journal {
 }
 
 impl Journal {
-    fn new(log_root: Root, moves: Vec<Move>) -> Journal {
-        Journal { log_root, moves }
-    }
-
     fn path(dirs: &Directories) -> PathBuf {
         dirs.member().join(STAGING).join("renames")
     }
