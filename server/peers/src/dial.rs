@@ -9,7 +9,7 @@ use std::{fmt, io};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use net::front::NetStream;
-use net::front::tls::{AllowedNames, Connector, Suite, Version};
+use net::front::tls::{AllowedNames, ConnectError, Connector, Suite, Version};
 use tokio::net::{TcpSocket, UnixStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -116,7 +116,7 @@ impl Dialer {
         }
         let host = self.options.server_name.as_deref().unwrap_or(url.host());
         let secured = Arc::clone(&self.tls).connect(socket, host, &self.options.allowed).await;
-        secured.map_err(|error| dial_error(url, &error))
+        secured.map_err(|why| Error::Dial { address: url.address.clone(), why })
     }
 
     async fn unix(&self, path: &str) -> io::Result<NetStream> {
@@ -162,8 +162,8 @@ pub(crate) fn is_closed_or_silent(error: &io::Error) -> bool {
     )
 }
 
-pub(crate) fn dial_error(url: &Url, why: &impl fmt::Display) -> Error {
-    Error::Dial { address: url.address.clone(), why: why.to_string() }
+pub(crate) fn dial_error(url: &Url, why: &io::Error) -> Error {
+    Error::Dial { address: url.address.clone(), why: ConnectError::Io(why.to_string()) }
 }
 
 /// Peer URLs, as far as dialing needs them.

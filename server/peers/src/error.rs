@@ -2,6 +2,8 @@
 
 use std::io;
 
+use net::front::tls::{ConnectError, TlsError};
+
 use crate::codec::DecodeError;
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -18,8 +20,12 @@ pub enum Error {
         /// Host and port, or a socket path.
         address: String,
         /// The OS or TLS error.
-        why: String,
+        why: ConnectError,
     },
+    /// TLS has failed on an open connection. With TLS 1.3, a peer's rejection of this member's certificate arrives
+    /// after the handshake.
+    #[error("{0}")]
+    Tls(TlsError),
     /// The connection broke, or the response was not HTTP.
     #[error("{0}")]
     Broken(String),
@@ -47,22 +53,19 @@ impl From<hyper::Error> for Error {
         let cause = std::error::Error::source(&error);
         // If an alert arrives before the request is sent, hyper wraps it in a second error.
         let mut causes = std::iter::successors(cause, |cause| cause.source());
-        Error::Broken(match causes.find_map(|cause| tls_error_text(cause.downcast_ref()?)) {
-            Some(text) => text,
-            None => cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")),
-        })
+        match causes.find_map(|cause| TlsError::within(cause.downcast_ref()?)) {
+            Some(tls) => Error::Tls(tls),
+            None => {
+                Error::Broken(cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))
+            }
+        }
     }
 }
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
-        Error::Broken(tls_error_text(&error).unwrap_or_else(|| error.to_string()))
+        TlsError::within(&error).map_or_else(|| Error::Broken(error.to_string()), Error::Tls)
     }
-}
-
-/// Go's text for a TLS error. With TLS 1.3, a peer's rejection of this member's certificate arrives after the handshake.
-fn tls_error_text(error: &io::Error) -> Option<String> {
-    error.get_ref()?.downcast_ref().map(net::tls::error_text)
 }
 
 impl From<tokio::time::error::Elapsed> for Error {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use http::HeaderMap;
+use net::front::tls::ConnectError;
 use prometheus::GaugeVec;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -142,7 +143,7 @@ impl TransportState {
 pub(crate) fn log_unreachable(shared: &TransportState, peer: &Peer, error: &Error) {
     let topic = match error {
         Error::Refused { .. } => Topic::ErrorResponse,
-        _ if error.to_string().contains("tls: ") => Topic::Tls,
+        Error::Dial { why: ConnectError::Tls(_), .. } | Error::Tls(_) => Topic::Tls,
         _ => Topic::Unreachable,
     };
     if shared.log_limiter.is_due(topic, peer.id) {

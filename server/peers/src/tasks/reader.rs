@@ -84,8 +84,10 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn report_if_gone(&self, error: &Error) {
         // A proxy without its backend closes the connection, or responds with one of these codes.
-        let is_refused =
-            matches!(error, Error::Dial { .. } | Error::Broken(_) | Error::Refused { status: 502 | 503, .. });
+        let is_refused = matches!(
+            error,
+            Error::Dial { .. } | Error::Tls(_) | Error::Broken(_) | Error::Refused { status: 502 | 503, .. }
+        );
         let closed_since = is_refused.then(|| self.peer.dial_refused()).flatten();
         let has_other_stream = |since| lock(&self.shared.membership).has_stream_since(since);
         if closed_since.is_some_and(|since| self.shared.has_witness() || has_other_stream(since)) {

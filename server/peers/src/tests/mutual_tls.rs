@@ -72,7 +72,7 @@ fn s12_the_peer_listener_enforces_every_certificate_check() {
     let invalid = ["foreign", "client", "elsewhere", "revoked"].map(|name| files.dial_as(name));
     for dial in invalid.into_iter().chain([without]) {
         let result = vote(&Client::start(dial.clone()).unwrap(), &one);
-        assert!(matches!(result, Err(Error::Broken(_))), "{dial:?}: {result:?}");
+        assert!(matches!(result, Err(Error::Tls(_) | Error::Broken(_))), "{dial:?}: {result:?}");
     }
     assert!(one.messages.try_recv().is_err());
     assert_eq!(vote(&Client::start(files.dial_as("hostless")).unwrap(), &one).unwrap(), 204);

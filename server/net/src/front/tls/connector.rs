@@ -11,6 +11,17 @@ use super::{AllowedNames, Suite, TlsError, Version, suites};
 use crate::front::net::NetStream;
 use crate::tls::ParsedCertificate;
 
+/// Why there is no connection. The texts are Go's.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// One side has rejected the handshake, or this side's files are invalid.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The lookup or the socket has failed, or the other side has only closed the connection.
+    #[error("{0}")]
+    Io(String),
+}
+
 /// Makes TLS connections. The files are reloaded when they change. While they are invalid, for example during a
 /// rotation, the last valid configuration is used.
 #[derive(Debug)]
@@ -34,12 +45,15 @@ impl Connector {
         socket: NetStream,
         host: &str,
         allowed: &AllowedNames,
-    ) -> Result<NetStream, TlsError> {
+    ) -> Result<NetStream, ConnectError> {
         // The disk may stall, so do not read on the runtime's thread.
         let read = base::threads::io().call(move || self.config()).await;
         let config = read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
         let result = TlsConnector::from(config).connect(crate::tls::server_name(host), socket).await;
-        let stream = result.map_err(|error| TlsError(crate::tls::io_error_text(&error)))?;
+        let stream = result.map_err(|error| match TlsError::within(&error) {
+            Some(error) => ConnectError::Tls(error),
+            None => ConnectError::Io(crate::tls::io_error_text(&error)),
+        })?;
         let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let presented =
             presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?;

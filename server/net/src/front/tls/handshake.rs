@@ -188,9 +188,9 @@ impl Rejections {
             Endpoint::Client => "rejected connection on client endpoint",
             Endpoint::Peer => "rejected connection on peer endpoint",
         };
-        let error = crate::tls::io_error_text(error);
+        let (kind, error) = (error.kind(), crate::tls::io_error_text(error));
         // Health checks of load balancers connect and close immediately.
-        if error == "EOF" {
+        if kind == ErrorKind::UnexpectedEof {
             tracing::debug!(remote_addr = peer, server_name, error, "{message}");
         } else if let Some(suppressed) = self.limit.allow_line(Instant::now()) {
             match suppressed {

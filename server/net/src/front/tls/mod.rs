@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 pub use certificate_file::CertificateExpiry;
 use certificate_file::Purpose;
-pub use connector::Connector;
+pub use connector::{ConnectError, Connector};
 pub(crate) use handshake::Established;
 pub use handshake::FailedHandshakes;
 use handshake::Rejections;
@@ -50,6 +50,13 @@ use crate::front::net::Protocols;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsError(pub(crate) String);
+
+impl TlsError {
+    /// The TLS error that has made a read or a write fail, if there is one.
+    pub fn within(error: &std::io::Error) -> Option<TlsError> {
+        error.get_ref()?.downcast_ref().map(crate::tls::error_text).map(TlsError)
+    }
+}
 
 impl From<String> for TlsError {
     fn from(reason: String) -> TlsError {
