@@ -3,14 +3,13 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use std::{fmt, io, thread};
+use std::{io, thread};
 
 use base::threads;
 use bytes::Bytes;
 use http::{HeaderMap, Method};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
-use net::front::NetStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
@@ -217,14 +216,9 @@ impl Client {
         receiver.recv().map_err(|_| Error::Stopped)
     }
 
-    /// Opens a connection outside the pool.
-    pub(crate) async fn dial(&self, url: &Url) -> Result<Connection> {
-        self.0.dialer.dial(url).await
-    }
-
-    /// Opens a connection on which the caller speaks HTTP itself.
-    pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream> {
-        self.0.dialer.connect(url).await
+    /// For connections outside the pool.
+    pub(crate) fn dialer(&self) -> &Dialer {
+        &self.0.dialer
     }
 
     async fn send_limited(self, url: Url, request: Request, timeout: Duration) -> Result<Response> {
@@ -248,7 +242,7 @@ impl Client {
         let task = async {
             let mut connection = match idle {
                 Some((_, connection)) => connection,
-                None => self.dial(url).await?,
+                None => self.0.dialer.dial(url).await?,
             };
             let response = Response::read(connection.requests.send_request(request).await?, timeout).await?;
             if connection.requests.ready().await.is_ok() {
@@ -265,12 +259,6 @@ impl Client {
         let new =
             || Arc::new(Pool { idle: Mutex::default(), permits: Semaphore::new(MAX_REQUESTS_IN_FLIGHT) });
         Arc::clone(pools.entry(url.clone()).or_insert_with(new))
-    }
-}
-
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
     }
 }
 

@@ -98,6 +98,7 @@ impl Dialer {
         Connection::over(self.connect(url).await?).await
     }
 
+    /// Opens a connection on which the caller speaks HTTP itself.
     pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream, Error> {
         let socket = self.open_socket(url).await.map_err(|error| dial_error(url, &error))?;
         let secured = timeout(HANDSHAKE_TIMEOUT, self.secure(url, socket)).await;

@@ -1,10 +1,10 @@
 //! The transport's public handle.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
-use std::{fmt, io, mem};
 
 use base::threads::CoreCount;
 use net::front::loops::Listener;
@@ -37,13 +37,8 @@ const MAX_INLINE_BYTES: usize = 32 << 10;
 pub struct Peers(Arc<TransportState>);
 
 impl Peers {
-    /// Creates a transport without peers.
-    pub fn new(client: Client, options: Options, metrics: Metrics) -> Peers {
-        Peers::with_cores(client, options, metrics, CoreCount::detected())
-    }
-
-    /// Like [`Peers::new`], for this many cores instead of the machine's.
-    pub fn with_cores(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
+    /// Creates a transport without peers, for this many cores.
+    pub fn new(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
         let offloads = WritePolicy::of(cores).offloads_sending();
         Peers(Arc::new(TransportState {
             unflushed: Mutex::default(),
@@ -189,19 +184,9 @@ impl Peers {
         self.0.stored_form.get().is_some()
     }
 
-    /// Sends a snapshot, and blocks until the peer has stored it. `database` must not pause for seconds between writes.
-    /// Its writes fail if the receiver is gone or makes no progress.
-    pub fn send_snapshot(
-        &self,
-        head: &SnapshotHeader,
-        database: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
-    ) -> Result<(), Error> {
-        snapshot::send_blocking(&self.0, head, database)
-    }
-
-    /// Like [`Peers::send_snapshot`], but holds no thread while it waits for the peer. The future of `database` is polled
-    /// on the threads for long jobs, and returns its sink at the end. It must wait for nothing, and yield after about
-    /// every 128 KiB.
+    /// Sends a snapshot, and resolves when the peer has stored it. It holds no thread while it waits for the peer. The
+    /// future of `database` is polled on the threads for long jobs, and returns its sink at the end. It must wait for
+    /// nothing, and yield after about every 128 KiB. Its writes fail if the receiver is gone or makes no progress.
     pub async fn send_snapshot_in_steps<F, E>(
         &self,
         head: &SnapshotHeader,
@@ -264,12 +249,6 @@ impl Peers {
 impl Flush for Peers {
     fn flush(&self) {
         self.flush_streams(self.0.max_inline_bytes);
-    }
-}
-
-impl fmt::Debug for Peers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Peers").field("member_id", &self.0.label).finish_non_exhaustive()
     }
 }
 

@@ -87,7 +87,7 @@ impl PeerLinks {
             max_connections: descriptors::for_peers(),
             bind_ids: cluster.bind_ids,
         };
-        let peers = Peers::with_cores(client, options, crate::transport::meters(metrics), config.cores);
+        let peers = Peers::new(client, options, crate::transport::meters(metrics), config.cores);
         peers.report_clock_drift(metrics.private.peer_clock_drift_seconds.clone());
         let removal = Removal::new(hosting);
         let has_forceable_peer = Arc::new(AtomicBool::new(false));

@@ -17,7 +17,7 @@ mod watchdog;
 
 pub(crate) use receive::{CurrentReception, receive};
 pub use send::SnapshotSink;
-pub(crate) use send::{send_blocking, send_in_steps};
+pub(crate) use send::send_in_steps;
 
 pub(crate) const PATH: &str = "/raft/snapshot";
 /// Only Graven has it.

@@ -19,7 +19,6 @@ use crate::client::{Request, Response};
 use crate::codec::SnapshotHeader;
 use crate::dial::Url;
 use crate::error::Error;
-use crate::metrics::CountedTransfer;
 use crate::peer::Peer;
 use crate::shared::TransportState;
 use crate::stream_writer::Compression;
@@ -36,8 +35,20 @@ where
     F: Future<Output = Result<SnapshotSink, E>> + Send + 'static,
     E: From<Error> + Send + 'static,
 {
-    let (Transfer { peer, chunks, response, counted }, compression) =
-        Transfer::begin(shared, head, form, CHANNEL_CHUNKS)?;
+    let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
+    let writer = peer.writer().filter(|_| form != SnapshotForm::StoredCompressed);
+    let compression = writer.map_or(Compression::None, |writer| writer.compression);
+    let counted = shared.metrics.snapshots_sent.begin(&peer.label);
+    let request = request_for(head, compression);
+    let request = if form == SnapshotForm::Etcd { request } else { shared.with_stored_form(request) };
+    // `chunks` is closed once the request has ended. Dropping it before the last chunk aborts the request.
+    let (chunks, produced) = mpsc::channel(CHANNEL_CHUNKS);
+    let (sender, response) = oneshot::channel();
+    let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
+    shared.spawn(async move {
+        let _ = sender.send(to.at_url(|url| post(&transport, &to, url, request, produced)).await);
+    });
+
     let (output, head) = (chunks.clone(), head.clone());
     let steps = async move {
         let sink = SnapshotSink::begin(output, compression, &head).map_err(Error::from)?;
@@ -50,62 +61,6 @@ where
         _ => response.await.unwrap_or(Err(Error::Stopped)).map_err(E::from),
     };
     counted.end(sent).inspect_err(|_| peer.sent_failures.inc())
-}
-
-/// The calling thread waits for the peer.
-pub(crate) fn send_blocking(
-    shared: &Arc<TransportState>,
-    head: &SnapshotHeader,
-    database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> Result<(), Error> {
-    let (Transfer { peer, chunks, response, counted }, compression) =
-        Transfer::begin(shared, head, SnapshotForm::Etcd, MAX_BUFFERED_CHUNKS)?;
-    let written = SnapshotSink::begin(chunks.clone(), compression, head).and_then(|mut sink| {
-        database(&mut sink)?;
-        sink.finish()
-    });
-    let sent = match written {
-        Err(error) if !chunks.is_closed() => Err(error.into()),
-        _ => response.blocking_recv().unwrap_or(Err(Error::Stopped)),
-    };
-    counted.end(sent).inspect_err(|_| peer.sent_failures.inc())
-}
-
-/// A request whose body is still to be written.
-struct Transfer {
-    peer: Arc<Peer>,
-    /// Closed once the request has ended. Dropping it before the last chunk aborts the request.
-    chunks: mpsc::Sender<Chunk>,
-    response: oneshot::Receiver<Result<(), Error>>,
-    counted: CountedTransfer,
-}
-
-impl Transfer {
-    /// Also returns the compression that the body must have.
-    fn begin(
-        shared: &Arc<TransportState>,
-        head: &SnapshotHeader,
-        form: SnapshotForm,
-        max_chunks: usize,
-    ) -> Result<(Transfer, Compression), Error> {
-        let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
-        let writer = peer.writer().filter(|_| form != SnapshotForm::StoredCompressed);
-        let compression = writer.map_or(Compression::None, |writer| writer.compression);
-        let counted = shared.metrics.snapshots_sent.begin(&peer.label);
-        let request = request_for(head, compression);
-        let request = match shared.stored_form.get().filter(|_| form != SnapshotForm::Etcd) {
-            Some(name) => request.header(headers::STORED_FORM, name),
-            None => request,
-        };
-
-        let (chunks, produced) = mpsc::channel(max_chunks);
-        let (sender, response) = oneshot::channel();
-        let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
-        shared.spawn(async move {
-            let _ = sender.send(to.at_url(|url| post(&transport, &to, url, request, produced)).await);
-        });
-        Ok((Transfer { peer, chunks, response, counted }, compression))
-    }
 }
 
 /// Passes the bytes of a snapshot to the connection in chunks.
@@ -202,7 +157,7 @@ async fn post(
         .with_process(&shared.process)
         .to(&url)?
         .map(|_| Either::Right(ChunkStream(consumed)));
-    let mut connection = shared.client.dial(&url).await?;
+    let mut connection = shared.client.dialer().dial(&url).await?;
     let sent = Sent::default();
     let response = tokio::select! {
         response = connection.requests.send_request(request) => response?,

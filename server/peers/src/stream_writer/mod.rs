@@ -137,7 +137,7 @@ impl StreamWriter {
             return;
         }
         for chunks in 0.. {
-            if state.queue.queued_bytes() > max_inline_bytes || chunks >= MAX_CALLER_CHUNKS {
+            if state.queue.queued_bytes > max_inline_bytes || chunks >= MAX_CALLER_CHUNKS {
                 drop(state);
                 let writer = Arc::clone(self);
                 return self.thread.run(move || writer.flush_on_thread());
@@ -162,7 +162,7 @@ impl StreamWriter {
         mut state: MutexGuard<'a, State>,
         max_writes: usize,
     ) -> MutexGuard<'a, State> {
-        let (bytes, is_link_faster) = (state.queue.queued_bytes(), state.link.is_faster());
+        let (bytes, is_link_faster) = (state.queue.queued_bytes, state.link.is_faster());
         let messages = state.queue.take();
         drop(state);
         let last_entry = messages.iter().rev().find_map(|message| message.entries.last());
@@ -286,6 +286,7 @@ const FRAMING_BYTES: usize = 32;
 ///
 /// One thread at a time flushes a stream, which keeps its messages in order. Another thread that finds it busy returns
 /// at once, so the flushing thread checks for new messages before it stops.
+#[derive(Default)]
 struct SendQueue {
     messages: Vec<Message>,
     /// The bytes of `messages`, of those that are being encoded, and of those that wait for the socket.
@@ -298,18 +299,7 @@ struct SendQueue {
 
 impl SendQueue {
     fn new(max_bytes: usize) -> SendQueue {
-        SendQueue {
-            messages: Vec::new(),
-            queued_bytes: 0,
-            taken_bytes: 0,
-            unsent_bytes: 0,
-            max_bytes,
-            is_flushing: false,
-        }
-    }
-
-    fn queued_bytes(&self) -> usize {
-        self.queued_bytes
+        SendQueue { max_bytes, ..SendQueue::default() }
     }
 
     /// Takes messages until the limit is reached. Returns whether the caller must flush: otherwise the sender of an

@@ -108,7 +108,7 @@ impl Reader<'_> {
         };
         // 0.6.0 takes the form from this request.
         let request = shared.with_stored_form(request);
-        let wire = shared.client.connect(&url).await?;
+        let wire = shared.client.dialer().connect(&url).await?;
         let mut stream =
             StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;
         if stream.status != 200 {

@@ -16,6 +16,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use base::threads::CoreCount;
 use bytes::{Bytes, BytesMut};
 use harness::test_support::{TIMEOUT, http, wait_until};
 use net::front::http::{HttpRequest, HttpResponse};
@@ -93,7 +94,7 @@ impl Member {
         options: Options,
     ) -> Member {
         let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
-        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
+        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone(), CoreCount::detected());
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =
             (channel(), channel(), channel());
         let (on_delivery, (report_gone, gone)) = (OnDelivery::default(), channel());

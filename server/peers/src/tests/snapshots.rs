@@ -1,6 +1,7 @@
 //! Snapshots are transferred completely or not at all, however slowly.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::TryRecvError;
 use std::task::Poll;
 
 use replication::{Membership, Position};
@@ -41,9 +42,53 @@ fn send_parts(sender: &Member, form: SnapshotForm, parts: &[(&[u8], bool)]) -> R
         }
         Ok::<_, Error>(out)
     };
-    let peers = sender.peers.clone();
-    let task = async move { peers.send_snapshot_in_steps(&head(), form, database).await };
-    sender.peers.client().wait_for(task)?
+    start_sending(sender, form, database).recv().unwrap()
+}
+
+fn start_sending<F: Future<Output = Result<SnapshotSink, Error>> + Send + 'static>(
+    sender: &Member,
+    form: SnapshotForm,
+    database: impl FnOnce(SnapshotSink) -> F + Send + 'static,
+) -> Receiver<Result<(), Error>> {
+    let (peers, (report, ended)) = (sender.peers.clone(), channel());
+    sender.peers.client().spawn(async move {
+        let sent = peers.send_snapshot_in_steps(&head(), form, database).await;
+        report.send(sent).unwrap();
+    });
+    ended
+}
+
+/// Sends until the transfer ends.
+fn send_endless(sender: &Member) -> Result<(), Error> {
+    let database = |mut out: SnapshotSink| async move {
+        while out.append(&vec![7; 128 << 10], false).is_ok() {
+            end_step().await;
+        }
+        Ok::<_, Error>(out)
+    };
+    start_sending(sender, SnapshotForm::Etcd, database).recv().unwrap()
+}
+
+/// Sends `bytes` bytes, and ends the database with the result of `meanwhile`.
+fn send_and_pause(
+    sender: &Member,
+    bytes: usize,
+    meanwhile: impl FnOnce() -> io::Result<()>,
+) -> Result<(), Error> {
+    let (end, ending) = channel::<io::Result<()>>();
+    let database = move |mut out: SnapshotSink| async move {
+        out.write_all(&vec![7; bytes])?;
+        out.flush()?;
+        loop {
+            match ending.try_recv() {
+                Err(TryRecvError::Empty) => end_step().await,
+                result => return result.unwrap().map(|()| out).map_err(Error::from),
+            }
+        }
+    };
+    let ended = start_sending(sender, SnapshotForm::Etcd, database);
+    end.send(meanwhile()).unwrap();
+    ended.recv().unwrap()
 }
 
 async fn end_step() {
@@ -72,11 +117,7 @@ fn steps_pause_while_the_receiver_reads_nothing_and_end_with_the_connection() {
             end_step().await;
         }
     };
-    let (peers, (report, ended)) = (one.peers.clone(), channel());
-    one.peers.client().spawn(async move {
-        let sent = peers.send_snapshot_in_steps(&head(), SnapshotForm::Etcd, database).await;
-        report.send(sent).unwrap();
-    });
+    let ended = start_sending(&one, SnapshotForm::Etcd, database);
     let transfer = caller(&two, "POST /raft/snapshot");
     // More than all buffers hold, so the steps have paused and resumed.
     let wanted = 64 << 20;
@@ -94,7 +135,7 @@ fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
     for compresses in [true, false] {
         let (one, two) = pair(compresses);
         let _etcd_style_stream = (!compresses).then(|| one.raw_request("GET /raft/stream/message/2", ""));
-        one.peers.send_snapshot(&head(), |out| out.write_all(&database)).unwrap();
+        send_parts(&one, SnapshotForm::Etcd, &[(&database[..], false)]).unwrap();
         assert!(two.snapshots.try_recv().unwrap() == (head(), Some(database.clone())));
         assert_eq!(
             one.metrics.sent_bytes.with_label_values(&["2"]).get() < database.len() as u64,
@@ -128,9 +169,7 @@ fn an_interrupted_snapshot_is_not_accepted_as_complete() {
     for compresses in [true, false] {
         let (one, two) = pair(compresses);
         let received = &two.metrics.snapshots_received;
-        let sent = one.peers.send_snapshot(&head(), |out| {
-            out.write_all(&[7; 100_000])?;
-            out.flush()?;
+        let sent = send_and_pause(&one, 100_000, || {
             wait_until("the snapshot is in flight", || {
                 received.in_flight.with_label_values(&["1"]).get() == 1
             });
@@ -149,7 +188,7 @@ fn a_stalled_receiver_times_out() {
     let one = Member::with(Options { write_timeout: Duration::from_millis(50), ..options(1) });
     let (_unresponsive, url) = listen("http");
     one.add_peer(2, &url);
-    let sent = one.peers.send_snapshot(&head(), |out| io::copy(&mut io::repeat(7), out).map(drop));
+    let sent = send_endless(&one);
     assert!(matches!(sent, Err(Error::Timeout)), "{sent:?}");
     assert_eq!(one.metrics.snapshots_sent.failures.with_label_values(&["2"]).get(), 1);
 }
@@ -168,9 +207,7 @@ fn a_receiver_reports_its_progress_to_the_sender() {
     let (one, two) = pair(false);
     two.add_peer_without_url(3);
     let progress = |id| two.call(from(id, Request::get("/raft/snapshot/progress")));
-    let sent = one.peers.send_snapshot(&head(), |out| {
-        out.write_all(&[7; 1000])?;
-        out.flush()?;
+    let sent = send_and_pause(&one, 1000, || {
         let expected = (200, (8 + head().encode().len() + 1000).to_string());
         wait_until("the bytes have arrived", || progress(1) == expected);
         assert_eq!(progress(3).0, 204);
@@ -252,7 +289,7 @@ mod timed {
             transfer.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
             transfer
         });
-        one.peers.send_snapshot(&head(), |out| io::copy(&mut io::repeat(7), out).map(drop)).unwrap();
+        send_endless(&one).unwrap();
         receiver.join().unwrap();
     }
 }
