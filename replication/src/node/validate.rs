@@ -16,7 +16,6 @@ use crate::witness::is_witness;
 
 /// Why a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum DropReason {
     /// The receiver is another member, or the sender is 0, a witness or this member.
     Address,

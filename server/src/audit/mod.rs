@@ -107,7 +107,7 @@ impl Record {
         if let Some(address) = address {
             out.remote(address);
         }
-        let via = if metadata.from_gateway() { "gateway" } else { "grpc" };
+        let via = if metadata.from_gateway { "gateway" } else { "grpc" };
         out.text("via", if metadata.from_console { "console" } else { via }).text("method", path);
         Some(record)
     }

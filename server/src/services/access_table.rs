@@ -178,7 +178,7 @@ pub(super) fn check_state(member: &Member, call: &Call<'_>) -> Result<(), Status
     );
     fault!(
         AdmissionFault::GatewayIgnoresState,
-        if call.metadata.from_gateway() && !call.metadata.from_console {
+        if call.metadata.from_gateway && !call.metadata.from_console {
             return Ok(());
         }
     );
@@ -276,7 +276,7 @@ impl States {
         };
         let role = match member.is_plain_learner() {
             false => NO_OTHER,
-            true if metadata.accepts_learner() => GRAVEN_LEARNER,
+            true if metadata.accepts_learner => GRAVEN_LEARNER,
             true => ETCD_LEARNER,
         };
         let data = if member.is_diverged() { DIVERGED } else { NO_OTHER };

@@ -54,7 +54,7 @@ impl Router {
         member.activity().record();
         check_state(member, call)?;
         call.metadata.client_api_version()?;
-        if call.metadata.require_leader() && !member.status.expects_leader() {
+        if call.metadata.require_leader && !member.status.expects_leader() {
             return Err(grpc::NO_LEADER);
         }
         Ok(())
@@ -245,7 +245,7 @@ impl Services for Router {
         if lags_behind_token(member, metadata) {
             stream = Box::new(BufferedStream::new(member, stream, waker.clone()));
         }
-        WhileAvailable::wrap(member, stream, waker, method, metadata.require_leader())
+        WhileAvailable::wrap(member, stream, waker, method, metadata.require_leader)
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {

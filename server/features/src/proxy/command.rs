@@ -74,7 +74,7 @@ impl Command {
 
     /// Returns when the proxy accepts clients. It does not wait for a member.
     pub fn start(&self) -> Result<Proxy, Error> {
-        self.start_with(net::front::loops::Loops::cores(), &|| {})
+        self.start_with(base::threads::CoreCount::detected().get(), &|| {})
     }
 
     /// Like [`Command::start`]. A gRPC proxy gets this many event loops, instead of one for each core of the machine.

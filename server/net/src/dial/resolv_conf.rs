@@ -8,7 +8,6 @@ const DNS_PORT: u16 = 53;
 
 /// The name servers and the search rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ResolvConf {
     /// Never empty.
     pub servers: Vec<SocketAddr>,

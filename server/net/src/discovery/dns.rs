@@ -45,12 +45,7 @@ impl Resolver {
         Resolver { config: ResolvConf::from_system() }
     }
 
-    /// Returns the SRV records of a name, or none if the name does not exist. The error text is Go's.
-    pub(crate) fn query_srv(&self, name: &str) -> Result<Vec<Record>, String> {
-        self.query(name, TYPE::SRV, records)
-    }
-
-    /// Like `query_srv`, for any type of record.
+    /// Returns the records of a name, or none if the name does not exist. The error text is Go's.
     pub(crate) fn query<T>(
         &self,
         name: &str,
@@ -147,9 +142,9 @@ fn over_udp(server: SocketAddr, query: &[u8], question: &[u8], timeout: Duration
         socket.set_read_timeout(Some(time_left(deadline)?))?;
         let length = socket.recv(&mut buffer)?;
         let response = &buffer[..length];
-        // Ignore responses whose id or question does not match.
+        // Ignore responses whose id or question does not match. DNS names are case-insensitive.
         let echoed = response.get(HEADER_BYTES..HEADER_BYTES + question.len());
-        if echoed.is_some_and(|echoed| is_same_question(echoed, question)) && response[..2] == query[..2] {
+        if echoed.is_some_and(|echoed| echoed.eq_ignore_ascii_case(question)) && response[..2] == query[..2] {
             return Ok(response.to_vec());
         }
     }
@@ -174,11 +169,6 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
         Duration::ZERO => Err(ErrorKind::TimedOut.into()),
         left => Ok(left),
     }
-}
-
-/// DNS names are case-insensitive.
-fn is_same_question(echoed: &[u8], question: &[u8]) -> bool {
-    echoed.eq_ignore_ascii_case(question)
 }
 
 fn error_text(error: &io::Error) -> String {

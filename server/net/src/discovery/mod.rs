@@ -16,14 +16,12 @@ pub use address::{Address, Stream, Target};
 pub use base::text::redact_passwords;
 pub use dns::{Resolver, reverse_lookup};
 pub use hosts::{check_advertised, compare_urls};
-pub use registry::{register, register_while};
+pub use registry::register_while;
 pub use service::{Credentials, Service, Session};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};
 pub use url::{Location, Url};
 
-/// Discovery errors, with etcd's texts where it has one.
-///
-/// A discovery error that is not retried.
+/// A discovery error that is not retried, with etcd's text where it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A DNS lookup failed.

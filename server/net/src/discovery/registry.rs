@@ -22,12 +22,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(256);
 const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Registers a member as `name=url,...` and waits for the others without a timeout. Returns all members in the format
-/// of `--initial-cluster`.
-pub fn register(service: &Service, member_id: u64, member: &str) -> Result<String, Error> {
-    register_while(service, member_id, member, &|| true).map(|members| members.expect("it never gives up"))
-}
-
-/// Like [`register`], but returns `None` soon after `is_wanted` has become false.
+/// of `--initial-cluster`, or `None` soon after `is_wanted` has become false.
 pub fn register_while(
     service: &Service,
     member_id: u64,
@@ -37,7 +32,8 @@ pub fn register_while(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::Unusable(error.to_string()))?;
     let mut registration = std::pin::pin!(async {
-        let channels = service.endpoints.iter().map(|endpoint| service.channel(endpoint));
+        let channels =
+            service.endpoints.iter().map(|endpoint| service.channel_with_flags("discovery", endpoint));
         let channels = channels.collect::<Result<Vec<_>, Error>>()?;
         let mut backoff = INITIAL_BACKOFF;
         loop {

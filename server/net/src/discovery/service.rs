@@ -64,12 +64,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Service {
-    /// Creates a channel that connects on its first call.
-    pub(crate) fn channel(&self, endpoint: &str) -> Result<Channel, Error> {
-        self.channel_with_flags("discovery", endpoint)
-    }
-
-    /// The same for another feature, whose flags start with `--PREFIX-`. It reads the files for TLS.
+    /// Creates a channel that connects on its first call. It reads the files for TLS. The flags start with `--PREFIX-`.
     pub fn channel_with_flags(&self, prefix: &str, endpoint: &str) -> Result<Channel, Error> {
         let unusable = |why: String| Error::Unusable(format!("--{prefix}-endpoints {endpoint}: {why}"));
         let address = Address::parse(endpoint).map_err(unusable)?;

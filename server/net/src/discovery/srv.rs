@@ -1,10 +1,11 @@
 //! etcd's SRV records: `_etcd-client` for clients and `_etcd-server` for members. The suffix `-ssl` marks TLS, and a
 //! further `-NAME` selects one of several clusters in a domain.
 
+use simple_dns::TYPE;
 use tracing::{info, warn};
 
 use crate::discovery::Error;
-use crate::discovery::dns::{INVALID_TARGETS, Record, Resolver};
+use crate::discovery::dns::{self, INVALID_TARGETS, Record, Resolver};
 use crate::discovery::hosts::addresses;
 
 /// A client endpoint from an SRV record.
@@ -121,7 +122,7 @@ fn lookup(resolver: &Resolver, service: &str, domain: &str) -> Result<Vec<Record
 fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
     let mut failure = None;
     for name in resolver.config.candidates(service) {
-        match resolver.query_srv(&name) {
+        match resolver.query(&name, TYPE::SRV, dns::records) {
             Ok(records) if !records.is_empty() => {
                 return Ok(order_by_priority_and_weight(records, |below| rand::random_range(0..below)));
             }

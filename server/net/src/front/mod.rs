@@ -1,6 +1,6 @@
 //! The client-facing network layer: listeners, TLS, gRPC and HTTP, compatible with etcd's clients.
 //!
-//! This crate knows etcd's RPCs by name only. The caller implements them behind [`grpc::Services`].
+//! This module knows etcd's RPCs by name only. The caller implements them behind [`grpc::Services`].
 //!
 //! Each module uses only the modules to its left:
 //!

@@ -225,8 +225,8 @@ impl Services for Echo {
                     "token={:?} version={} leader={} gateway={} deadline={}",
                     metadata.token().map(|token| String::from_utf8_lossy(token).into_owned()),
                     metadata.client_api_version().unwrap(),
-                    metadata.require_leader(),
-                    metadata.from_gateway(),
+                    metadata.require_leader,
+                    metadata.from_gateway,
                     metadata.deadline().is_some_and(|at| at > call.now),
                 );
                 raw(text.as_bytes(), call.buffer).into()

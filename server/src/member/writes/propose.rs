@@ -53,8 +53,7 @@ impl Member {
         // The event loop of a single client has no other call to serve, so it may run the write itself.
         // A request that frees space triggers maintenance, which must not run on an event loop. Nor must a write that may
         // wait for a read from the device.
-        let may_run_inline =
-            call.is_single_client() && space_effect == SpaceEffect::Needs && !self.reader().is_cold();
+        let may_run_inline = call.alone && space_effect == SpaceEffect::Needs && !self.reader().is_cold();
         let metadata = Some(call.metadata);
         let write = ClientWrite { operation, request, space_effect, metadata, may_run_inline };
         match self.submit(waiter, caller, write) {

@@ -46,7 +46,7 @@ impl Credentials {
         let mut token = token.map_err(|_| net::front::grpc::INVALID_AUTH_TOKEN)?;
         // Keeps it out of HPACK's table, which all clients share, and out of `Debug`.
         token.iter_mut().for_each(|token| token.set_sensitive(true));
-        Ok(Credentials { token, require_leader: metadata.require_leader() })
+        Ok(Credentials { token, require_leader: metadata.require_leader })
     }
 }
 

@@ -39,14 +39,12 @@ pub trait GatewayCodec {
 
     /// Starts to encode a large unary response of `length` bytes, which follow through `response_piece`. Returns the
     /// head, or `None` if the codec needs whole messages.
-    fn response_head(&mut self, length: usize) -> Option<HttpResponse> {
-        let _ = length;
+    fn response_head(&mut self, _length: usize) -> Option<HttpResponse> {
         None
     }
 
     /// Encodes the next bytes of that response, which can end anywhere.
-    fn response_piece(&mut self, piece: &[u8]) -> Result<Bytes, Status> {
-        let _ = piece;
+    fn response_piece(&mut self, _piece: &[u8]) -> Result<Bytes, Status> {
         Err(NEEDS_WHOLE_MESSAGES)
     }
 

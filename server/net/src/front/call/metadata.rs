@@ -16,10 +16,13 @@ pub struct Metadata {
     pub(crate) token: Option<HeaderValue>,
     pub(crate) authorization: Option<HeaderValue>,
     pub(crate) client_api_version: Option<HeaderValue>,
-    pub(crate) require_leader: bool,
-    pub(crate) from_gateway: bool,
+    /// `hasleader: true`: the call is rejected, or canceled later, if this member has no leader.
+    pub require_leader: bool,
+    /// The call came through a JSON gateway, built in or external.
+    pub from_gateway: bool,
     pub from_console: bool,
-    pub(crate) accepts_learner: bool,
+    /// `graven-learner: true`: a learner defragments and hashes for this client, which etcd's does not.
+    pub accepts_learner: bool,
     pub(crate) trusts_certificate: bool,
     pub(crate) deadline: Option<Instant>,
     pub(crate) span: Option<Span>,
@@ -35,17 +38,6 @@ impl Metadata {
         }
         let value = self.authorization.as_ref()?.as_bytes();
         Some(value.strip_prefix(b"Bearer ").unwrap_or(value))
-    }
-
-    /// `hasleader: true`: the call is rejected, or canceled later, if this member has no leader.
-    #[inline]
-    pub fn require_leader(&self) -> bool {
-        self.require_leader
-    }
-
-    /// `graven-learner: true`: a learner defragments and hashes for this client, which etcd's does not.
-    pub fn accepts_learner(&self) -> bool {
-        self.accepts_learner
     }
 
     /// The client's version for the metrics, or `unknown` if it sent none. Fails if it is not UTF-8.
@@ -67,12 +59,6 @@ impl Metadata {
     /// Lets the client certificate authenticate a call of the built-in JSON gateway.
     pub fn trust_certificate(&mut self) {
         self.trusts_certificate = true;
-    }
-
-    /// Whether the call came through a JSON gateway, built in or external.
-    #[inline]
-    pub fn from_gateway(&self) -> bool {
-        self.from_gateway
     }
 
     /// The client's deadline. The front end enforces it, and services may use it to stop early.
@@ -209,7 +195,7 @@ mod tests {
         assert_eq!(token(&[("authorization", "Bearer abc.1")]), Some(b"abc.1".to_vec()));
         assert_eq!(token(&[("authorization", "a"), ("grpc-metadata-token", "b")]), Some(b"b".to_vec()));
         assert_eq!(token(&[("token", "b")]), None);
-        assert!(of(&[("grpc-metadata-hasleader", "true")]).expect("valid").require_leader());
+        assert!(of(&[("grpc-metadata-hasleader", "true")]).expect("valid").require_leader);
         assert!(of(&[("grpc-timeout", "0S")]).expect("valid").deadline().is_none());
         assert!(of(&[("grpc-timeout", "5S")]).expect("valid").deadline().is_some());
         for wrong in ["5", "S", "5x", "1.5S", ""] {

@@ -14,7 +14,6 @@ use super::{EventLoop, LoopId, Metadata, Method};
 use crate::front::net::Origin;
 
 /// A connection that makes its first call.
-#[non_exhaustive]
 pub struct NewConnection<'a> {
     /// That call.
     pub call: CallId,

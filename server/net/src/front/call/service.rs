@@ -23,21 +23,18 @@ use super::timer::CallTimer;
 pub trait Services: Send + Sync + 'static {
     /// Whether `method` is served on the listener with this tag (`loops::Protocols::tag`). If not, the call fails with
     /// Unimplemented, as if the method did not exist.
-    fn serves(&self, method: Method, listener: u16) -> bool {
-        let _ = (method, listener);
+    fn serves(&self, _method: Method, _listener: u16) -> bool {
         true
     }
 
     /// Looks up a unary method that etcd does not have, and returns its path. Its calls go to `unary` as
     /// `Method::EXTENSION`, with the path in `Metadata::extension`. The metrics and traces of etcd's RPCs omit them.
-    fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
-        let _ = path;
+    fn find_extension(&self, _path: &[u8]) -> Option<&'static str> {
         None
     }
 
     /// Called once for each connection, before its first call.
-    fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
-        let _ = connection;
+    fn observe(&self, _connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
         None
     }
 
@@ -56,20 +53,15 @@ pub trait Services: Send + Sync + 'static {
 
     /// Loop `id` is about to pass calls to `unary`. The service may collect their work until `end_batch`, which follows
     /// before the loop waits for input. See `call/batch.rs`.
-    fn begin_batch(&self, id: LoopId) {
-        let _ = id;
-    }
+    fn begin_batch(&self, _id: LoopId) {}
 
     /// The service must start the work that it has collected since `begin_batch`.
-    fn end_batch(&self, id: LoopId) {
-        let _ = id;
-    }
+    fn end_batch(&self, _id: LoopId) {}
 
     /// Called at the end of an iteration with a call of a single client (see `call/single_client.rs`). If `here` is
     /// true, it is still the only call and its queued work may run on this thread. Otherwise the service must wake the
     /// thread that does the work. Returns whether the work ran: its completion is then in the inbox.
-    fn work_alone(&self, here: bool) -> bool {
-        let _ = here;
+    fn work_alone(&self, _here: bool) -> bool {
         false
     }
 
@@ -80,13 +72,10 @@ pub trait Services: Send + Sync + 'static {
 
     /// A unary call that returned `Outcome::Pending` has ended without its completion: it has timed out, or its client
     /// has left. The service must not start a write for it from now on. See `call/cancellation.rs`.
-    fn abandoned(&self, method: Method, id: CallId) {
-        let _ = (method, id);
-    }
+    fn abandoned(&self, _method: Method, _id: CallId) {}
 
     /// Whether a pending call waits for memory or for long work. If so, its timeout starts again instead of expiring.
-    fn is_running(&self, id: CallId) -> bool {
-        let _ = id;
+    fn is_running(&self, _id: CallId) -> bool {
         false
     }
 
@@ -94,8 +83,7 @@ pub trait Services: Send + Sync + 'static {
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status>;
 
     /// Maps the head of a plain HTTP request to an RPC of the JSON gateway. With `None` the request goes to `http`.
-    fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
-        let _ = head;
+    fn rpc(&self, _head: &HttpRequest) -> Option<GatewayRpc> {
         None
     }
 
@@ -103,16 +91,12 @@ pub trait Services: Send + Sync + 'static {
     fn http(&self, request: HttpRequest) -> HttpOutcome;
 
     /// Called once on each loop's thread before it accepts connections.
-    fn on_loop_start(&self, id: LoopId) {
-        let _ = id;
-    }
+    fn on_loop_start(&self, _id: LoopId) {}
 
     /// A [`PostQueue`](crate::front::loops::PostQueue) has items for loop `id`: drain it now. Runs before the loop handles
     /// completions and stream wakes that were sent after those items. Loop 0 does this for a loop that has ended.
     /// Responses may be built in `arena`, which is the loop's.
-    fn drain_posts(&self, id: LoopId, arena: &mut BytesMut) {
-        let _ = (id, arena);
-    }
+    fn drain_posts(&self, _id: LoopId, _arena: &mut BytesMut) {}
 }
 
 /// One RPC as a service sees it.
@@ -129,20 +113,12 @@ pub struct Call<'a> {
     pub address: Option<IpAddr>,
     /// When the connection's current iteration started.
     pub now: Instant,
-    /// The value of [`Call::is_single_client`].
+    /// The loop has served only this connection for a while, one call at a time: see `Services::work_alone`.
     pub alone: bool,
     /// The timer for work that completes inline.
     pub laps: &'a CallTimer,
     /// The loop's arena, in which `Frame::encode` and `Frame::build` build the response.
     pub buffer: &'a mut BytesMut,
-}
-
-impl Call<'_> {
-    /// The loop has served only this connection for a while, one call at a time: see `Services::work_alone`.
-    #[inline]
-    pub fn is_single_client(&self) -> bool {
-        self.alone
-    }
 }
 
 /// Identifies a call in flight, on any thread. A later call gets another id, so late completions are dropped.
@@ -229,9 +205,7 @@ pub trait Stream {
     fn half_closed(&mut self, out: &mut StreamOut<'_>);
 
     /// Handles a result that was sent through `Completions` under the stream's id.
-    fn answered(&mut self, result: Result<Frame, Status>, out: &mut StreamOut<'_>) {
-        let _ = (result, out);
-    }
+    fn answered(&mut self, _result: Result<Frame, Status>, _out: &mut StreamOut<'_>) {}
 
     /// Called after `StreamWaker::wake`, at the time set with `wake_at`, and when backpressure ends.
     fn wake(&mut self, out: &mut StreamOut<'_>);

@@ -68,6 +68,7 @@ struct Head {
 pub(super) struct Rejection(pub(super) u16, pub(super) &'static str);
 
 const TOO_LARGE: Rejection = Rejection(413, "Request Entity Too Large");
+const HEAD_TOO_LARGE: Rejection = Rejection(431, "Request Header Fields Too Large");
 
 /// How the end of a response body is marked.
 pub(super) enum BodyFraming {
@@ -153,16 +154,12 @@ impl Connection {
             let has_new_line = scanned == 0 || self.buffer[scanned..].contains(&b'\n');
             scanned = self.buffer.len();
             match if has_new_line { parse(&self.buffer) } else { Ok(None) } {
-                Ok(Some((length, _))) if length > MAX_HEAD => {
-                    return Ok(Some(Err(Rejection(431, "Request Header Fields Too Large"))));
-                }
+                Ok(Some((length, _))) if length > MAX_HEAD => return Ok(Some(Err(HEAD_TOO_LARGE))),
                 Ok(Some((length, head))) => {
                     self.buffer.advance(length);
                     return Ok(Some(Ok(head)));
                 }
-                Ok(None) if self.buffer.len() > MAX_HEAD => {
-                    return Ok(Some(Err(Rejection(431, "Request Header Fields Too Large"))));
-                }
+                Ok(None) if self.buffer.len() > MAX_HEAD => return Ok(Some(Err(HEAD_TOO_LARGE))),
                 Ok(None) => {}
                 Err(rejection) => return Ok(Some(Err(rejection))),
             }
@@ -334,9 +331,7 @@ fn parse(bytes: &[u8]) -> Result<Option<(usize, Head)>, Rejection> {
     let length = match raw.parse(bytes) {
         Ok(httparse::Status::Complete(length)) => length,
         Ok(httparse::Status::Partial) => return Ok(None),
-        Err(httparse::Error::TooManyHeaders) => {
-            return Err(Rejection(431, "Request Header Fields Too Large"));
-        }
+        Err(httparse::Error::TooManyHeaders) => return Err(HEAD_TOO_LARGE),
         Err(httparse::Error::Version) => return Err(Rejection(505, "HTTP Version Not Supported")),
         Err(_) => return Err(BAD),
     };

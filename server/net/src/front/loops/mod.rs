@@ -114,15 +114,10 @@ pub struct Loops {
 }
 
 impl Loops {
-    /// Prepares `threads` loops (at least one); see [`Loops::cores`].
+    /// Prepares `threads` loops (at least one).
     pub fn prepare(threads: usize) -> PreparedLoops {
         let threads = threads.clamp(1, usize::from(u16::MAX));
         PreparedLoops { inboxes: Inboxes::new(threads), policy: Policy::default() }
-    }
-
-    /// The number of cores that this process may use.
-    pub fn cores() -> usize {
-        threads::CoreCount::detected().get()
     }
 
     /// Starts accepting on more listeners. Until now their connections waited in the kernel's backlog.

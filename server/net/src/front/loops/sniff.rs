@@ -12,12 +12,7 @@ use crate::front::listener::IncomingConnection;
 use crate::front::net::{NetStream, Origin};
 use crate::front::tls::Established;
 use crate::front::{http1, http2};
-
-/// What an HTTP/2 client with prior knowledge sends first.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-/// The header of the client's SETTINGS frame. A client that stalls before it costs no HTTP/2 state.
-const SETTINGS_HEAD: usize = 9;
+use crate::http2::frame::{HEADER_BYTES, PREFACE};
 
 /// Enough for a typical HTTP/1.1 request, and small so that stalled connections cost little memory.
 const FIRST_BYTES: usize = 1 << 10;
@@ -54,7 +49,8 @@ fn is_preface(first: &[u8]) -> bool {
     first.starts_with(&PREFACE[..first.len().min(PREFACE.len())])
 }
 
-/// Reads until the bytes differ from the HTTP/2 preface, or include it and a frame header.
+/// Reads until the bytes differ from the HTTP/2 preface, or include it and the header of the client's SETTINGS frame.
+/// A client that stalls before that costs no HTTP/2 state.
 async fn read_first_bytes(mut stream: NetStream) -> io::Result<(NetStream, BytesMut)> {
     // Allocate no buffer for a client that sends nothing.
     stream.readable().await?;
@@ -63,7 +59,7 @@ async fn read_first_bytes(mut stream: NetStream) -> io::Result<(NetStream, Bytes
         if stream.read_buf(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if first.len() >= PREFACE.len() + SETTINGS_HEAD || !is_preface(&first) {
+        if first.len() >= PREFACE.len() + HEADER_BYTES || !is_preface(&first) {
             break;
         }
     }

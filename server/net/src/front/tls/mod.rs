@@ -40,7 +40,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-pub use suites::{Suite, SuiteError, Version};
+pub use suites::{Suite, Version};
 pub use verifier::{PeerCertificate, ReverseLookup};
 use verifier::{RevocationList, TrustedCas, Verifier};
 

@@ -23,15 +23,6 @@ enum Support {
     Unsupported(&'static str),
 }
 
-/// Why a cipher suite name is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SuiteError {
-    /// Go does not know the name either.
-    Unknown,
-    /// Go supports the suite but Graven does not, because it lacks forward secrecy or authenticated encryption.
-    Absent,
-}
-
 const SUPPORTED: [(&str, CipherSuite); 11] = [
     ("TLS_AES_128_GCM_SHA256", CipherSuite::TLS13_AES_128_GCM_SHA256),
     ("TLS_AES_256_GCM_SHA384", CipherSuite::TLS13_AES_256_GCM_SHA384),
@@ -70,15 +61,6 @@ const UNSUPPORTED: [&str; 16] = [
 ];
 
 impl Suite {
-    /// The supported suite of that name.
-    pub fn named(name: &str) -> Result<Suite, SuiteError> {
-        match Suite::known_to_go(name) {
-            Some(Suite(Support::Unsupported(_))) => Err(SuiteError::Absent),
-            Some(suite) => Ok(suite),
-            None => Err(SuiteError::Unknown),
-        }
-    }
-
     /// The suite of that name, even if it is not supported. Such a suite is never negotiated, so a list of only such
     /// suites disables TLS 1.2.
     pub fn known_to_go(name: &str) -> Option<Suite> {

@@ -21,7 +21,6 @@ pub struct Decoder {
 
 /// The properties of a valid block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[must_use = "a block that is too large has lost fields"]
 pub struct Decoded {
     /// The fields exceed the limit, and those beyond it were skipped. The dynamic table is still correct, so the

@@ -15,11 +15,8 @@ mod table;
 pub use decode::{Decoded, Decoder};
 pub use encode::{Encoder, write_literal};
 
-/// Why a header block cannot be decoded.
-///
-/// A header block is invalid. The connection must be closed with COMPRESSION_ERROR.
+/// Why a header block cannot be decoded. The connection must be closed with COMPRESSION_ERROR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// The block ends within a field.
     #[error("a header block ends within a field")]

@@ -37,8 +37,6 @@ pub use streams::StreamKey;
 
 use crate::http2::frame::code;
 
-/// The settings of a connection.
-///
 /// Limits and timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
