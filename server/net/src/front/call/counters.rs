@@ -67,6 +67,14 @@ impl Counters {
         self.shards.iter().filter_map(OnceLock::get)
     }
 
+    fn sum(&self, cell: impl Fn(&GrpcShard) -> &AtomicU64) -> u64 {
+        self.shards().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
+    }
+
+    fn handled(&self, method: Method, code: Code) -> u64 {
+        self.sum(|shard| &shard.methods[method as usize].handled[code as usize])
+    }
+
     pub(crate) fn connections(&self) -> usize {
         self.connections.load(Ordering::Relaxed)
     }
@@ -81,16 +89,15 @@ impl Counters {
 
     /// The bytes of all requests of etcd's API so far.
     pub(crate) fn received_bytes(&self) -> u64 {
-        self.shards().map(|shard| shard.received_bytes.load(Ordering::Relaxed)).sum()
+        self.sum(|shard| &shard.received_bytes)
     }
 
     /// The calls that have ended with an error: the names of the method and the code, and their number.
     pub fn failed_calls(&self) -> Vec<(&'static str, &'static str, u64)> {
         let mut failed = Vec::new();
-        for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
+        for method in exported_methods() {
             for code in Code::ALL.into_iter().filter(|code| *code != Code::Ok) {
-                let cells = self.shards().map(|shard| &shard.methods[method as usize].handled[code as usize]);
-                let count: u64 = cells.map(|cell| cell.load(Ordering::Relaxed)).sum();
+                let count = self.handled(method, code);
                 failed.extend((count > 0).then(|| (method.name(), code.name(), count)));
             }
         }
@@ -99,21 +106,16 @@ impl Counters {
 
     /// The calls that have started and not ended.
     pub fn open_calls(&self, method: Method) -> u64 {
-        let all = || self.shards().map(|shard| &shard.methods[method as usize]);
-        let started: u64 = all().map(|cells| cells.started.load(Ordering::Relaxed)).sum();
-        let ended = all().flat_map(|cells| &cells.handled).map(|cell| cell.load(Ordering::Relaxed));
-        started.saturating_sub(ended.sum())
+        let started = self.sum(|shard| &shard.methods[method as usize].started);
+        started.saturating_sub(Code::ALL.into_iter().map(|code| self.handled(method, code)).sum())
     }
 
     /// The messages received for each method. Then the received bytes, sent bytes, connections and unsent bytes.
     pub fn totals(&self) -> (Vec<(&'static str, u64)>, [u64; 4]) {
-        let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
-            self.shards().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
-        };
         let requests =
-            |method: &Method| (method.name(), sum(&|shard| &shard.methods[*method as usize].received));
+            |method: &Method| (method.name(), self.sum(|shard| &shard.methods[*method as usize].received));
         let (connections, unsent_bytes) = (self.connections() as u64, self.budget.unsent_bytes() as u64);
-        let others = [self.received_bytes(), sum(&|shard| &shard.sent_bytes), connections, unsent_bytes];
+        let others = [self.received_bytes(), self.sum(|shard| &shard.sent_bytes), connections, unsent_bytes];
         (Method::ALL.iter().map(requests).filter(|(_, count)| *count > 0).collect(), others)
     }
 
@@ -125,7 +127,15 @@ impl Counters {
 
     /// Writes etcd's metric families and `graven_unsent_bytes` in the Prometheus text format.
     pub fn render(&self, out: &mut String) {
-        render(&Vec::from_iter(self.shards()), &self.requests, out);
+        let name = "etcd_network_client_grpc_received_bytes_total";
+        write_header(out, name, "The total number of bytes received from grpc clients.");
+        let _ = writeln!(out, "{name} {}", self.received_bytes());
+        let name = "etcd_network_client_grpc_sent_bytes_total";
+        write_header(out, name, "The total number of bytes sent to grpc clients.");
+        let _ = writeln!(out, "{name} {}", self.sum(|shard| &shard.sent_bytes));
+        self.requests.render(out);
+        render_durations(&Vec::from_iter(self.shards().filter_map(|shard| shard.durations.as_deref())), out);
+        self.render_calls(out);
         let _ = writeln!(
             out,
             "# HELP graven_unsent_bytes Bytes of responses that are not yet sent to clients.\n\
@@ -133,6 +143,35 @@ impl Counters {
              graven_unsent_bytes {}",
             self.budget.unsent_bytes()
         );
+    }
+
+    fn render_calls(&self, out: &mut String) {
+        let name = "grpc_server_handled_total";
+        write_header(
+            out,
+            name,
+            "Total number of RPCs completed on the server, regardless of success or failure.",
+        );
+        for method in exported_methods() {
+            let labels = labels(method);
+            for code in Code::ALL {
+                let count = self.handled(method, code);
+                let _ = writeln!(out, "{name}{{grpc_code=\"{}\",{labels}}} {count}", code.name());
+            }
+        }
+        let mut family = |name: &str, help: &str, cell: fn(&MethodCells) -> &AtomicU64| {
+            write_header(out, name, help);
+            for method in exported_methods() {
+                let count = self.sum(|shard| cell(&shard.methods[method as usize]));
+                let _ = writeln!(out, "{name}{{{}}} {count}", labels(method));
+            }
+        };
+        let help = "Total number of RPC stream messages received on the server.";
+        family("grpc_server_msg_received_total", help, |cells| &cells.received);
+        let help = "Total number of gRPC stream messages sent by the server.";
+        family("grpc_server_msg_sent_total", help, |cells| &cells.sent);
+        let help = "Total number of RPCs started on the server.";
+        family("grpc_server_started_total", help, |cells| &cells.started);
     }
 }
 
@@ -181,73 +220,17 @@ impl GrpcShard {
     }
 }
 
-fn render(shards: &[&GrpcShard], requests: &ClientRequests, out: &mut String) {
-    let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
-        shards.iter().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
-    };
-    write_header(
-        out,
-        "etcd_network_client_grpc_received_bytes_total",
-        "The total number of bytes received from grpc clients.",
-    );
-    let _ = writeln!(
-        out,
-        "etcd_network_client_grpc_received_bytes_total {}",
-        sum(&|shard| &shard.received_bytes)
-    );
-    write_header(
-        out,
-        "etcd_network_client_grpc_sent_bytes_total",
-        "The total number of bytes sent to grpc clients.",
-    );
-    let _ = writeln!(out, "etcd_network_client_grpc_sent_bytes_total {}", sum(&|shard| &shard.sent_bytes));
-    requests.render(out);
-
-    let durations: Vec<&Durations> = shards.iter().filter_map(|shard| shard.durations.as_deref()).collect();
-    render_durations(&durations, out);
-
-    type Cell = fn(&MethodCells) -> &AtomicU64;
-    let families: [(&str, &str, Cell); 3] = [
-        (
-            "grpc_server_msg_received_total",
-            "Total number of RPC stream messages received on the server.",
-            |m| &m.received,
-        ),
-        ("grpc_server_msg_sent_total", "Total number of gRPC stream messages sent by the server.", |m| {
-            &m.sent
-        }),
-        ("grpc_server_started_total", "Total number of RPCs started on the server.", |m| &m.started),
-    ];
-    write_header(
-        out,
-        "grpc_server_handled_total",
-        "Total number of RPCs completed on the server, regardless of success or failure.",
-    );
-    for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
-        for code in Code::ALL {
-            let count = sum(&|shard| &shard.methods[method as usize].handled[code as usize]);
-            let _ = write!(out, "grpc_server_handled_total{{grpc_code=\"{}\",", code.name());
-            write_sample(out, method, count);
-        }
-    }
-    for (name, help, cell) in families {
-        write_header(out, name, help);
-        for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
-            let count = sum(&|shard| cell(&shard.methods[method as usize]));
-            let _ = write!(out, "{name}{{");
-            write_sample(out, method, count);
-        }
-    }
-}
-
 /// etcd pre-initializes the metrics of the services on its main gRPC server, which excludes lock and election.
-fn is_exported(method: Method) -> bool {
-    !matches!(method.service(), "v3lockpb.Lock" | "v3electionpb.Election")
+fn exported_methods() -> impl Iterator<Item = Method> {
+    Method::ALL
+        .iter()
+        .copied()
+        .filter(|method| !matches!(method.service(), "v3lockpb.Lock" | "v3electionpb.Election"))
 }
 
-fn write_sample(out: &mut String, method: Method, count: u64) {
+fn labels(method: Method) -> String {
     let (name, service, kind) = (method.name(), method.service(), method.kind().label());
-    let _ = writeln!(out, "grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"}} {count}");
+    format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
 }
 
 fn write_header(out: &mut String, name: &str, help: &str) {
@@ -359,10 +342,9 @@ fn render_durations(loops: &[&Durations], out: &mut String) {
         "# HELP {NAME} Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.\n\
          # TYPE {NAME} histogram"
     );
-    for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
+    for method in exported_methods() {
         let cells = || loops.iter().map(|durations| &durations.methods[method as usize]);
-        let (name, service, kind) = (method.name(), method.service(), method.kind().label());
-        let labels = format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");
+        let labels = labels(method);
         let mut cumulative = 0;
         for bucket in 0..=BOUNDS.len() {
             cumulative += cells().map(|cells| cells.buckets[bucket].load(Ordering::Relaxed)).sum::<u64>();

@@ -125,33 +125,26 @@ pub(crate) struct Inbox {
 impl Inbox {
     /// Moves the completions out of `list`, which keeps an allocation for reuse.
     pub(crate) fn complete(&self, list: &mut Vec<Completion>) {
-        {
-            let mut contents = lock(&self.contents);
-            if contents.completions.is_empty() {
-                std::mem::swap(&mut contents.completions, list);
-            } else {
-                contents.completions.append(list);
-            }
-            self.non_empty.store(true, Ordering::SeqCst);
-        }
-        self.wake();
+        self.add(|contents| match contents.completions.is_empty() {
+            true => std::mem::swap(&mut contents.completions, list),
+            false => contents.completions.append(list),
+        });
     }
 
     pub(crate) fn complete_one(&self, completion: Completion) {
-        {
-            let mut contents = lock(&self.contents);
-            contents.completions.push(completion);
-            self.non_empty.store(true, Ordering::SeqCst);
-        }
-        self.wake();
+        self.add(|contents| contents.completions.push(completion));
     }
 
     pub(crate) fn send(&self, item: InboxItem) {
-        {
-            let mut contents = lock(&self.contents);
-            contents.items.push(item);
-            self.non_empty.store(true, Ordering::SeqCst);
-        }
+        self.add(|contents| contents.items.push(item));
+    }
+
+    #[inline]
+    fn add(&self, insert: impl FnOnce(&mut InboxContents)) {
+        let mut contents = lock(&self.contents);
+        insert(&mut contents);
+        self.non_empty.store(true, Ordering::SeqCst);
+        drop(contents);
         self.wake();
     }
 
