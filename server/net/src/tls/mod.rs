@@ -43,8 +43,6 @@ pub use trust::server_name;
 pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
 
-pub use crate::impl_signature_verification;
-
 /// The TLS settings of a client, named like etcdctl's flags.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
@@ -83,10 +81,8 @@ impl Settings {
     ) -> Result<Option<ClientConfig>, FileError> {
         let provider = Arc::new(provider);
         let identity = self.identity()?;
-        let verifier = match (self.anchors()?, self.skip_verify) {
-            (_, true) => trust::accept_any(&provider),
-            (anchors, false) => trust::signed_by(anchors, &provider),
-        };
+        let anchors = self.anchors()?;
+        let verifier = trust::verifier((!self.skip_verify).then_some(anchors), &provider);
         let Ok(builder) = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)
         else {
             return Ok(None);
@@ -126,7 +122,7 @@ pub fn provider() -> CryptoProvider {
 pub fn server_verifier(
     cas: Vec<CertificateDer<'static>>,
 ) -> Arc<dyn rustls::client::danger::ServerCertVerifier> {
-    trust::signed_by(TrustAnchors::skipping_malformed(cas), &Arc::new(provider()))
+    trust::verifier(Some(TrustAnchors::skipping_malformed(cas)), &provider())
 }
 
 /// Loads the system's root certificates, and skips unreadable ones.

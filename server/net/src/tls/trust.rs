@@ -2,24 +2,21 @@
 
 use std::sync::Arc;
 
-use rustls::Error;
-use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{DigitallySignedStruct, Error, ProtocolVersion, SignatureScheme};
 
 use crate::tls::chain::{PresentedChain, Side, TrustAnchors};
+use crate::tls::verify::verify_handshake_signature;
 
-/// Accepts any well-formed certificate, but the server must still prove that it has the private key.
-pub(super) fn accept_any(provider: &Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { anchors: None, algorithms: provider.signature_verification_algorithms })
-}
-
-/// Accepts certificates that these anchors have signed, or that are themselves anchors.
-pub(super) fn signed_by(
-    anchors: TrustAnchors,
-    provider: &Arc<CryptoProvider>,
+/// Accepts certificates that these anchors have signed, or that are themselves anchors. With `None` it accepts any
+/// well-formed certificate, but the server must still prove that it has the private key.
+pub(super) fn verifier(
+    anchors: Option<TrustAnchors>,
+    provider: &CryptoProvider,
 ) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { anchors: Some(anchors), algorithms: provider.signature_verification_algorithms })
+    Arc::new(Verifier { anchors, algorithms: provider.signature_verification_algorithms })
 }
 
 #[derive(Debug)]
@@ -46,7 +43,27 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    crate::tls::impl_signature_verification!();
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake_signature(ProtocolVersion::TLSv1_2, message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
 }
 
 // Passes the host that a client dials through rustls to the verifier.
@@ -96,7 +113,7 @@ mod tests {
     /// The result of verifying `presented` with `ca` as the only CA.
     fn verdict(ca: &CertificateDer<'static>, presented: &CertificateDer<'_>, host: &str) -> String {
         let provider = Arc::new(crate::tls::provider());
-        let verifier = signed_by(TrustAnchors::new(vec![ca.clone()]).unwrap(), &provider);
+        let verifier = verifier(Some(TrustAnchors::new(vec![ca.clone()]).unwrap()), &provider);
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
         match verifier.verify_server_cert(presented, &[], &server_name(host), &[], now) {
             Ok(_) => "fine".to_owned(),

@@ -63,36 +63,6 @@ fn fits_tls13(algorithm: Algorithm, key: &PublicKey<'_>) -> bool {
     }
 }
 
-/// Implements the handshake signature methods of a rustls verifier, using its field `algorithms`.
-#[macro_export]
-macro_rules! impl_signature_verification {
-    () => {
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            certificate: &::rustls::pki_types::CertificateDer<'_>,
-            signed: &::rustls::DigitallySignedStruct,
-        ) -> Result<::rustls::client::danger::HandshakeSignatureValid, ::rustls::Error> {
-            let version = ::rustls::ProtocolVersion::TLSv1_2;
-            $crate::tls::verify_handshake_signature(version, message, certificate, signed, &self.algorithms)
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            certificate: &::rustls::pki_types::CertificateDer<'_>,
-            signed: &::rustls::DigitallySignedStruct,
-        ) -> Result<::rustls::client::danger::HandshakeSignatureValid, ::rustls::Error> {
-            let version = ::rustls::ProtocolVersion::TLSv1_3;
-            $crate::tls::verify_handshake_signature(version, message, certificate, signed, &self.algorithms)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<::rustls::SignatureScheme> {
-            self.algorithms.supported_schemes()
-        }
-    };
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -42,9 +42,10 @@ use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 pub use suites::{Suite, Version};
 pub use verifier::{PeerCertificate, ReverseLookup};
-use verifier::{RevocationList, TrustedCas, Verifier};
+use verifier::{RevocationList, Verifier};
 
 use crate::front::net::Protocols;
+use crate::tls::TrustAnchors;
 
 /// A TLS configuration or handshake error, with Go's text where etcd's users know it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -130,7 +131,7 @@ pub struct Tls {
 #[derive(Debug)]
 struct TlsState {
     certified: Reloadable<Arc<CertifiedKey>>,
-    cas: Option<Reloadable<Arc<TrustedCas>>>,
+    cas: Option<Reloadable<Arc<TrustAnchors>>>,
     revoked: Option<Reloadable<Arc<RevocationList>>>,
     config: AlpnConfigs,
 }
@@ -151,7 +152,7 @@ impl Tls {
         let cas = client_auth
             .map(|client_auth| {
                 let file = client_auth.authorities.iter().map(|path| (path.clone(), Some(Purpose::Trust)));
-                Reloadable::open(file.collect(), TrustedCas::read)
+                Reloadable::open(file.collect(), verifier::read_cas)
             })
             .transpose()?;
         let revoked = client_auth
@@ -216,7 +217,7 @@ impl Tls {
 fn build_configs(
     settings: &Settings,
     certified: &Reloadable<Arc<CertifiedKey>>,
-    cas: Option<&Reloadable<Arc<TrustedCas>>>,
+    cas: Option<&Reloadable<Arc<TrustAnchors>>>,
     revoked: Option<&Reloadable<Arc<RevocationList>>>,
 ) -> Result<AlpnConfigs, TlsError> {
     let provider = suites::provider(&settings.suites);

@@ -38,28 +38,20 @@ pub(super) async fn with_reason<T>(handshake: impl Future<Output = io::Result<T>
     REASON.scope(Cell::new(None), explained).await
 }
 
-/// The CAs that may sign client certificates.
-#[derive(Debug)]
-pub(super) struct TrustedCas {
-    anchors: TrustAnchors,
-}
-
-impl TrustedCas {
-    /// Reads the CA file, or the system's roots without one. As in etcd, an empty list trusts no client.
-    pub(super) fn read(files: &[PathBuf]) -> Result<Arc<TrustedCas>, TlsError> {
-        let anchors = match files.first() {
-            Some(path) => TrustAnchors::new(crate::tls::certificates(&crate::tls::read(path)?)?)
-                .map_err(|error| TlsError(format!("{}: {error}", path.display())))?,
-            None => TrustAnchors::skipping_malformed(crate::tls::system_roots()),
-        };
-        Ok(Arc::new(TrustedCas { anchors }))
-    }
+/// Reads the CAs that may sign client certificates, or the system's roots without a file. As in etcd, an empty list
+/// trusts no client.
+pub(super) fn read_cas(files: &[PathBuf]) -> Result<Arc<TrustAnchors>, TlsError> {
+    Ok(Arc::new(match files.first() {
+        Some(path) => TrustAnchors::new(crate::tls::certificates(&crate::tls::read(path)?)?)
+            .map_err(|error| TlsError(format!("{}: {error}", path.display())))?,
+        None => TrustAnchors::skipping_malformed(crate::tls::system_roots()),
+    }))
 }
 
 /// Verifies client certificates during the handshake.
 #[derive(Clone, Debug)]
 pub(super) struct Verifier {
-    cas: Arc<TrustedCas>,
+    cas: Arc<TrustAnchors>,
     revoked: Option<Arc<RevocationList>>,
     allowed: AllowedNames,
     algorithms: WebPkiSupportedAlgorithms,
@@ -69,7 +61,7 @@ pub(super) struct Verifier {
 impl Verifier {
     pub(super) fn new(
         provider: &CryptoProvider,
-        cas: Arc<TrustedCas>,
+        cas: Arc<TrustAnchors>,
         revoked: Option<Arc<RevocationList>>,
         allowed: AllowedNames,
     ) -> Verifier {
@@ -99,7 +91,7 @@ impl AllowedNames {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.cas.anchors.subjects()
+        self.cas.subjects()
     }
 
     fn verify_client_cert(
@@ -112,7 +104,7 @@ impl ClientCertVerifier for Verifier {
             |why: Rejection| reject(why.alert(), format!("tls: failed to verify certificate: {why}"));
         let bad_certificate = |reason| reject(CertificateError::BadEncoding.into(), reason);
         let chain = PresentedChain::parse(end_entity, intermediates).map_err(untrusted)?;
-        self.cas.anchors.verify(&chain, Side::Client, now).map_err(untrusted)?;
+        self.cas.verify(&chain, Side::Client, now).map_err(untrusted)?;
         self.allowed.check(chain.leaf()).map_err(|error| bad_certificate(error.0))?;
         if let Some(revoked) = &self.revoked
             && let Some(reason) =
@@ -179,9 +171,7 @@ impl PeerCertificate {
     }
 }
 
-/// Certificate revocation. As in etcd, only the serial number is compared.
-///
-/// The serial numbers of the CRLs in a file. Their signatures and dates are not checked.
+/// The serial numbers of the CRLs in a file. As in etcd, only these are compared, and no signatures or dates.
 #[derive(Debug)]
 pub(super) struct RevocationList(HashSet<Vec<u8>>);
 
