@@ -91,7 +91,7 @@ pub mod witness;
 
 #[cfg(test)]
 use driver::tests::scheduler as sync;
-pub use driver::{Driver, start, start_with, start_with_cores};
+pub use driver::{Driver, start};
 pub use entries::{
     Apply, Bootstrap, ConcurrentWork, Config, Detached, Entry, EntryKind, Error, FailStop, HardState,
     Identity, InitialMember, Inspect, LARGE_PROPOSAL_BYTES, Lag, Leadership, Limits, Log, LogOpener,

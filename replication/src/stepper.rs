@@ -42,7 +42,7 @@ pub struct Stepper<S: ReplicatedState> {
 }
 
 impl<S: ReplicatedState> Stepper<S> {
-    /// Like [`start_with`](crate::start_with), without starting a thread.
+    /// Like [`start`](crate::start), without starting a thread.
     pub fn new(
         config: &Config,
         log: Log,

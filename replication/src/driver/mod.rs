@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::{Duration, Instant};
 
 use base::threads::{CoreCount, Kind};
-use entries::{Config, Error, FailStop, Log, LogOpener, RejectReason, ReplicatedState, Status};
+use entries::{Config, Error, FailStop, Log, RejectReason, ReplicatedState, Status};
 
 use self::jobs::NextApply;
 use self::pool::Pool;
@@ -53,34 +53,9 @@ pub struct Driver<S: ReplicatedState> {
     result: Mutex<mpsc::Receiver<Result<S, Error>>>,
 }
 
-/// Opens or creates the log, replays committed entries up to the next membership change, and starts the driver, which
-/// applies the rest. The only voter becomes leader as soon as the rest is applied.
-///
-/// The configuration is validated first. Any problem with the log is reported before this returns.
+/// Starts the driver on a log that is open and replayed, in the mode for this many cores. The driver applies the other
+/// committed entries, and then the only voter becomes leader. The log's identity overrides `config.identity`.
 pub fn start<S: ReplicatedState>(
-    config: Config,
-    io: Arc<dyn wal::Io>,
-    mut state: S,
-    transport: Box<dyn Transport<S::View>>,
-) -> Result<Driver<S>, Error> {
-    let opener = LogOpener::begin(&config, io, state.last_applied())?;
-    opener.check_identity(config.identity)?;
-    let log = opener.replay(&mut state)?;
-    start_with(config, log, state, transport)
-}
-
-/// Like [`start`], with a log that is already open. The log's identity overrides `config.identity`.
-pub fn start_with<S: ReplicatedState>(
-    config: Config,
-    log: Log,
-    state: S,
-    transport: Box<dyn Transport<S::View>>,
-) -> Result<Driver<S>, Error> {
-    start_with_cores(config, log, state, transport, CoreCount::detected())
-}
-
-/// Like [`start_with`], in the mode for this many cores instead of the machine's.
-pub fn start_with_cores<S: ReplicatedState>(
     config: Config,
     log: Log,
     state: S,

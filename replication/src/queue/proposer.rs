@@ -53,7 +53,8 @@ impl<T> Proposer<T> {
         self.without_retry(self.queue.propose(proposal, ticket, effect, Wake::Worker))
     }
 
-    /// `propose` or `propose_without_wake` for a caller that waits for room after `TooMany`, so that counts as no failure.
+    /// Like `propose`, for a caller that waits for room after `TooMany`, so that counts as no failure. Unless it `wakes`
+    /// the driver, the caller must call `run_inline_or_wake` soon.
     pub fn try_propose(
         &self,
         proposal: impl Buf,
@@ -106,18 +107,7 @@ impl<T> Proposer<T> {
         self.without_retry(self.queue.propose(proposal, ticket, admission, Wake::Worker))
     }
 
-    /// Like `propose`, but does not wake the driver. The caller must call `run_inline_or_wake` soon.
-    pub fn propose_without_wake(
-        &self,
-        proposal: impl Buf,
-        ticket: T,
-        effect: SpaceEffect,
-    ) -> Result<(), Rejected<T>> {
-        let wakes = false;
-        self.without_retry(self.try_propose(proposal, ticket, effect, wakes))
-    }
-
-    /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
+    /// Completes `try_propose`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
     /// thread persists and applies the proposal and returns true. That saves two wake-ups, and waits for one log write
     /// but never for a new segment. Otherwise it wakes the driver and returns false.
     pub fn run_inline_or_wake(&self, allow_inline: bool) -> bool {

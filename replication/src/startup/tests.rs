@@ -469,7 +469,10 @@ fn start(seed: u64, end: End) -> Result<(), String> {
     let opened_log = opener.replay(&mut state).map_err(|error| error.to_string())?;
     check!(state.at.index == reach, "applied up to {}, not to {reach}", state.at.index);
     let config = Config { tick: scheduler::TICK, ..config };
-    let start_and_stop = || crate::start_with(config, opened_log, state, Box::new(NoPeers))?.stop();
+    let start_and_stop = || {
+        crate::start(config, opened_log, state, Box::new(NoPeers), base::threads::CoreCount::detected())?
+            .stop()
+    };
     let last = scheduler::run(seed, start_and_stop)?.map_err(|error| error.to_string())?.at;
 
     let mut expected = calls(&log[initial.index as usize..]);

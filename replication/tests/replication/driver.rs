@@ -95,7 +95,7 @@ fn no_proposal_runs_inline_if_there_are_peers() {
     for caller in 1..300 {
         driver
             .proposer()
-            .propose_without_wake(&b"proposal"[..], callers.ticket(caller), SpaceEffect::Needs)
+            .try_propose(&b"proposal"[..], callers.ticket(caller), SpaceEffect::Needs, false)
             .unwrap();
         assert!(!driver.proposer().run_inline_or_wake(true));
         assert_eq!(callers.applied().0, caller);

@@ -50,7 +50,11 @@ fn restart(
     let log = opener.replay(&mut state).unwrap();
     let replayed = journal.lock().unwrap().applied.len();
     assert_eq!(state.log_durable > 0, replayed > 0, "the state is stored during the replay");
-    let state = replication::start_with(config, log, state, Box::new(NoPeers)).unwrap().stop().unwrap();
+    let state =
+        replication::start(config, log, state, Box::new(NoPeers), base::threads::CoreCount::detected())
+            .unwrap()
+            .stop()
+            .unwrap();
     let applied = journal.lock().unwrap().applied.clone();
     (replayed, applied, state)
 }
@@ -85,7 +89,14 @@ fn entries_that_the_replay_has_stored_are_released_without_another_checkpoint() 
     let open = || LogOpener::begin(&config(dir.path(), 2), support::io(), empty);
     let log = open().unwrap().replay(&mut state).unwrap();
     state.is_stored = false;
-    let driver = replication::start_with(config(dir.path(), 2), log, state, Box::new(NoPeers)).unwrap();
+    let driver = replication::start(
+        config(dir.path(), 2),
+        log,
+        state,
+        Box::new(NoPeers),
+        base::threads::CoreCount::detected(),
+    )
+    .unwrap();
     let callers = Callers::new();
     callers.propose(&driver, 0, "records the release");
     callers.applied();

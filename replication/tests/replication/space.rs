@@ -10,7 +10,7 @@ use replication::SpaceEffect::{Frees, Needs};
 use replication::{NoPeers, RejectReason, SpaceEffect};
 
 use crate::member::Member;
-use crate::support::{Callers, Recorder, Response, fake_disk_config};
+use crate::support::{Callers, Recorder, Response, fake_disk_config, open_and_start};
 
 /// A segment holds about 60 of these.
 const PROPOSAL_BYTES: usize = 4 << 10;
@@ -82,7 +82,7 @@ impl Writer {
 /// Starts and stops a driver, and returns the number of proposals that it has applied.
 fn start_and_stop(disk: &Disk, seed: u64) -> usize {
     let (state, journal) = Recorder::new();
-    let driver = replication::start(fake_disk_config(seed), Arc::new(disk.clone()), state, Box::new(NoPeers));
+    let driver = open_and_start(fake_disk_config(seed), Arc::new(disk.clone()), state, Box::new(NoPeers));
     driver.unwrap().stop().unwrap();
     journal.lock().unwrap().applied.len()
 }

@@ -260,7 +260,19 @@ pub(crate) fn io() -> Arc<dyn wal::Io> {
 }
 
 pub(crate) fn start(config: Config, state: Recorder) -> Result<Driver<Recorder>, Error> {
-    replication::start(Config { tick: LONG_TICK, ..config }, io(), state, Box::new(NoPeers))
+    open_and_start(Config { tick: LONG_TICK, ..config }, io(), state, Box::new(NoPeers))
+}
+
+pub(crate) fn open_and_start(
+    config: Config,
+    io: Arc<dyn wal::Io>,
+    mut state: Recorder,
+    transport: Box<dyn replication::Transport<State>>,
+) -> Result<Driver<Recorder>, Error> {
+    let opener = replication::LogOpener::begin(&config, io, state.last_applied())?;
+    opener.check_identity(config.identity)?;
+    let log = opener.replay(&mut state)?;
+    replication::start(config, log, state, transport, base::threads::CoreCount::detected())
 }
 
 /// Creates tickets and receives their responses.

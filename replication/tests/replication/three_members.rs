@@ -58,7 +58,7 @@ fn start(dir: &Path, id: u64, tick: Duration, inboxes: &Inboxes) -> Running {
     let (state, journal) = Recorder::new();
     let member_ids = Arc::default();
     let transport = InMemory { inboxes: Arc::clone(inboxes), member_ids: Arc::clone(&member_ids) };
-    let driver = replication::start(config, support::io(), state, Box::new(transport)).unwrap();
+    let driver = support::open_and_start(config, support::io(), state, Box::new(transport)).unwrap();
     inboxes.lock().unwrap().insert(id, driver.peers().clone());
     Running { id, driver, journal, member_ids }
 }

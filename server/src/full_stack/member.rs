@@ -139,7 +139,7 @@ impl Running {
         let maintenance = maintenance::Options { checkpoints, auto_defragment, scrub, long_view };
         let (mut machine, _) = assembly.applier(store, maintenance, None).unwrap();
         let log = LogOpener::begin(&raft, io, machine.last_applied()).unwrap().replay(&mut machine).unwrap();
-        let driver = replication::start_with_cores(raft, log, machine, Box::new(NoPeers), cores).unwrap();
+        let driver = replication::start(raft, log, machine, Box::new(NoPeers), cores).unwrap();
         let mut limits = RequestLimits::new(clients.max_request_bytes, clients.max_txn_ops, timers.election);
         limits.request_timeout = setup.request_timeout;
         let environment = Box::new(ServerEnvironment::default());

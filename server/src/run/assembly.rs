@@ -230,7 +230,7 @@ pub(super) fn assemble(
         let retired =
             forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
-        let driver = replication::start_with_cores(replication, log, machine, guarded, config.cores)
+        let driver = replication::start(replication, log, machine, guarded, config.cores)
             .map_err(|error| add_paths(error, &data_dir))?;
         handles.witness.connect(driver.peers().clone());
         proposer.get_or_init(|| driver.proposer().clone());

@@ -231,11 +231,11 @@ impl Caller {
         let queued = match route {
             Route::Worker => self.proposer.propose(data, id, SpaceEffect::Frees),
             Route::EventLoop | Route::BusyEventLoop => {
-                self.proposer.propose_without_wake(data, id, SpaceEffect::Frees)
+                self.proposer.try_propose(data, id, SpaceEffect::Frees, false)
             }
             Route::Buffer => unreachable!("`propose_all` takes these"),
             Route::InlineAtOnce => {
-                let queued = self.proposer.propose_without_wake(data, id, SpaceEffect::Frees);
+                let queued = self.proposer.try_propose(data, id, SpaceEffect::Frees, false);
                 queued.inspect(|()| _ = self.proposer.run_inline_or_wake(true))
             }
         };

@@ -5,7 +5,7 @@
 //! gives such a client about a tenth more puts per second, and saves two context switches a put. The steps:
 //!
 //! 1. [`SingleClientDetector`] finds that the connection has been the only one for a while, and sets `Call::alone`.
-//! 2. The service queues the proposal without waking the driver (`replication::Proposer::propose_without_wake`).
+//! 2. The service queues the proposal without waking the driver (`replication::Proposer::try_propose`).
 //! 3. At the end of the iteration the connection calls `Services::work_alone`, which runs the work inline if no other
 //!    call has arrived, and otherwise wakes the driver.
 //!
