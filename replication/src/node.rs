@@ -398,14 +398,3 @@ impl Node {
         self.reset_witness_for_leadership();
     }
 }
-
-impl std::fmt::Debug for Node {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Node")
-            .field("id", &format_args!("{:x}", self.id))
-            .field("leadership", &self.leadership)
-            .field("commit", &self.commit())
-            .field("last", &self.last_index())
-            .finish_non_exhaustive()
-    }
-}

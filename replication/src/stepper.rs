@@ -1,7 +1,6 @@
 //! A member without a thread or a clock, for simulations. The caller decides when it steps and ticks, and the same
 //! calls always have the same effects.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -233,11 +232,5 @@ impl<S: ReplicatedState> Stepper<S> {
     /// Whether a leader holds proposals that it would append if it had spare cores.
     pub fn holds_for_few_cores(&self) -> bool {
         self.core.holds_for_few_cores()
-    }
-}
-
-impl<S: ReplicatedState> fmt::Debug for Stepper<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stepper").field("status", &self.status).finish_non_exhaustive()
     }
 }

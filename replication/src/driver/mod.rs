@@ -12,7 +12,6 @@ mod pool;
 pub(crate) mod tests;
 mod workers;
 
-use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::{Duration, Instant};
 
@@ -137,12 +136,6 @@ impl<S: ReplicatedState> Drop for Driver<S> {
     fn drop(&mut self) {
         // Drop cannot report a panic or an error.
         let _ = self.join(Stop::Immediate);
-    }
-}
-
-impl<S: ReplicatedState> fmt::Debug for Driver<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Driver").field("status", &self.status).finish_non_exhaustive()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Proposals that one thread collects without a lock, and hands over together.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::sync::atomic::Ordering;
-use std::{fmt, mem};
 
 use base::mutants::fault;
 use bytes::Buf;
@@ -84,12 +84,6 @@ impl<T> ProposalBuffer<T> {
     /// The bytes of its proposals.
     pub fn bytes(&self) -> usize {
         self.bytes
-    }
-}
-
-impl<T> fmt::Debug for ProposalBuffer<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProposalBuffer").field("count", &self.count).finish_non_exhaustive()
     }
 }
 

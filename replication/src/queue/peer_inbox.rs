@@ -1,6 +1,5 @@
 //! The transport's side of the queue: messages and snapshots from peers, and reports about failed sends.
 
-use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 
 use entries::Snapshot;
@@ -95,12 +94,6 @@ impl<R: Send + 'static> PeerInbox<R> {
 impl<R> Clone for PeerInbox<R> {
     fn clone(&self) -> Self {
         PeerInbox { sink: Arc::clone(&self.sink), snapshot: Weak::clone(&self.snapshot) }
-    }
-}
-
-impl<R> fmt::Debug for PeerInbox<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PeerInbox")
     }
 }
 

@@ -1,6 +1,5 @@
 //! The callers' side of the queue.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -149,11 +148,5 @@ impl<T> Proposer<T> {
 impl<T> Clone for Proposer<T> {
     fn clone(&self) -> Self {
         Proposer { queue: Arc::clone(&self.queue) }
-    }
-}
-
-impl<T> fmt::Debug for Proposer<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Proposer").field("pending", &self.queue.pending()).finish_non_exhaustive()
     }
 }

@@ -2,7 +2,6 @@
 //! stage's thread does that work.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 
 use entries::{ConcurrentWork, Entry};
@@ -38,12 +37,6 @@ impl ConcurrentJob {
     /// Does the work, outside raft's lock.
     pub fn run(&self) {
         self.preparation.run(&*self.work);
-    }
-}
-
-impl fmt::Debug for ConcurrentJob {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConcurrentJob").field("first", &self.preparation.first).finish_non_exhaustive()
     }
 }
 

@@ -12,7 +12,6 @@
 pub(crate) mod pending;
 pub(crate) mod tracker;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -68,12 +67,6 @@ impl Reads {
     }
 }
 
-impl fmt::Debug for Reads {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reads").field("local", &self.local.permitted()).finish_non_exhaustive()
-    }
-}
-
 /// A read that must wait for a read index.
 pub struct ReadWaiter {
     queue: Arc<dyn ReadQueue>,
@@ -87,12 +80,6 @@ impl ReadWaiter {
     /// Reads that wait at the same time share a request. Retries never stop, so the caller needs its own deadline.
     pub fn then(self, callback: impl FnOnce(Result<u64, RejectReason>) + Send + 'static) {
         self.queue.enqueue(Box::new(callback));
-    }
-}
-
-impl fmt::Debug for ReadWaiter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ReadWaiter")
     }
 }
 

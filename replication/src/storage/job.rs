@@ -1,7 +1,6 @@
 //! The log's work that encodes frames or waits for the disk. It runs outside raft's lock.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,12 +131,6 @@ impl Task {
 fn seal(wal: &mut wal::Wal, hard_state: Option<HardState>) -> Result<(), wal::Error> {
     wal.append(&wal::Batch { entries: &[], hard_state: hard_state.map(hard_state_to_wal) })?;
     wal.seal()
-}
-
-impl fmt::Debug for LogWrite {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogWrite").field("last_index", &self.last_index).finish_non_exhaustive()
-    }
 }
 
 // Jobs that read the log for followers, and measure the free space of its disk. One runs at a time, beside the writes.
