@@ -83,33 +83,21 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 // Converts a command tree to a clap definition for man pages and completions. `super::flags` does the parsing.
 
 pub(crate) fn clap_definition(name: &'static str, root: &Command) -> clap::Command {
-    let texts = HelpTexts { program: name, corrections: root.corrections };
-    describe(root, &texts).name(name).version(env!("CARGO_PKG_VERSION")).subcommand_required(true)
+    // Adapts etcd's help texts to this binary: its name and the help corrections.
+    let own = |text: &str| root.corrected(text.replace("{ctl}", name));
+    describe(root, &own).name(name).version(env!("CARGO_PKG_VERSION")).subcommand_required(true)
 }
 
-/// Adapts etcd's help texts to this binary: its name and the help corrections.
-struct HelpTexts {
-    program: &'static str,
-    corrections: &'static [(&'static str, &'static str)],
-}
-
-impl HelpTexts {
-    fn own(&self, text: &str) -> String {
-        let text = text.replace("{ctl}", self.program);
-        self.corrections.iter().fold(text, |text, (etcd_variant, own)| text.replace(etcd_variant, own))
-    }
-}
-
-fn describe(command: &Command, texts: &HelpTexts) -> clap::Command {
+fn describe(command: &Command, own: &dyn Fn(&str) -> String) -> clap::Command {
     let definition = clap::Command::new(command.name())
-        .about(texts.own(command.short))
+        .about(own(command.short))
         // The tree has its own `help` command.
         .disable_help_subcommand(true)
         .args(arguments(command.usage))
-        .args(command.flags.iter().map(|one| flag(one, texts)))
-        .args(command.inherited.iter().map(|one| flag(one, texts).global(true)))
-        .subcommands(command.subcommands.iter().map(|one| describe(one, texts)));
-    if command.long.is_empty() { definition } else { definition.long_about(texts.own(command.long)) }
+        .args(command.flags.iter().map(|one| flag(one, own)))
+        .args(command.inherited.iter().map(|one| flag(one, own).global(true)))
+        .subcommands(command.subcommands.iter().map(|one| describe(one, own)));
+    if command.long.is_empty() { definition } else { definition.long_about(own(command.long)) }
 }
 
 /// The positional arguments in a usage line: `<key>` is required, `[range_end]` is optional.
@@ -129,8 +117,8 @@ fn arguments(usage: &'static str) -> Vec<Arg> {
     result
 }
 
-fn flag(flag: &Flag, texts: &HelpTexts) -> Arg {
-    let arg = Arg::new(flag.name).long(flag.name).help(texts.own(flag.usage));
+fn flag(flag: &Flag, own: &dyn Fn(&str) -> String) -> Arg {
+    let arg = Arg::new(flag.name).long(flag.name).help(own(flag.usage));
     let arg = flag.short.map_or(arg.clone(), |short| arg.short(short));
     let with_value = |default: String, name: &'static str| {
         let arg = arg.clone().value_name(name);

@@ -1,7 +1,5 @@
 //! Help and usage texts in cobra's layout.
 
-use std::fmt::Write;
-
 use super::exit::Exit;
 use super::flags::flag_table;
 use super::output::{write_err, write_out};
@@ -41,11 +39,8 @@ pub(crate) fn help(path: &Path) -> String {
     let mut out = format!("{}\n\n{}", about.trim_end(), usage(path));
     if has_options_command(path) {
         let program = path.program.name;
-        line(
-            &mut out,
-            format_args!(
-                "Use \"{program} options\" for a list of global command-line options (applies to all commands)."
-            ),
+        out += &format!(
+            "Use \"{program} options\" for a list of global command-line options (applies to all commands).\n"
         );
     }
     out
@@ -62,14 +57,14 @@ pub(crate) fn usage(path: &Path) -> String {
     let mut out = String::from("Usage:\n");
     if matches!(command.action, Action::Run(_)) {
         let flags = if command.is_usage_complete { "" } else { " [flags]" };
-        line(&mut out, format_args!("  {}{}{flags}", parents(path), command.usage));
+        out += &format!("  {}{}{flags}\n", parents(path), command.usage);
     }
     if !command.subcommands.is_empty() {
-        line(&mut out, format_args!("  {} [command]", path.names()));
+        out += &format!("  {} [command]\n", path.names());
     }
     if !command.examples.is_empty() {
         let examples = command.examples.replace("{ctl}", path.program.name);
-        line(&mut out, format_args!("\nExamples:\n{examples}"));
+        out += &format!("\nExamples:\n{examples}\n");
     }
     if !command.subcommands.is_empty() {
         list_subcommands(&mut out, path);
@@ -79,25 +74,19 @@ pub(crate) fn usage(path: &Path) -> String {
         let help = format!("help for {}", if is_root { path.program.name } else { command.name() });
         let omitted = if path.program.mode == Mode::Etcd { command.native_flags } else { &[] };
         let own: Vec<_> = path.own().filter(|flag| !omitted.contains(&flag.name)).collect();
-        line(&mut out, format_args!("\nFlags:\n{}", flag_table(&own, Some(&help)).trim_end()));
+        out += &format!("\nFlags:\n{}\n", flag_table(&own, Some(&help)).trim_end());
         let first = usize::from(has_options_command(path));
         let inherited: Vec<_> =
             path.commands[first..path.commands.len() - 1].iter().flat_map(|c| c.inherited).collect();
         if !inherited.is_empty() {
-            line(&mut out, format_args!("\nGlobal Flags:\n{}", flag_table(&inherited, None).trim_end()));
+            out += &format!("\nGlobal Flags:\n{}\n", flag_table(&inherited, None).trim_end());
         }
     }
     if !command.subcommands.is_empty() {
-        line(
-            &mut out,
-            format_args!("\nUse \"{} [command] --help\" for more information about a command.", path.names()),
-        );
+        out +=
+            &format!("\nUse \"{} [command] --help\" for more information about a command.\n", path.names());
     }
     path.corrected(out)
-}
-
-pub(crate) fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
-    writeln!(out, "{text}").expect("writing to a String cannot fail");
 }
 
 /// The names of the parent commands, each followed by a space.
@@ -112,16 +101,14 @@ fn list_subcommands(out: &mut String, path: &Path) {
     present.sort_by_key(|c| c.name());
     let width = command.subcommands.iter().map(|c| c.name().len()).fold(11, usize::max);
     let entry =
-        |c: &Command| format!("  {:<width$} {}", c.name(), c.short.replace("{ctl}", path.program.name));
+        |c: &Command| format!("  {:<width$} {}\n", c.name(), c.short.replace("{ctl}", path.program.name));
     if present.iter().all(|c| c.group.is_none()) {
-        line(out, format_args!("\nAvailable Commands:"));
-        present.iter().for_each(|c| line(out, format_args!("{}", entry(c))));
+        out.push_str("\nAvailable Commands:\n");
+        out.extend(present.into_iter().map(entry));
         return;
     }
     for (group, title) in Group::ALL {
-        line(out, format_args!("\n{title}"));
-        for c in present.iter().filter(|c| c.group == Some(group)) {
-            line(out, format_args!("{}", entry(c)));
-        }
+        *out += &format!("\n{title}\n");
+        out.extend(present.iter().copied().filter(|c| c.group == Some(group)).map(entry));
     }
 }

@@ -15,10 +15,17 @@ use std::process::ExitCode;
 
 use base::text;
 use exit::{Code, Exit};
-use flags::FlagError;
+use flags::{Flag, FlagError, Kind};
 use output::{write_err, write_out};
 pub(crate) use server_base::pflag as flags;
 use tree::{Action, Arguments, Command, Invocation, Mode, Path, Program};
+
+pub(crate) const WRITE_OUT: Flag = Flag::with_short(
+    "write-out",
+    'w',
+    Kind::Text("simple"),
+    "set the output format (fields, json, protobuf, simple, table)",
+);
 
 /// Runs one command line. The first of `args` is the name of the binary.
 ///

@@ -121,6 +121,16 @@ impl Command {
         self.usage.split(' ').next().unwrap_or_default()
     }
 
+    /// Applies the help corrections of a root.
+    pub(crate) fn corrected(&self, help: String) -> String {
+        self.corrections.iter().fold(help, |text, (etcd_variant, own)| text.replace(etcd_variant, own))
+    }
+
+    /// A command without arguments, flags or subcommands.
+    pub(crate) const fn without_arguments(name: &'static str, short: &'static str, run: Run) -> Command {
+        Command { arguments: Arguments::Rejected, ..Command::new(name, short, run) }
+    }
+
     /// Finds a subcommand by its name or by a unique prefix.
     fn subcommand(&self, name: &[u8]) -> Option<&'static Command> {
         if let Some(exact) = self.subcommands.iter().find(|command| command.name().as_bytes() == name) {
@@ -169,10 +179,7 @@ impl Path {
     /// Applies the help corrections in native mode.
     pub(crate) fn corrected(&self, help: String) -> String {
         match self.program.mode {
-            Mode::Native => self.commands[0]
-                .corrections
-                .iter()
-                .fold(help, |text, (etcd_variant, own)| text.replace(etcd_variant, own)),
+            Mode::Native => self.commands[0].corrected(help),
             Mode::Etcd => help,
         }
     }

@@ -12,6 +12,7 @@ use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
 use super::print::write_err;
 use super::tree::Mode;
+use crate::cli::WRITE_OUT;
 
 /// Sorted by name, as `options` lists them.
 pub(crate) static GLOBAL: [Flag; 21] = [
@@ -76,12 +77,7 @@ pub(crate) static GLOBAL: [Flag; 21] = [
         Kind::Text(""),
         "username[:password] for authentication (prompt if password is not supplied)",
     ),
-    Flag::with_short(
-        "write-out",
-        'w',
-        Kind::Text("simple"),
-        "set the output format (fields, json, protobuf, simple, table)",
-    ),
+    WRITE_OUT,
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report, SegmentState, Tree};
-use crate::cli::help::line;
 use crate::cli::table::draw;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +70,8 @@ fn findings(report: &Report) -> String {
         };
         let page = page.map_or_else(String::new, |page| format!(" page {page}"));
         let offset = offset.map_or_else(String::new, |offset| format!(" offset {offset}"));
-        line(&mut out, format_args!("{severity}: {}{page}{offset}: {reason}", file.display()));
-        line(&mut out, format_args!("    {remedy}"));
+        out += &format!("{severity}: {}{page}{offset}: {reason}\n", file.display());
+        out += &format!("    {remedy}\n");
     }
     let verdict = match report.verdict {
         Verdict::Sound => "sound",
@@ -82,7 +81,7 @@ fn findings(report: &Report) -> String {
         Verdict::Damaged => "damaged",
         Verdict::Unknown => "could not tell",
     };
-    line(&mut out, format_args!("{}: {verdict}", report.path.display()));
+    out += &format!("{}: {verdict}\n", report.path.display());
     out
 }
 
@@ -95,7 +94,7 @@ fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 fn database(out: &mut String, found: &Database) {
-    line(out, format_args!("database {} ({})", found.file.display(), byte_size(found.file_bytes)));
+    *out += &format!("database {} ({})\n", found.file.display(), byte_size(found.file_bytes));
     let head =
         ["meta_page", "generation", "pages", "revision", "compact_revision", "applied_index", "applied_term"];
     let rows = found.metas.iter().enumerate().map(|(slot, meta)| {
@@ -139,46 +138,34 @@ fn tree(out: &mut String, found: &Tree) {
         ]
     });
     out.push_str(&draw(&head, &rows.collect::<Vec<_>>()));
-    line(
-        out,
-        format_args!(
-            "{} of {} pages are free, in {} holes, the longest of {}; {} of them at the end, {} bytes behind the last page",
-            found.free_pages,
-            found.pages,
-            found.holes,
-            found.longest_hole_pages,
-            found.free_pages_at_end,
-            found.bytes_behind
-        ),
+    *out += &format!(
+        "{} of {} pages are free, in {} holes, the longest of {}; {} of them at the end, {} bytes behind the last page\n",
+        found.free_pages,
+        found.pages,
+        found.holes,
+        found.longest_hole_pages,
+        found.free_pages_at_end,
+        found.bytes_behind
     );
-    line(
-        out,
-        format_args!(
-            "history: {} records in {} extents, {} of them dropped by compaction",
-            found.records, found.extents, found.dropped_records
-        ),
+    *out += &format!(
+        "history: {} records in {} extents, {} of them dropped by compaction\n",
+        found.records, found.extents, found.dropped_records
     );
 }
 
 fn log(out: &mut String, found: &Log) {
-    line(out, format_args!("log {}", found.dir.display()));
+    *out += &format!("log {}\n", found.dir.display());
     if let (Some(member), Some(cluster)) = (&found.member_id, &found.cluster_id) {
-        line(out, format_args!("member {member} of cluster {cluster}"));
+        *out += &format!("member {member} of cluster {cluster}\n");
     }
     if let (Some(start), Some(last)) = (found.start_index, found.last_index) {
-        line(
-            out,
-            format_args!(
-                "entries after index {start} up to {last}, segments from {} on",
-                or_dash(found.oldest_needed)
-            ),
+        *out += &format!(
+            "entries after index {start} up to {last}, segments from {} on\n",
+            or_dash(found.oldest_needed)
         );
     }
     if let Some(state) = &found.hard_state {
-        line(
-            out,
-            format_args!("term {}, vote for {}, commit index {}", state.term, state.vote, state.commit),
-        );
+        *out += &format!("term {}, vote for {}, commit index {}\n", state.term, state.vote, state.commit);
     }
     let head = [
         "segment",
@@ -216,7 +203,7 @@ fn log(out: &mut String, found: &Log) {
     out.push_str(&draw(&head, &rows.collect::<Vec<_>>()));
     for (what, files) in [("spare", &found.spares), ("unfinished", &found.unfinished)] {
         for file in files {
-            line(out, format_args!("{what}: {}", file.display()));
+            *out += &format!("{what}: {}\n", file.display());
         }
     }
 }

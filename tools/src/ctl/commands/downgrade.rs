@@ -8,7 +8,7 @@ use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use super::super::tree::{Command, Group, Invocation};
 
 pub(super) static DOWNGRADE: Command = overview!(
     "downgrade",
@@ -28,13 +28,10 @@ static ENABLE: Command =
         downgrade(invocation, DowngradeAction::Enable)
     });
 
-static CANCEL: Command = Command {
-    usage: "cancel",
-    short: "Cancel the ongoing downgrade action to cluster",
-    arguments: Arguments::Rejected,
-    action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Cancel)),
-    ..Command::EMPTY
-};
+static CANCEL: Command =
+    Command::without_arguments("cancel", "Cancel the ongoing downgrade action to cluster", |invocation| {
+        downgrade(invocation, DowngradeAction::Cancel)
+    });
 
 fn downgrade(mut invocation: Invocation<'_>, action: DowngradeAction) -> Result<(), Exit> {
     let version = match invocation.args.as_slice() {

@@ -37,13 +37,11 @@ pub(super) static ENDPOINT: Command = Command {
     )
 };
 
-static HEALTH: Command = Command {
-    usage: "health",
-    short: "Checks the healthiness of endpoints specified in `--endpoints` flag",
-    arguments: Arguments::Rejected,
-    action: Action::Run(health),
-    ..Command::EMPTY
-};
+static HEALTH: Command = Command::without_arguments(
+    "health",
+    "Checks the healthiness of endpoints specified in `--endpoints` flag",
+    health,
+);
 
 static STATUS: Command = Command {
     usage: "status",
@@ -160,13 +158,6 @@ fn graven_version(session: &Session, endpoint: &str) -> Result<Option<String>, E
 fn replica_state(session: &Session, endpoint: &str) -> Result<Option<ReplicaFacts>, Exit> {
     let outcome = call_endpoint(session, endpoint, ReplicaClient::status, &ReplicaStatusRequest {})?;
     Ok(outcome.ok().and_then(|status| replica_facts(&status)))
-}
-
-pub(super) fn status_of(
-    session: &Session,
-    endpoint: &str,
-) -> Result<Result<pb::StatusResponse, CallError>, Exit> {
-    call_endpoint(session, endpoint, MaintenanceClient::status, &pb::StatusRequest {})
 }
 
 fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {

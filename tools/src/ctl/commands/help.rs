@@ -1,8 +1,7 @@
-//! The `help`, `options` and `version` commands.
+//! The `options` and `version` commands.
 
 use super::super::exit::Exit;
 use super::super::flags::flag_table;
-use super::super::help::HELP;
 use super::super::print::write_out;
 use super::super::settings::GLOBAL;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
@@ -15,8 +14,6 @@ pub(super) static OPTIONS: Command = Command {
     action: Action::Run(options),
     ..Command::EMPTY
 };
-
-pub(super) static HELP_COMMAND: Command = HELP;
 
 fn options(_: Invocation<'_>) -> Result<(), Exit> {
     let table = flag_table(&GLOBAL.iter().collect::<Vec<_>>(), None);

@@ -16,7 +16,7 @@ use super::super::flags::{Flag, Kind};
 use super::super::print::{Format, Output, write_out};
 use super::super::renewal::Renewal;
 use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
 
 pub(super) static LEASE: Command = overview!(
     "lease",
@@ -37,13 +37,7 @@ static TIME_TO_LIVE: Command = Command {
     ..Command::EMPTY
 };
 
-static LIST: Command = Command {
-    usage: "list",
-    short: "List all active leases",
-    arguments: Arguments::Rejected,
-    action: Action::Run(list),
-    ..Command::EMPTY
-};
+static LIST: Command = Command::without_arguments("list", "List all active leases", list);
 
 static KEEP_ALIVE: Command = Command {
     usage: "keep-alive [options] <leaseID>",

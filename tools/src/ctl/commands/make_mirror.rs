@@ -29,6 +29,7 @@ use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::settings::{GLOBAL, Settings};
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::history::revision_of;
 use super::watch_stream::WatchStream;
 
 pub(super) static MAKE_MIRROR: Command = Command {
@@ -185,8 +186,7 @@ impl Mirror<'_> {
         loop {
             for report in stream.next().await {
                 let events = report.report.events.unwrap_or_default();
-                let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                for changes in events.chunk_by(|a, b| revision(a) == revision(b)) {
+                for changes in events.chunk_by(|a, b| revision_of(a) == revision_of(b)) {
                     let requests = changes.iter().map(|event| self.change(event)).collect();
                     self.store(requests).await.map_err(|failure| failure.to_string())?;
                 }

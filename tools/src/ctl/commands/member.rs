@@ -11,7 +11,7 @@ use super::super::flags::{Flag, Kind};
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
-use super::endpoint::{call_endpoint, status_of};
+use super::endpoint::call_endpoint;
 use super::get::is_serializable;
 
 pub(super) static MEMBER: Command = overview!(
@@ -184,14 +184,12 @@ fn leader(session: &Session) -> Result<(&str, u64), Exit> {
     let endpoints = session.client.endpoints();
     let mut error = Exit::bad_args(format!("no leader endpoint given at [{}]", endpoints.join(" ")));
     for endpoint in endpoints {
-        match status_of(session, endpoint)? {
+        match call_endpoint(session, endpoint, MaintenanceClient::status, &pb::StatusRequest {})? {
             Ok(status) if status.header.unwrap_or_default().member_id == status.leader => {
                 return Ok((endpoint, status.leader));
             }
             Ok(_) => {}
-            Err(failure) if session.style.mode == Mode::Etcd => {
-                return Err(Exit::error(failure));
-            }
+            Err(failure) if session.style.mode == Mode::Etcd => return Err(failure.into()),
             Err(failure) => error = Exit::error(failure),
         }
     }

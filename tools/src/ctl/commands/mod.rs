@@ -61,6 +61,7 @@ use super::removed::REMOVED;
 use super::settings::GLOBAL;
 use super::tree::Command;
 use crate::cli::completion::COMPLETION;
+use crate::cli::help::HELP;
 
 /// Mistakes in etcdctl's help and their replacements, in the order of the commands.
 const CORRECTIONS: &[(&str, &str)] = &[
@@ -124,7 +125,7 @@ macro_rules! commands {
         &downgrade::DOWNGRADE,
         $($own,)*
         &help::OPTIONS,
-        &help::HELP_COMMAND,
+        &HELP,
     ]};
 }
 

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use base::text::{Progress, byte_size};
+use rustix::process::Signal;
 use sha2::{Digest as _, Sha256};
-use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
@@ -23,6 +23,7 @@ use super::super::print::{write_err, write_out};
 use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::mutex::StopSignals;
 use crate::cli::os_error;
 
 pub(super) static SNAPSHOT: Command = Command {
@@ -118,15 +119,8 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 /// Catches SIGINT and SIGTERM, so that the partial file gets removed.
 async fn stopped() -> &'static str {
-    let (Ok(mut interrupt), Ok(mut terminate)) =
-        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
-    else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = interrupt.recv() => "SIGINT",
-        _ = terminate.recv() => "SIGTERM",
-    }
+    let Ok(mut signals) = StopSignals::listen() else { return std::future::pending().await };
+    if signals.next().await == Signal::INT { "SIGINT" } else { "SIGTERM" }
 }
 
 async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> Result<String, String> {
@@ -136,7 +130,7 @@ async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> R
     let mut version = String::new();
     while let Some(message) = next {
         file.take(&message.blob, message.remaining_bytes)?;
-        display.update(file.received(), file.total(), Instant::now()).iter().for_each(|text| write_err(text));
+        display.update(file.received, file.total(), Instant::now()).iter().for_each(|text| write_err(text));
         version = message.version;
         next = snapshot.message().await.map_err(|status| CallError::from(status).to_string())?;
     }
@@ -242,10 +236,6 @@ impl SnapshotFile {
             trailer: Vec::new(),
             is_complete: false,
         })
-    }
-
-    pub(super) fn received(&self) -> u64 {
-        self.received
     }
 
     pub(super) fn total(&self) -> u64 {

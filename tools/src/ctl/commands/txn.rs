@@ -67,8 +67,7 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
 };
 
 /// The commands allowed in a request line.
-static REQUESTS: Command =
-    Command { subcommands: &[&put::PUT, &get::GET, &del::DEL], action: Action::Overview, ..Command::EMPTY };
+static REQUESTS: Command = Command { subcommands: &[&put::PUT, &get::GET, &del::DEL], ..Command::EMPTY };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("txn command does not accept argument")?;
@@ -199,12 +198,10 @@ fn scan_compare(text: &[u8]) -> (Vec<u8>, String, Vec<u8>, bool) {
     let Some((key, rest)) = unquote(text.trim_ascii_start()) else {
         return (Vec::new(), String::new(), Vec::new(), false);
     };
-    let Some(rest) = rest.strip_prefix(b")") else {
+    let Some(rest) = rest.strip_prefix(b")").filter(|rest| rest.first().is_none_or(u8::is_ascii_whitespace))
+    else {
         return (key, String::new(), Vec::new(), false);
     };
-    if !rest.first().is_none_or(u8::is_ascii_whitespace) {
-        return (key, String::new(), Vec::new(), false);
-    }
     let rest = rest.trim_ascii_start();
     let (operator, rest) = rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
     let operator = String::from_utf8_lossy(operator).into_owned();

@@ -50,8 +50,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end}"
         )));
     }
+    let mode = invocation.mode();
     if invocation.flags.bool("interactive") {
-        let mode = invocation.mode();
         let session = Session::open(&mut invocation)?;
         input::prompt_at_terminal(
             mode,
@@ -60,7 +60,6 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         return session.run(interactive(&session, &environment, mode));
     }
     let words = from_command_line(invocation.raw, &invocation.args, &environment)?;
-    let mode = invocation.mode();
     let session = Session::open(&mut invocation)?;
     let request = create_request(&invocation.flags, &words.keys, mode).map_err(Exit::bad_args)?;
     let mut stream = WatchStream::new(&session.client).needing_leader();
@@ -89,13 +88,9 @@ async fn interactive(session: &Session, environment: &EnvironmentKeys, mode: Mod
                 }
             }
             line = lines.recv() => {
-                let line = match line.unwrap_or_else(|| Err("EOF".to_owned())) {
-                    Ok(line) => line,
-                    Err(why) => {
-                        let message = format!("error reading watch request line: {why}");
-                        return Err(Exit::new(Code::InvalidInput, message));
-                    }
-                };
+                let line = line.unwrap_or_else(|| Err("EOF".to_owned())).map_err(|why| {
+                    Exit::new(Code::InvalidInput, format!("error reading watch request line: {why}"))
+                })?;
                 match parse_line(&line, environment, mode)? {
                     InputCommand::Watch(request, command) => {
                         let id = stream.watch(request);
@@ -119,11 +114,9 @@ fn read_lines(mode: Mode) -> Result<mpsc::Receiver<Result<Vec<u8>, String>>, Exi
     let (sender, receiver) = mpsc::channel(1);
     let mut lines = Lines::open(mode)?;
     std::thread::spawn(move || {
-        loop {
-            let line = lines.next().map_err(|error| error.to_string());
-            let line = line.and_then(|line| line.ok_or_else(|| "EOF".to_owned()));
-            let is_end = line.is_err();
-            if sender.blocking_send(line).is_err() || is_end {
+        while let Some(line) = lines.next().map_err(|error| error.to_string()).transpose() {
+            let is_error = line.is_err();
+            if sender.blocking_send(line).is_err() || is_error {
                 return;
             }
         }
@@ -179,8 +172,8 @@ fn create_request(
 ) -> Result<pb::WatchCreateRequest, &'static str> {
     let prefix = flags.bool("prefix");
     let (key, extent) = match keys {
-        [] => return Err("bad number of arguments"),
-        [_, _, _, ..] if mode == Mode::Native => return Err("bad number of arguments"),
+        [] => return Err(BAD_NUMBER),
+        [_, _, _, ..] if mode == Mode::Native => return Err(BAD_NUMBER),
         [_, _] if prefix => return Err("`range_end` and `--prefix` are mutually exclusive"),
         [key, end] => (key, Extent::Until(end)),
         [key, ..] if prefix => (key, Extent::Prefix),
@@ -228,13 +221,8 @@ fn execute(command: &[Vec<u8>], event: &Event, revision: i64) -> Result<(), Exit
         .env("ETCD_WATCH_VALUE", quote(&kv.value))
         .stdin(std::process::Stdio::null())
         .status();
-    let why = match status {
-        Ok(status) => match child::failure(status) {
-            Some(why) => why,
-            None => return Ok(()),
-        },
-        Err(error) => child::spawn_error(&command[0], &error),
-    };
+    let failure = status.map_or_else(|error| Some(child::spawn_error(&command[0], &error)), child::failure);
+    let Some(why) = failure else { return Ok(()) };
     let words: Vec<_> = command.iter().map(|word| quote(word)).collect();
     write_err(&format!("command [{}] error ({why})\n", words.join(" ")));
     Err(Exit::silent(Code::Error))

@@ -96,8 +96,8 @@ impl<'c> WatchStream<'c> {
         }
     }
 
-    fn has_active_watcher(&self) -> bool {
-        self.watchers.iter().any(|watcher| !watcher.finished)
+    fn active(&self) -> impl Iterator<Item = WatcherId> {
+        (0..self.watchers.len()).filter(|&id| !self.watchers[id].finished)
     }
 
     /// Whether the server has accepted or rejected the watcher's create request.
@@ -110,7 +110,7 @@ impl<'c> WatchStream<'c> {
     pub(super) async fn next(&mut self) -> Vec<WatchUpdate> {
         let mut other_endpoints = 1..self.client.endpoint_count();
         loop {
-            if !self.has_active_watcher() {
+            if self.active().next().is_none() {
                 std::future::pending::<()>().await;
             }
             if self.needs_login {
@@ -163,7 +163,6 @@ impl<'c> WatchStream<'c> {
         self.client.refresh_token().await;
         let (endpoint, channel) = self.client.connected().await;
         let (requests, receiver) = mpsc::unbounded_channel();
-        let first = self.watchers.iter().position(|watcher| !watcher.finished);
         // The server may delay its response headers until the first request.
         for watcher in self.watchers.iter().filter(|watcher| !watcher.finished) {
             let create = RequestUnion::CreateRequest(watcher.request.clone());
@@ -174,8 +173,7 @@ impl<'c> WatchStream<'c> {
         let mut watch = WatchClient::new(channel).max_decoding_message_size(self.client.limits().1);
         let responses =
             watch.watch(request).await.inspect_err(|_| self.client.drop_connection(endpoint))?.into_inner();
-        let live = (first.unwrap_or(0)..self.watchers.len()).filter(|&id| !self.watchers[id].finished);
-        self.pending = live.collect();
+        self.pending = self.active().collect();
         self.connection = Some(Connection { endpoint, requests, responses });
         Ok(())
     }
@@ -187,8 +185,7 @@ impl<'c> WatchStream<'c> {
     }
 
     fn end_all(&mut self, why: &str) -> Vec<WatchUpdate> {
-        let live: Vec<_> = (0..self.watchers.len()).filter(|&id| !self.watchers[id].finished).collect();
-        live.into_iter().map(|id| self.end(id, why.to_owned())).collect()
+        Vec::from_iter(self.active()).into_iter().map(|id| self.end(id, why.to_owned())).collect()
     }
 
     /// Ends a watcher for which the server gave only a reason.
@@ -219,12 +216,10 @@ impl<'c> WatchStream<'c> {
             return Vec::new();
         }
         let to_all = response.watch_id == NO_WATCHER;
-        let concerned: Vec<WatcherId> = (0..self.watchers.len())
-            .filter(|&id| !self.watchers[id].finished)
-            .filter(|&id| {
-                self.watchers[id].watch_id.is_some_and(|watch_id| to_all || watch_id == response.watch_id)
-            })
-            .collect();
+        let is_concerned = |id: &WatcherId| {
+            self.watchers[*id].watch_id.is_some_and(|own| to_all || own == response.watch_id)
+        };
+        let concerned = Vec::from_iter(self.active().filter(is_concerned));
         concerned.into_iter().map(|id| self.report(id, &response)).collect()
     }
 

@@ -11,7 +11,7 @@ use super::super::client::{CallError, Deadline, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::print::write_out;
 use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use super::super::tree::{Action, Command, Group, Invocation};
 use super::{doctor, du, endpoint};
 use crate::cli::output::{note, printable};
 use crate::cli::table::align;
@@ -40,21 +40,17 @@ conditional writes. The writes that a member makes while the other is down have 
     ..Command::EMPTY
 };
 
-static STATUS: Command = Command {
-    usage: "status",
-    short: "Shows how many copies writes have, and what each member knows of the witness",
-    arguments: Arguments::Rejected,
-    action: Action::Run(status),
-    ..Command::EMPTY
-};
+static STATUS: Command = Command::without_arguments(
+    "status",
+    "Shows how many copies writes have, and what each member knows of the witness",
+    status,
+);
 
-static REMOVE: Command = Command {
-    usage: "remove",
-    short: "Removes the witness. It needs all members, but not the witness",
-    arguments: Arguments::Rejected,
-    action: Action::Run(remove),
-    ..Command::EMPTY
-};
+static REMOVE: Command = Command::without_arguments(
+    "remove",
+    "Removes the witness. It needs all members, but not the witness",
+    remove,
+);
 
 fn change_deadline(session: &Session, invocation: &Invocation<'_>) -> Deadline {
     if invocation.flags.is_changed("command-timeout") {

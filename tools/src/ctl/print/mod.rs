@@ -1,7 +1,6 @@
 //! Prints responses, with one file per output format.
 
 mod access;
-mod cluster;
 mod fields;
 mod json;
 mod protobuf;
@@ -9,7 +8,6 @@ mod simple;
 
 pub(crate) use access::Access;
 use api::{etcdserverpb as pb, mvccpb};
-pub(crate) use cluster::ClusterChange;
 pub(crate) use json::object_of_texts;
 
 use super::exit::{Code, Exit};
@@ -96,6 +94,16 @@ pub(crate) struct EndpointStatus {
     pub(crate) replica: Option<server_base::admin_api::gravenpb::ReplicaFacts>,
 }
 
+/// The output of commands that change the cluster.
+#[derive(Clone, Debug)]
+pub(crate) enum ClusterChange {
+    Added(pb::MemberAddResponse),
+    /// The responses to remove, update and promote have the same fields as a member list.
+    Members(pb::MemberListResponse),
+    LeaderMoved(pb::MoveLeaderResponse),
+    Downgrade(pb::DowngradeResponse),
+}
+
 /// Everything a command may print.
 #[derive(Clone, Debug)]
 pub(crate) enum Output {
@@ -131,8 +139,7 @@ impl Style {
 
     /// Writes to stdout and flushes. Unhealthy endpoints may go to stderr.
     pub(crate) fn print(self, output: &Output) -> Result<(), Exit> {
-        let bytes = self.render(output)?;
-        write_out(&bytes);
+        write_out(&self.render(output)?);
         Ok(())
     }
 

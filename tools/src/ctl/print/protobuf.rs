@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::super::exit::{Code, Exit};
-use super::{Format, Output, access, cluster, pb};
+use super::{ClusterChange, Format, Output, access, pb};
 
 /// For lease responses, etcdctl encodes only the header, so this does too.
 pub(super) fn render(output: &Output) -> Result<Vec<u8>, Exit> {
@@ -27,7 +27,12 @@ pub(super) fn render(output: &Output) -> Result<Vec<u8>, Exit> {
         Output::Leases(response) => header(&response.header),
         Output::MemberList(response) => response.encode_to_vec(),
         Output::Alarms(response) => response.encode_to_vec(),
-        Output::Cluster { change, .. } => cluster::protobuf(change),
+        Output::Cluster { change, .. } => match change {
+            ClusterChange::Added(response) => response.encode_to_vec(),
+            ClusterChange::Members(response) => response.encode_to_vec(),
+            ClusterChange::LeaderMoved(response) => response.encode_to_vec(),
+            ClusterChange::Downgrade(response) => response.encode_to_vec(),
+        },
         Output::Access(output) => access::protobuf(output),
         Output::Revoke { .. } => {
             return Err(Exit::new(

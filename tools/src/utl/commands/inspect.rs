@@ -1,11 +1,33 @@
-//! The `inspect` command.
+//! The `check` and `inspect` commands, which examine the same files.
 
-use super::{WAL_DIR, examine_argument, examined_files, undecided};
+use std::path::PathBuf;
+
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::write_out;
 use crate::cli::tree::{Action, Command, Invocation};
+use crate::utl::data_dir::path_of;
+use crate::utl::examine::examine;
+use crate::utl::finding::Verdict;
 use crate::utl::keyspaces::{self, Selection};
-use crate::utl::print;
+use crate::utl::print::{self, Format};
+use crate::utl::report::Report;
+
+const WAL_DIR: Flag =
+    Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir");
+
+pub(super) static CHECK: Command = Command {
+    usage: "check <data directory | db | segment>",
+    short: "Checks that a stopped member's files are intact and consistent",
+    long: "Reads every page of the database and every frame of the log, cross-checks heads, records, leases and counts,
+compares the database with the log, and reports each problem with its location and remedy. Changes nothing.
+
+Exit code 0: sound. 1: damaged, or a member would not start on it. 2: could not tell.",
+    flags: &[WAL_DIR],
+    action: Action::Run(|invocation| examine_argument(&invocation, print::check)),
+    usage_error: Code::Undecided,
+    ..Command::EMPTY
+};
 
 pub(super) static INSPECT: Command = Command {
     usage: "inspect <data directory | db | segment>",
@@ -61,4 +83,32 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         }
         _ => undecided(error.to_string()),
     })
+}
+
+/// The output format, the path that is the only argument, and the directory of the log.
+fn examined_files(invocation: &Invocation<'_>) -> Result<(Format, PathBuf, Option<PathBuf>), Exit> {
+    let format = Format::parse(invocation.flags.text("write-out"))
+        .ok_or_else(|| undecided("unsupported output format".to_owned()))?;
+    let name = invocation.path.command().name();
+    let [path] = invocation.args.as_slice() else {
+        return Err(undecided(format!("{name} command needs 1 argument: a data directory or a file of one")));
+    };
+    let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    Ok((format, path_of(path), wal_dir))
+}
+
+fn undecided(text: String) -> Exit {
+    Exit::new(Code::Undecided, text)
+}
+
+/// Examines the path that is the only argument, and prints the report.
+fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> String) -> Result<(), Exit> {
+    let (format, path, wal_dir) = examined_files(invocation)?;
+    let report = examine(&path, wal_dir.as_deref()).map_err(undecided)?;
+    write_out(render(&report, format).as_bytes());
+    match report.verdict {
+        Verdict::Sound => Ok(()),
+        Verdict::Damaged => Err(Exit::silent(Code::Error)),
+        Verdict::Unknown => Err(Exit::silent(Code::Undecided)),
+    }
 }

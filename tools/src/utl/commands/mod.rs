@@ -1,6 +1,5 @@
-//! The commands of `gravenutl`, one file each.
+//! The commands of `gravenutl`, one file for each command or group.
 
-mod check;
 mod defrag;
 mod force;
 mod hashkv;
@@ -9,28 +8,22 @@ mod migrate;
 mod restore;
 mod verify;
 
-use std::path::PathBuf;
-
-use super::examine::examine;
 use super::export::EXPORT;
-use super::finding::Verdict;
 use super::import::IMPORT;
-use super::print::Format;
-use super::report::Report;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_out;
 use crate::cli::removed::Removed;
 use crate::cli::tree::{Action, Arguments, Command, Invocation, Mode};
-use crate::cli::{completion, help, usage_error};
+use crate::cli::{WRITE_OUT, completion, help, usage_error};
 
 pub(super) static ROOT: Command = Command {
     short: "An administrative command line tool for the files of a stopped member.",
     inherited: &GLOBAL,
     removed: &[Removed { parent: "", names: &["backup"], replacement: "`gravenctl snapshot save`" }],
     subcommands: &[
-        &check::CHECK,
+        &inspect::CHECK,
         &defrag::DEFRAG,
         &hashkv::HASHKV,
         &migrate::MIGRATE,
@@ -82,12 +75,7 @@ static ETCDUTL: Command = Command {
 };
 
 static GLOBAL: [Flag; 2] = [
-    Flag::with_short(
-        "write-out",
-        'w',
-        Kind::Text("simple"),
-        "set the output format (fields, json, protobuf, simple, table)",
-    ),
+    WRITE_OUT,
     Flag::new(
         "timeout",
         Kind::Duration(10_000_000_000),
@@ -98,10 +86,6 @@ static GLOBAL: [Flag; 2] = [
 /// The help of `gravenutl` has no command groups.
 static COMPLETION: Command = Command { group: None, ..completion::COMPLETION };
 static HELP: Command = Command { group: None, ..help::HELP };
-
-const WAL_DIR: Flag =
-    Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir");
-static FLAGS: [Flag; 1] = [WAL_DIR];
 
 /// Fails with cobra's error text if a required flag is missing.
 fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
@@ -114,34 +98,6 @@ fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
         return Ok(());
     }
     Err(usage_error(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
-}
-
-/// The output format, the path that is the only argument, and the directory of the log.
-fn examined_files(invocation: &Invocation<'_>) -> Result<(Format, PathBuf, Option<PathBuf>), Exit> {
-    let format = Format::parse(invocation.flags.text("write-out"))
-        .ok_or_else(|| undecided("unsupported output format".to_owned()))?;
-    let name = invocation.path.command().name();
-    let [path] = invocation.args.as_slice() else {
-        return Err(undecided(format!("{name} command needs 1 argument: a data directory or a file of one")));
-    };
-    let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    Ok((format, super::data_dir::path_of(path), wal_dir))
-}
-
-fn undecided(text: String) -> Exit {
-    Exit::new(Code::Undecided, text)
-}
-
-/// Examines the path that is the only argument, and prints the report.
-fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> String) -> Result<(), Exit> {
-    let (format, path, wal_dir) = examined_files(invocation)?;
-    let report = examine(&path, wal_dir.as_deref()).map_err(undecided)?;
-    write_out(render(&report, format).as_bytes());
-    match report.verdict {
-        Verdict::Sound => Ok(()),
-        Verdict::Damaged => Err(Exit::silent(Code::Error)),
-        Verdict::Unknown => Err(Exit::silent(Code::Undecided)),
-    }
 }
 
 // The `version` command.

@@ -126,10 +126,7 @@ fn error_finding(dir: &Path, error: &Error) -> Finding {
                 format_args!("expected {}, found {} ({})", damage.expected, damage.found, damage.evidence);
             Finding::new(Severity::Corruption, &damage.path, reason, remedy::REPAIR).at_offset(damage.offset)
         }
-        Error::MissingSegment { path, .. } => {
-            Finding::new(Severity::Corruption, path, error, remedy::PUT_BACK).at_offset(0)
-        }
-        Error::Misplaced { path, .. } | Error::Foreign { path, .. } => {
+        Error::MissingSegment { path, .. } | Error::Misplaced { path, .. } | Error::Foreign { path, .. } => {
             Finding::new(Severity::Corruption, path, error, remedy::PUT_BACK).at_offset(0)
         }
         Error::NewerVersion { path, .. } => {

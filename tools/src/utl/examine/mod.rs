@@ -206,16 +206,12 @@ fn check_membership(dir: &DataDir, opened: &OpenDatabase, member_id: u64, findin
         let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
         Ok(has(SystemBucket::Members)? || has(SystemBucket::MembersRemoved)?)
     });
-    match known {
-        Ok(true) => {}
-        Ok(false) => {
-            let reason = format_args!(
-                "it does not know member {member_id:x}, whose log is in {}: they do not belong together",
-                dir.wal.display()
-            );
-            findings.push(Finding::new(Severity::Corruption, &dir.database, reason, remedy::REUNITE));
-        }
-        // The database check has already reported this error.
-        Err(_) => {}
+    // The database check has already reported an error.
+    if matches!(known, Ok(false)) {
+        let reason = format_args!(
+            "it does not know member {member_id:x}, whose log is in {}: they do not belong together",
+            dir.wal.display()
+        );
+        findings.push(Finding::new(Severity::Corruption, &dir.database, reason, remedy::REUNITE));
     }
 }

@@ -19,7 +19,7 @@ use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::print::write_out;
 use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use super::super::tree::{Action, Command, Group, Invocation};
 use super::du;
 use crate::cli::output::{note, printable};
 
@@ -74,13 +74,11 @@ With --dry-run, nothing changes: the command estimates from the last minute of a
     ..Command::EMPTY
 };
 
-static LIST: Command = Command {
-    usage: "list",
-    short: "Lists the limits, with what is used, how many requests were rejected, and when they expire",
-    arguments: Arguments::Rejected,
-    action: Action::Run(list),
-    ..Command::EMPTY
-};
+static LIST: Command = Command::without_arguments(
+    "list",
+    "Lists the limits, with what is used, how many requests were rejected, and when they expire",
+    list,
+);
 
 static REMOVE: Command = Command {
     usage: "remove [prefix or ID]",
