@@ -2,10 +2,7 @@
 
 use features::backup::{Archive, Key, Location};
 
-use super::exit::Exit;
-use super::flags::{Flag, Kind};
-use super::output::note;
-use super::tree::Invocation;
+use super::{Exit, Flag, Invocation, Kind, note};
 
 pub(crate) const URL: Flag =
     Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members");

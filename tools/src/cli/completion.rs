@@ -4,11 +4,7 @@ use base::text::{format_duration, quote};
 use clap::{Arg, ArgAction};
 use clap_complete::Shell;
 
-use super::exit::Exit;
-use super::flags::{Flag, Kind};
-use super::output::write_out;
-use super::tree::{Action, Command, Group, Invocation};
-use super::usage_error;
+use super::{Action, Command, Exit, Flag, Group, Invocation, Kind, usage_error, write_out};
 
 pub(crate) const COMPLETION: Command = Command {
     usage: "completion [bash|zsh|fish|powershell]",
@@ -80,7 +76,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-// Converts a command tree to a clap definition for man pages and completions. `super::flags` does the parsing.
+// Converts a command tree to a clap definition for man pages and completions. `pflag` does the parsing.
 
 pub(crate) fn clap_definition(name: &'static str, root: &Command) -> clap::Command {
     // Adapts etcd's help texts to this binary: its name and the help corrections.

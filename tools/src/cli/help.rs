@@ -1,9 +1,6 @@
 //! Help and usage texts in cobra's layout.
 
-use super::exit::Exit;
-use super::flags::flag_table;
-use super::output::{write_err, write_out};
-use super::tree::{Action, Command, Group, Invocation, Mode, Path};
+use super::{Action, Command, Exit, Group, Invocation, Mode, Path, flag_table, write_err, write_out};
 
 pub(crate) const HELP: Command = Command {
     usage: "help [command]",

@@ -2,23 +2,22 @@
 
 pub(crate) mod backup_flags;
 pub(crate) mod completion;
-pub(crate) mod exit;
+mod exit;
 pub(crate) mod help;
-pub(crate) mod output;
+mod output;
 pub(crate) mod removed;
 pub(crate) mod table;
-pub(crate) mod tree;
+mod tree;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use base::text;
-use exit::{Code, Exit};
-use flags::{Flag, FlagError, Kind};
-use output::{write_err, write_out};
-pub(crate) use server_base::pflag as flags;
-use tree::{Action, Arguments, Command, Invocation, Mode, Path, Program};
+pub(crate) use exit::{Code, Exit};
+pub(crate) use output::{Progress, note, printable, write_err, write_out};
+pub(crate) use server_base::pflag::{Flag, FlagError, Flags, Kind, flag_table};
+pub(crate) use tree::{Action, Arguments, Command, Group, Invocation, Mode, Path, Program};
 
 pub(crate) const WRITE_OUT: Flag = Flag::with_short(
     "write-out",

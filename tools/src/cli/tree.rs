@@ -1,8 +1,7 @@
 //! The command tree. Lookup follows cobra's rules, including unique prefixes.
 
-use super::exit::{Code, Exit};
-use super::flags::{Flag, Flags, Kind};
 use super::removed::Removed;
+use super::{Code, Exit, Flag, Flags, Kind};
 
 /// The headings under which the help lists commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -276,16 +275,13 @@ fn edit_distance(a: &str, b: &str) -> usize {
 }
 
 #[cfg(test)]
-pub(crate) const CTL: Program = Program { name: "ctl", mode: Mode::Native };
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::ctl::ROOT;
 
     fn find(line: &str) -> (String, String) {
         let args: Vec<_> = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
-        let (path, rest) = Path::find(CTL, &ROOT, &args);
+        let (path, rest) = Path::find(Program { name: "ctl", mode: Mode::Native }, &ROOT, &args);
         (path.names(), String::from_utf8(rest.join(&b' ')).unwrap())
     }
 

@@ -15,11 +15,10 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::dial::{Connection, Dialer};
-use super::exit::{Code, Exit};
 use super::log;
-use super::print::write_err;
 use super::renewal::{Backoff, Renewal};
 use super::settings::{Identity, Settings};
+use crate::cli::{Code, Exit, write_err};
 
 /// A connection that has lasted this long resets the backoff of its endpoint.
 const STABLE_CONNECTION: Duration = Duration::from_secs(2);
@@ -432,10 +431,9 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use super::super::flags::Flags;
     use super::super::settings::GLOBAL;
-    use super::super::tree::Mode;
     use super::*;
+    use crate::cli::{Flags, Mode};
 
     /// Sends a write to three endpoints, of which the first `failing` respond with `Unavailable` and this message.
     /// Returns the endpoints that were tried, and whether the write succeeded.

@@ -20,8 +20,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::exit::Exit;
 use super::settings::{Security, Settings};
+use crate::cli::Exit;
 
 /// grpc-go never pings more often, and servers disconnect clients that do.
 const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);

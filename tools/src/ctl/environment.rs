@@ -1,9 +1,7 @@
 //! Sets flags from `ETCDCTL_*` variables. A flag set both ways is an error; an unknown variable causes a warning.
 
-use super::exit::{Code, Exit};
-use super::flags::{Flag, Flags};
 use super::log;
-use crate::cli::tree::Mode;
+use crate::cli::{Code, Exit, Flag, Flags, Mode};
 
 const PREFIX: &str = "ETCDCTL_";
 /// The watch command reads these itself.
@@ -76,8 +74,8 @@ pub(crate) fn apply(
 
 #[cfg(test)]
 mod tests {
-    use super::super::flags::Kind;
     use super::*;
+    use crate::cli::Kind;
 
     static KNOWN: [Flag; 2] = [
         Flag::new("command-timeout", Kind::Duration(5_000_000_000), ""),

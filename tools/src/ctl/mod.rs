@@ -28,8 +28,6 @@ pub(crate) use commands::ROOT;
 #[cfg(feature = "testing")]
 pub(crate) use commands::read_script;
 
-use crate::cli::{exit, flags, help, tree};
-
 /// Runs one command line. The first of `args` is the name of the binary.
 ///
 /// Invoked as `etcdctl`, the binary uses that name and behaves exactly like etcdctl.

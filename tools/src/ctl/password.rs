@@ -9,9 +9,7 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcsetattr,
 };
 
-use super::exit::{Code, Exit};
-use super::print::{write_err, write_out};
-use super::tree::Mode;
+use crate::cli::{Code, Exit, Mode, write_err, write_out};
 
 /// The bytes of Ctrl-C and Ctrl-\.
 const INTERRUPT: [u8; 2] = [0x03, 0x1c];

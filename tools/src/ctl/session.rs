@@ -6,12 +6,10 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::client::{CallError, Client, Deadline, Retry, Service};
-use super::exit::Exit;
-use super::flags::{Flag, Flags};
-use super::print::{Format, Output, Style, write_err};
+use super::print::{Format, Output, Style};
 use super::settings::Settings;
-use super::tree::{Invocation, Mode};
 use super::{environment, password, settings};
+use crate::cli::{Exit, Flag, Flags, Invocation, Mode, write_err};
 
 /// A snapshot cannot be resumed. After a pause of a slow link, the response to a ping follows megabytes of it.
 const SAVE_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);

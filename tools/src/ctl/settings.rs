@@ -8,11 +8,7 @@ use net::discovery::{Address, Resolver};
 use net::tls;
 use rustls::ClientConfig;
 
-use super::exit::Exit;
-use super::flags::{Flag, Flags, Kind};
-use super::print::write_err;
-use super::tree::Mode;
-use crate::cli::WRITE_OUT;
+use crate::cli::{Exit, Flag, Flags, Kind, Mode, WRITE_OUT, write_err};
 
 /// Sorted by name, as `options` lists them.
 pub(crate) static GLOBAL: [Flag; 21] = [

@@ -9,10 +9,7 @@ use etcd_store::etcd::Cluster;
 use super::data_dir::{DataDir, contents};
 use super::finding::Severity;
 use super::import::with_advice;
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_err;
-use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, write_err};
 
 const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];
 

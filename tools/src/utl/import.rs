@@ -15,10 +15,7 @@ use etcd_store::etcd::{Cluster, Directory, State};
 use prost::Message as _;
 
 use super::data_dir::reject_half_converted;
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_err;
-use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, write_err};
 
 pub(super) static IMPORT: Command = Command {
     usage: "import --from {etcd's data directory} --data-dir {new directory} [options]",

@@ -7,8 +7,8 @@ use graven::{InspectedEntry, InspectedKeyspace, Options, Result, Store};
 use serde_json::json;
 
 use super::print::Format;
-use crate::cli::output::write_out;
 use crate::cli::table::draw;
+use crate::cli::write_out;
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 

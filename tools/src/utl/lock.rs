@@ -13,8 +13,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::data_dir::{lock_markers, open_regular, path_error};
-use crate::cli::output::write_err;
-use crate::cli::tree::Invocation;
+use crate::cli::{Invocation, write_err};
 
 pub(crate) const SHARED: FlockOperation = FlockOperation::NonBlockingLockShared;
 pub(crate) const EXCLUSIVE: FlockOperation = FlockOperation::NonBlockingLockExclusive;

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde_json::Value;
 
-use crate::cli::output::write_err;
+use crate::cli::write_err;
 
 #[track_caller]
 pub(super) fn info(message: &str, fields: &[(&str, Value)]) {

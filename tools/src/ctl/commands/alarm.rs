@@ -4,11 +4,10 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::super::client::{CallError, Retry};
-use super::super::exit::Exit;
-use super::super::print::Output;
-use super::super::session::Session;
-use super::super::tree::{Command, Group, Invocation};
+use crate::cli::{Command, Exit, Group, Invocation};
+use crate::ctl::client::{CallError, Retry};
+use crate::ctl::print::Output;
+use crate::ctl::session::Session;
 
 pub(super) static ALARM: Command =
     overview!("alarm", "Alarm related commands", Group::ClusterMaintenance, &[&DISARM, &LIST]);

@@ -6,12 +6,11 @@ use base::text::quote;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::super::client::{Deadline, Retry};
-use super::super::exit::Exit;
-use super::super::print::{Access, Output, write_out};
-use super::super::session::Session;
-use super::super::tree::{Command, Group, Invocation, Mode};
 use super::{role, user};
+use crate::cli::{Command, Exit, Group, Invocation, Mode, write_out};
+use crate::ctl::client::{Deadline, Retry};
+use crate::ctl::print::{Access, Output};
+use crate::ctl::session::Session;
 
 pub(super) static AUTH: Command = overview!(
     "auth",

@@ -2,9 +2,8 @@
 
 use features::backup::{Archive, ChangeLog};
 
-use super::super::exit::Exit;
-use super::super::flags::Flags;
 use super::history::Prefix;
+use crate::cli::{Exit, Flags};
 
 /// Fails if a flag of the backup is given without its URL.
 pub(super) fn check_flags(flags: &Flags) -> Result<(), Exit> {

@@ -11,16 +11,15 @@ use server_base::admin_api::gravenpb::TimeBounds;
 use server_base::kubernetes;
 use server_base::kubernetes::ManagedFields;
 
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Format, write_out};
-use super::super::range::Extent;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
 use super::backup_log;
 use super::history::{Events, Prefix, Replayed, revision_of};
-use crate::cli::backup_flags;
-use crate::cli::output::{note, printable};
+use crate::cli::{
+    Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, backup_flags, note, printable,
+    write_out,
+};
+use crate::ctl::print::Format;
+use crate::ctl::range::Extent;
+use crate::ctl::session::Session;
 
 pub(super) static CHANGES: Command = Command {
     usage: "changes <prefix> --since <revision|time|duration>",

@@ -5,11 +5,9 @@ use std::cell::RefCell;
 use bench::{CheckError, CheckRequest, EtcdCheck, Login};
 use net::discovery::{Address, Target};
 
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
-use super::super::renewal::Renewal;
-use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind};
+use crate::ctl::renewal::Renewal;
+use crate::ctl::session::Session;
 
 pub(super) static CHECK: Command = Command {
     usage: "check <subcommand>",

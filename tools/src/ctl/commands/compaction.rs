@@ -4,12 +4,9 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use base::text::parse_int;
 
-use super::super::client::Retry;
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Kind};
-use super::super::print::write_out;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
+use crate::cli::{Action, Command, Exit, Flag, Group, Invocation, Kind, write_out};
+use crate::ctl::client::Retry;
+use crate::ctl::session::Session;
 
 pub(super) static COMPACTION: Command = Command {
     usage: "compaction [options] <revision>",

@@ -30,16 +30,14 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::super::client::{CallError, Retry};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Kind};
-use super::super::print::{write_err, write_out};
-use super::super::renewal::is_token_error;
-use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::du::number;
 use super::mutex::StopSignals;
-use crate::cli::output::printable;
+use crate::cli::{
+    Action, Arguments, Command, Exit, Flag, Group, Invocation, Kind, printable, write_err, write_out,
+};
+use crate::ctl::client::{CallError, Retry};
+use crate::ctl::renewal::is_token_error;
+use crate::ctl::session::Session;
 
 pub(super) static CONSOLE: Command = Command {
     usage: "console",

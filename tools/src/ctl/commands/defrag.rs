@@ -8,15 +8,14 @@ use base::text::format_duration;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::super::client::CallError;
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
-use super::super::print::{write_err, write_out};
-use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::endpoint::call_endpoint;
 use super::learners::{allow_learner, note_staleness};
 use super::targets::targets;
+use crate::cli::{
+    Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, write_err, write_out,
+};
+use crate::ctl::client::CallError;
+use crate::ctl::session::Session;
 
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",

@@ -6,14 +6,12 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use base::text::quote;
 
-use super::super::client::Retry;
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Output, write_err};
-use super::super::range::{Extent, bounds};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
 use super::get::{check_exclusive, extent};
+use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, write_err};
+use crate::ctl::client::Retry;
+use crate::ctl::print::Output;
+use crate::ctl::range::{Extent, bounds};
+use crate::ctl::session::Session;
 
 /// The time in which the user can cancel a range deletion.
 const CANCEL_DELAY: Duration = Duration::from_secs(2);

@@ -4,11 +4,10 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::super::client::Retry;
-use super::super::exit::Exit;
-use super::super::print::{ClusterChange, Output};
-use super::super::session::Session;
-use super::super::tree::{Command, Group, Invocation};
+use crate::cli::{Command, Exit, Group, Invocation};
+use crate::ctl::client::Retry;
+use crate::ctl::print::{ClusterChange, Output};
+use crate::ctl::session::Session;
 
 pub(super) static DOWNGRADE: Command = overview!(
     "downgrade",

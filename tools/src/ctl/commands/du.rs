@@ -9,14 +9,11 @@ use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
 use server_base::admin_api::gravenpb::usage_client::UsageClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::client::{CallError, Retry};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Format, write_out};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
-use crate::cli::output::printable;
 use crate::cli::table::{align, count};
+use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, printable, write_out};
+use crate::ctl::client::{CallError, Retry};
+use crate::ctl::print::Format;
+use crate::ctl::session::Session;
 
 pub(super) static DU: Command = Command {
     usage: "du [prefix]",

@@ -7,15 +7,13 @@ use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 
-use super::super::client::Retry;
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Kind};
-use super::super::print::Output;
-use super::super::range::prefix_end;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, hold};
 use super::watch_stream::{WatchStream, WatchUpdate};
+use crate::cli::{Action, Command, Exit, Flag, Group, Invocation, Kind, Mode};
+use crate::ctl::client::Retry;
+use crate::ctl::print::Output;
+use crate::ctl::range::prefix_end;
+use crate::ctl::session::Session;
 
 pub(super) static ELECT: Command = Command {
     usage: "elect <election-name> [proposal]",

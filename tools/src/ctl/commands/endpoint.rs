@@ -16,16 +16,15 @@ use server_base::admin_api::gravenpb::{ReplicaFacts, ReplicaStatusRequest, Versi
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::super::client::{CallError, Client, Deadline, Retry, Service, StatusText};
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
-use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
-use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
 use super::learners::{allow_learner, is_stale};
 use super::targets::targets;
 use super::witness;
-use crate::cli::output::note;
+use crate::cli::{
+    Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, note, write_err,
+};
+use crate::ctl::client::{CallError, Client, Deadline, Retry, Service, StatusText};
+use crate::ctl::print::{EndpointStatus, Format, Health, Output};
+use crate::ctl::session::Session;
 
 pub(super) static ENDPOINT: Command = Command {
     inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],

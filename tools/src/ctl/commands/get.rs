@@ -11,15 +11,14 @@ use server_base::kubernetes::{DecodeError, ManagedFields};
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::super::client::{CallError, Deadline, Retry};
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Format, Output, Shown, Style, write_out};
-use super::super::range::{Extent, bounds};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::learners::note_staleness;
-use crate::cli::output::{note, printable};
+use crate::cli::{
+    Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode, note, printable, write_out,
+};
+use crate::ctl::client::{CallError, Deadline, Retry};
+use crate::ctl::print::{Format, Output, Shown, Style};
+use crate::ctl::range::{Extent, bounds};
+use crate::ctl::session::Session;
 
 /// etcdctl's flags, and the given ones.
 macro_rules! flags {

@@ -1,10 +1,7 @@
 //! The `options` and `version` commands.
 
-use super::super::exit::Exit;
-use super::super::flags::flag_table;
-use super::super::print::write_out;
-use super::super::settings::GLOBAL;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
+use crate::cli::{Action, Arguments, Command, Exit, Group, Invocation, Mode, flag_table, write_out};
+use crate::ctl::settings::GLOBAL;
 
 pub(super) static OPTIONS: Command = Command {
     usage: "options",

@@ -16,11 +16,11 @@ use server_base::admin_api::gravenpb::{
 };
 use tonic::transport::Channel;
 
-use super::super::client::{CallError, StatusText};
-use super::super::exit::Exit;
-use super::super::range::{Extent, ZERO, bounds};
-use super::super::session::Session;
 use super::watch_stream::WatchStream;
+use crate::cli::Exit;
+use crate::ctl::client::{CallError, StatusText};
+use crate::ctl::range::{Extent, ZERO, bounds};
+use crate::ctl::session::Session;
 
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 

@@ -6,9 +6,7 @@ use std::os::fd::AsFd;
 
 use server_base::encoding::{self, Encoding, UTF_8};
 
-use super::super::exit::{Code, Exit};
-use super::super::print::write_err;
-use super::super::tree::Mode;
+use crate::cli::{Code, Exit, Mode, write_err};
 
 fn stdin() -> io::Result<File> {
     Ok(File::from(io::stdin().as_fd().try_clone_to_owned()?))

@@ -5,8 +5,7 @@ use server_base::admin_api::gravenpb::ReplicaFacts;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
 
-use super::super::tree::Mode;
-use crate::cli::output::note;
+use crate::cli::{Mode, note};
 
 /// With the default election timeout, a replica that follows its leader reports less.
 const NOTED_LAG_MS: u64 = 1000;

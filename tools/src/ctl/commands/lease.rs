@@ -10,13 +10,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::super::client::{CallError, Retry};
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
-use super::super::print::{Format, Output, write_out};
-use super::super::renewal::Renewal;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use crate::cli::{Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_out};
+use crate::ctl::client::{CallError, Retry};
+use crate::ctl::print::{Format, Output};
+use crate::ctl::renewal::Renewal;
+use crate::ctl::session::Session;
 
 pub(super) static LEASE: Command = overview!(
     "lease",

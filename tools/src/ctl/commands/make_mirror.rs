@@ -19,18 +19,15 @@ use prost::Message;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::super::client::{CallError, Client, Retry};
-use super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Flags, Kind};
 use super::super::password;
-use super::super::print::write_out;
-use super::super::range::{Extent, bounds};
-use super::super::session::Session;
-use super::super::settings::{GLOBAL, Settings};
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::history::revision_of;
 use super::watch_stream::WatchStream;
+use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode, write_out};
+use crate::ctl::client::{CallError, Client, Retry};
+use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
+use crate::ctl::range::{Extent, bounds};
+use crate::ctl::session::Session;
+use crate::ctl::settings::{GLOBAL, Settings};
 
 pub(super) static MAKE_MIRROR: Command = Command {
     usage: "make-mirror [options] <destination>",

@@ -5,14 +5,12 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use base::text;
 
-use super::super::client::{CallError, Retry};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Kind};
-use super::super::print::{ClusterChange, Output};
-use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
 use super::endpoint::call_endpoint;
 use super::get::is_serializable;
+use crate::cli::{Action, Arguments, Command, Exit, Flag, Group, Invocation, Kind, Mode};
+use crate::ctl::client::{CallError, Retry};
+use crate::ctl::print::{ClusterChange, Output};
+use crate::ctl::session::Session;
 
 pub(super) static MEMBER: Command = overview!(
     "member",

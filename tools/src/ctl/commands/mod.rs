@@ -59,7 +59,7 @@ pub(crate) fn read_script(text: &[u8]) {
 
 use super::removed::REMOVED;
 use super::settings::GLOBAL;
-use super::tree::Command;
+use crate::cli::Command;
 use crate::cli::completion::COMPLETION;
 use crate::cli::help::HELP;
 

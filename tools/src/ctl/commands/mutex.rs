@@ -23,16 +23,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 use tokio::sync::oneshot;
 
-use super::super::client::{CallError, Retry, StatusText};
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
-use super::super::print::{Output, write_err};
-use super::super::range::prefix_end;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::child;
 use super::lease::keep_alive_until_gone;
 use super::watch_stream::WatchStream;
+use crate::cli::{Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_err};
+use crate::ctl::client::{CallError, Retry, StatusText};
+use crate::ctl::print::Output;
+use crate::ctl::range::prefix_end;
+use crate::ctl::session::Session;
 
 /// In seconds. Used if the user gives no positive TTL.
 pub(super) const DEFAULT_TTL: i64 = 60;

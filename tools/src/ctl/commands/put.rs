@@ -4,13 +4,11 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use base::text::parse_int;
 
-use super::super::client::Retry;
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::Output;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::input;
+use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode};
+use crate::ctl::client::Retry;
+use crate::ctl::print::Output;
+use crate::ctl::session::Session;
 
 pub(super) static PUT: Command = Command {
     usage: "put [options] <key> <value> (<value> can also be given from stdin)",

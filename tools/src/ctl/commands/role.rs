@@ -6,15 +6,13 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use bytes::Bytes;
 
-use super::super::client::{Deadline, Retry};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Access, Output};
-use super::super::range::{Extent, ZERO, bounds};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::auth::{auth_deadline, call_auth, name};
 use super::user::{print_changed, single_name};
+use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode};
+use crate::ctl::client::{Deadline, Retry};
+use crate::ctl::print::{Access, Output};
+use crate::ctl::range::{Extent, ZERO, bounds};
+use crate::ctl::session::Session;
 
 pub(super) static ROLE: Command = overview!(
     "role",

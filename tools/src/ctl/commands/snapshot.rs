@@ -17,14 +17,11 @@ use sha2::{Digest as _, Sha256};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::super::client::CallError;
-use super::super::exit::{Code, Exit};
-use super::super::print::{write_err, write_out};
-use super::super::renewal::Renewal;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::mutex::StopSignals;
-use crate::cli::os_error;
+use crate::cli::{Action, Code, Command, Exit, Group, Invocation, Mode, os_error, write_err, write_out};
+use crate::ctl::client::CallError;
+use crate::ctl::renewal::Renewal;
+use crate::ctl::session::Session;
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",

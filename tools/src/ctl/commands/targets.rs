@@ -8,12 +8,10 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::super::client::{CallError, Deadline, Retry};
-use super::super::exit::Exit;
-use super::super::session::Session;
-use super::super::tree::{Invocation, Mode};
 use super::member;
-use crate::cli::output::{note, printable};
+use crate::cli::{Exit, Invocation, Mode, note, printable};
+use crate::ctl::client::{CallError, Deadline, Retry};
+use crate::ctl::session::Session;
 
 /// How long a learner has to respond, unless `--dial-timeout` is longer or `--command-timeout` shorter.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -17,16 +17,17 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use base::text::{parse_int, quote, unquote};
 
-use super::super::client::Retry;
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, FlagError, Kind};
-use super::super::help::usage;
-use super::super::print::{Output, write_err, write_out};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode, Path, Program};
-use super::super::words::split;
 use super::input::{self, Lines};
 use super::{del, get, put};
+use crate::cli::help::usage;
+use crate::cli::{
+    Action, Code, Command, Exit, Flag, FlagError, Group, Invocation, Kind, Mode, Path, Program, write_err,
+    write_out,
+};
+use crate::ctl::client::Retry;
+use crate::ctl::print::Output;
+use crate::ctl::session::Session;
+use crate::ctl::words::split;
 
 pub(super) static TXN: Command = Command {
     usage: "txn [options]",

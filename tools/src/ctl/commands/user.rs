@@ -4,15 +4,13 @@ use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 
-use super::super::client::{Deadline, Retry};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Kind};
 use super::super::password;
-use super::super::print::{Access, Format, Output, write_out};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::auth::{auth_deadline, call_auth, name};
 use super::role;
+use crate::cli::{Action, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_out};
+use crate::ctl::client::{Deadline, Retry};
+use crate::ctl::print::{Access, Format, Output};
+use crate::ctl::session::Session;
 
 pub(super) static USER: Command = overview!(
     "user",

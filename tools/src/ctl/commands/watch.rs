@@ -8,16 +8,16 @@ use api::mvccpb::event::EventType;
 use base::text::quote;
 use tokio::sync::mpsc;
 
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, FlagError, Flags, Kind};
-use super::super::print::{Output, Style, WatchReport, write_err, write_out};
-use super::super::range::{Extent, bounds};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
-use super::super::words::split;
 use super::child;
 use super::input::{self, Lines};
 use super::watch_stream::{WatchStream, WatchUpdate};
+use crate::cli::{
+    Action, Code, Command, Exit, Flag, FlagError, Flags, Group, Invocation, Kind, Mode, write_err, write_out,
+};
+use crate::ctl::print::{Output, Style, WatchReport};
+use crate::ctl::range::{Extent, bounds};
+use crate::ctl::session::Session;
+use crate::ctl::words::split;
 
 pub(super) static WATCH: Command = Command {
     usage: "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
@@ -321,9 +321,11 @@ fn split_off_command(mut keys: Vec<Vec<u8>>, command: Option<&[Vec<u8>]>) -> Wat
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::tree::{CTL, Path};
     use super::super::ROOT;
     use super::*;
+    use crate::cli::{Path, Program};
+
+    const CTL: Program = Program { name: "ctl", mode: Mode::Native };
 
     fn words(line: &str) -> Vec<Vec<u8>> {
         line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()

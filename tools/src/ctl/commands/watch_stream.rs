@@ -10,9 +10,9 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
 
-use super::super::client::{CallError, Client};
-use super::super::print::WatchReport;
-use super::super::renewal::Renewal;
+use crate::ctl::client::{CallError, Client};
+use crate::ctl::print::WatchReport;
+use crate::ctl::renewal::Renewal;
 
 /// The server uses this watch id both for a failed creation and for a response to all watchers.
 const NO_WATCHER: i64 = -1;

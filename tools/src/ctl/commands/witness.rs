@@ -7,14 +7,11 @@ use serde_json::{Value, json};
 use server_base::admin_api::gravenpb::witness_client::WitnessClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::client::{CallError, Deadline, Retry};
-use super::super::exit::{Code, Exit};
-use super::super::print::write_out;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
 use super::{doctor, du, endpoint};
-use crate::cli::output::{note, printable};
 use crate::cli::table::align;
+use crate::cli::{Action, Code, Command, Exit, Group, Invocation, note, printable, write_out};
+use crate::ctl::client::{CallError, Deadline, Retry};
+use crate::ctl::session::Session;
 
 /// The default for `add` and `remove`, which wait for many requests to the witness's store.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);

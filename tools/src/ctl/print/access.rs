@@ -4,11 +4,10 @@ use api::authpb::Permission;
 use api::authpb::permission::Type;
 use prost::Message;
 
-use super::super::exit::Exit;
-use super::super::range::{ZERO, prefix_end};
-use super::super::tree::Mode;
 use super::fields::Fields;
 use super::{Format, Style, pb};
+use crate::cli::{Exit, Mode};
+use crate::ctl::range::{ZERO, prefix_end};
 
 /// Responses about users, roles and permissions.
 #[derive(Clone, Debug)]

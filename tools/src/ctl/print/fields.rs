@@ -7,8 +7,8 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use base::text::quote;
 
-use super::super::exit::Exit;
 use super::{EndpointStatus, Output, Style, WatchReport, access, alarm_name};
+use crate::cli::Exit;
 
 pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
     let mut fields = Fields { style, out: String::new() };

@@ -10,10 +10,8 @@ pub(crate) use access::Access;
 use api::{etcdserverpb as pb, mvccpb};
 pub(crate) use json::object_of_texts;
 
-use super::exit::{Code, Exit};
-use super::tree::Mode;
-pub(crate) use crate::cli::output::{write_err, write_out};
 use crate::cli::table::draw;
+use crate::cli::{Code, Exit, Mode, write_out};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {

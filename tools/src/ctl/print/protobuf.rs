@@ -2,8 +2,8 @@
 
 use prost::Message;
 
-use super::super::exit::{Code, Exit};
 use super::{ClusterChange, Format, Output, access, pb};
+use crate::cli::{Code, Exit};
 
 /// For lease responses, etcdctl encodes only the header, so this does too.
 pub(super) fn render(output: &Output) -> Result<Vec<u8>, Exit> {

@@ -4,7 +4,8 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 
-use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells, write_err};
+use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells};
+use crate::cli::write_err;
 
 /// Unhealthy endpoints go to stderr.
 pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {

@@ -11,9 +11,7 @@ use serde_json::Value;
 use state::maintenance::ErasureFailure;
 
 use super::required;
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::tree::{Action, Command, Invocation};
+use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind};
 use crate::utl::data_dir::{ExclusiveDataDir, path_error};
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;

@@ -10,10 +10,7 @@ use base::files;
 use base::files::force;
 
 use super::required;
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{printable, write_out};
-use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, printable, write_out};
 use crate::utl::data_dir::{open_regular, path_error};
 use crate::utl::lock::{EXCLUSIVE, LockTimeout, SHARED};
 

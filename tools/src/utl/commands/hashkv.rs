@@ -13,12 +13,8 @@ use serde::Serialize;
 use state::bolt;
 use state::bolt::{Entry, Reader};
 
-use crate::cli::exit::{Code, Exit};
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_out;
 use crate::cli::table::draw;
-use crate::cli::tree::{Action, Command, Invocation, Mode};
-use crate::cli::usage_error;
+use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, Mode, usage_error, write_out};
 use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED, data_dir_of_database, lock_member_of};

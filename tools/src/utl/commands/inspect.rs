@@ -2,10 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::cli::exit::{Code, Exit};
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_out;
-use crate::cli::tree::{Action, Command, Invocation};
+use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, write_out};
 use crate::utl::data_dir::path_of;
 use crate::utl::examine::examine;
 use crate::utl::finding::Verdict;

@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use super::required;
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::tree::{Action, Command, Invocation};
+use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind};
 use crate::utl::data_dir::ExclusiveDataDir;
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;

@@ -11,12 +11,11 @@ mod verify;
 use super::export::EXPORT;
 use super::import::IMPORT;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
-use crate::cli::exit::{Code, Exit};
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_out;
 use crate::cli::removed::Removed;
-use crate::cli::tree::{Action, Arguments, Command, Invocation, Mode};
-use crate::cli::{WRITE_OUT, completion, help, usage_error};
+use crate::cli::{
+    Action, Arguments, Code, Command, Exit, Flag, Invocation, Kind, Mode, WRITE_OUT, completion, help,
+    usage_error, write_out,
+};
 
 pub(super) static ROOT: Command = Command {
     short: "An administrative command line tool for the files of a stopped member.",
@@ -123,7 +122,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tree::{Mode, Program};
+    use crate::cli::{Mode, Program};
 
     #[test]
     fn the_removed_command_backup_fails_and_names_its_replacement() {

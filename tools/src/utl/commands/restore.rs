@@ -7,11 +7,9 @@ use features::backup::{Archive, HistoryRange, Point, Restored, Target};
 use serde_json::json;
 
 use crate::cli::backup_flags::{self, bad_flag, open_for_times};
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{note, write_err, write_out};
-use crate::cli::table;
-use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::cli::{
+    Action, Arguments, Command, Exit, Flag, Invocation, Kind, note, table, write_err, write_out,
+};
 use crate::utl::snapshot::destination::{self, Destination};
 
 pub(super) static RESTORE: Command = Command {

@@ -4,11 +4,10 @@ use base::text::byte_size;
 use features::backup::{Point, Verified};
 use serde_json::{Value, json};
 
-use crate::cli::backup_flags;
-use crate::cli::exit::{Code, Exit};
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{Progress, printable, write_out};
-use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::cli::{
+    Action, Arguments, Code, Command, Exit, Flag, Invocation, Kind, Progress, backup_flags, printable,
+    write_out,
+};
 
 pub(super) static VERIFY: Command = Command {
     usage: "verify --backup-url {url} [options]",

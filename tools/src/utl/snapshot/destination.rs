@@ -12,9 +12,7 @@ use state::compression::Compression;
 use state::snapshot;
 use state::snapshot::{Compacted, InitialLog, NewMember};
 
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::tree::{Invocation, Mode};
+use crate::cli::{Exit, Flag, Invocation, Kind, Mode};
 
 pub(crate) const DATA_DIR: Flag = Flag::new("data-dir", Kind::Text(""), "Path to the output data directory");
 pub(crate) const WAL_DIR: Flag =

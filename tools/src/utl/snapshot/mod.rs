@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use state::bolt::{Entry, Reader};
 use state::snapshot::Compacted;
 
-use crate::cli::tree::Command;
+use crate::cli::Command;
 use crate::utl::data_dir::opened;
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, lock_member_of};

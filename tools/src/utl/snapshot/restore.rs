@@ -20,10 +20,7 @@ use state::snapshot::{Compacted, SnapshotWriter};
 
 use super::destination::{self, Destination};
 use super::{ends_within_hash, hash_mismatch, hash_offset};
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_err;
-use crate::cli::tree::{Action, Command, Invocation};
+use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind, write_err};
 use crate::utl::data_dir::{opened, path_error, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, lock_member_of};

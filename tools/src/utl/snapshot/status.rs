@@ -14,10 +14,8 @@ use state::bolt;
 use state::bolt::{Bucket, Entry, Error, Reader};
 
 use super::{ends_within_hash, hash_mismatch};
-use crate::cli::exit::{Code, Exit};
-use crate::cli::output::write_out;
 use crate::cli::table::draw;
-use crate::cli::tree::{Action, Command, Invocation, Mode};
+use crate::cli::{Action, Code, Command, Exit, Invocation, Mode, write_out};
 use crate::utl::data_dir::{opened, path_of};
 use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED, lock_member_of};

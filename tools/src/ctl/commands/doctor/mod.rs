@@ -15,11 +15,8 @@ use observe::ClientPorts;
 use server_base::admin_api::gravenpb::finding::Severity;
 use survey::Survey;
 
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
-use super::super::print::write_out;
-use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, write_out};
+use crate::ctl::session::Session;
 
 pub(super) static DOCTOR: Command = Command {
     usage: "doctor",

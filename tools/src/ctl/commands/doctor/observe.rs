@@ -11,11 +11,11 @@ use futures_util::future::join_all;
 use server_base::admin_api::gravenpb::MemberReport;
 use tonic::{Code, Response, Status};
 
-use super::super::super::client::Client;
-use super::super::super::dial::Connection;
-use super::super::super::tree::Mode;
 use super::super::learners::allow_learner;
 use super::probe::is_about_permission;
+use crate::cli::Mode;
+use crate::ctl::client::Client;
+use crate::ctl::dial::Connection;
 
 /// Connections to the members that have reported facts.
 pub(super) struct ClientPorts<'a> {

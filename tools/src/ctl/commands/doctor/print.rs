@@ -7,8 +7,7 @@ use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::member_report::Probe;
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
-use crate::cli::output::printable;
-use crate::cli::table;
+use crate::cli::{printable, table};
 
 const HEAD: [&str; 10] = [
     "member",

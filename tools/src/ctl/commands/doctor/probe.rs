@@ -28,8 +28,8 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::super::super::client::{CallError, Client};
-use super::super::super::exit::Exit;
+use crate::cli::Exit;
+use crate::ctl::client::{CallError, Client};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 

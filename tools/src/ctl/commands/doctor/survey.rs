@@ -10,9 +10,9 @@ use futures_util::future::{join_all, try_join_all};
 use server_base::admin_api::gravenpb::member_report::Probe::Silent;
 use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 
-use super::super::super::client::Client;
-use super::super::super::exit::Exit;
 use super::probe::{Probe, Source, View};
+use crate::cli::Exit;
+use crate::ctl::client::Client;
 
 pub(super) struct Survey {
     /// Those of `--endpoints` come first.

@@ -3,7 +3,7 @@
 use base::text::{byte_size, quote};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 use crate::cli::table::count;
 
 pub(super) fn flag(measure: Measure) -> &'static str {

@@ -11,14 +11,12 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limits_client::LimitsClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::super::client::{CallError, Client, Retry};
-use super::super::super::exit::Exit;
-use super::super::super::print::write_out;
-use super::super::super::session::Session;
-use super::super::member;
 use super::{amount, explain};
-use crate::cli::output::printable;
 use crate::cli::table::{align, count};
+use crate::cli::{Exit, printable, write_out};
+use crate::ctl::client::{CallError, Client, Retry};
+use crate::ctl::commands::member;
+use crate::ctl::session::Session;
 
 const MAX_ROWS: usize = 20;
 

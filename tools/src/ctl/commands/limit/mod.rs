@@ -14,14 +14,10 @@ use server_base::admin_api::gravenpb::limit_target::Scope;
 use server_base::admin_api::gravenpb::limits_client::LimitsClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::client::{CallError, Client, Deadline, Retry};
-use super::super::exit::Exit;
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::write_out;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
 use super::du;
-use crate::cli::output::{note, printable};
+use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, note, printable, write_out};
+use crate::ctl::client::{CallError, Client, Deadline, Retry};
+use crate::ctl::session::Session;
 
 const ID_DIGITS: usize = 12;
 const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -9,7 +9,7 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
 use super::amount;
-use crate::cli::output::printable;
+use crate::cli::printable;
 use crate::cli::table::{align, count};
 
 /// One bound of a limit.

@@ -17,14 +17,12 @@ use server_base::admin_api::gravenpb::{self as pb};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::super::client::Client;
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{write_err, write_out};
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
 use super::{du, member};
-use crate::cli::output::printable;
+use crate::cli::{
+    Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, printable, write_err, write_out,
+};
+use crate::ctl::client::Client;
+use crate::ctl::session::Session;
 
 pub(super) static TOP: Command = Command {
     usage: "top [prefix]",

@@ -10,11 +10,11 @@ use server_base::admin_api::gravenpb::clients_request::Order;
 use server_base::admin_api::gravenpb::usage_client::UsageClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::du::explain;
-use super::super::limit;
 use super::Members;
-use crate::cli::output::printable;
+use crate::cli::printable;
+use crate::ctl::client::{CallError, Client, Deadline, Retry};
+use crate::ctl::commands::limit;
 
 /// The bytes that load a member as much as one request, as in `usage.proto`.
 const BYTES_PER_REQUEST: f64 = 4096.0;

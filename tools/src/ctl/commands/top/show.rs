@@ -3,9 +3,9 @@
 use base::text::byte_size;
 use chrono::{DateTime, Local};
 
-use super::super::limit;
 use super::report::{ClientRow, Name, Prefix, Report, Slow};
 use crate::cli::table::{align, count};
+use crate::ctl::commands::limit;
 
 const KEYS: &str = "q quit   sort clients: r requests  b bytes  t time  w watchers  l lag   c connections";
 

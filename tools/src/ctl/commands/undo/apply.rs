@@ -16,14 +16,14 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::super::super::client::{CallError, Retry};
-use super::super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
-use super::super::super::exit::Exit;
-use super::super::super::range::Extent;
 use super::super::history::{Events, Prefix, Replayed, retry_rate_limited};
 use super::pages::Pages;
 use super::plan::{ExpiredLeases, Fingerprint, Plan, Rules, Step, fingerprint};
 use super::report::{Outcome, Report};
+use crate::cli::Exit;
+use crate::ctl::client::{CallError, Retry};
+use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
+use crate::ctl::range::Extent;
 
 pub(super) const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
 const PERMISSION_DENIED: &str = "etcdserver: permission denied";

@@ -9,11 +9,10 @@ use super::objects::{self, REGISTRY_PREFIX};
 use super::rerun::quote;
 use super::search::{Search, check_backup_flags};
 use super::{HISTORY, NO_BACKUP};
-use crate::cli::backup_flags;
-use crate::cli::exit::{Code, Exit};
-use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{Progress, note, printable, write_out};
-use crate::cli::tree::{Action, Command, Group, Invocation};
+use crate::cli::{
+    Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Progress, backup_flags, note, printable,
+    write_out,
+};
 use crate::ctl::commands::backup_log;
 use crate::ctl::commands::changes::Since;
 use crate::ctl::commands::history::Prefix;

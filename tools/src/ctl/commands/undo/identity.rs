@@ -9,11 +9,11 @@ use std::str::FromStr;
 use api::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::super::super::exit::Exit;
 use super::super::history::{COMPACTED, Prefix};
 use super::pages::Pages;
 use super::plan::fingerprint;
 use super::source::members;
+use crate::cli::Exit;
 
 /// The keys that are hashed at each revision.
 const SAMPLE_KEYS: usize = 100;

@@ -41,15 +41,12 @@ use scope::Scope;
 use search::Search;
 use source::{Origin, Source};
 
-use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Flags, Kind};
-use super::super::range::Extent;
-use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
 use super::backup_log;
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
-use crate::cli::output::{note, printable};
+use crate::cli::{Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, note, printable};
+use crate::ctl::range::Extent;
+use crate::ctl::session::Session;
 
 const HISTORY: Flag = Flag::new("history", Kind::Text(""), "The history of the backup, if it has several");
 const NO_BACKUP: Flag = Flag::new(

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use engine::{KeyRange, View};
 use prost::Message as _;
 
-use super::super::super::client::{CallError, StatusText};
-use super::super::super::exit::Exit;
 use super::super::history::{COMPACTED, Prefix};
+use crate::cli::Exit;
+use crate::ctl::client::{CallError, StatusText};
 
 const PAGE_BYTES: usize = 4 << 20;
 const FIRST_PAGE_KEYS: usize = 16;

@@ -14,14 +14,13 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tempfile::SpooledTempFile;
 
-use super::super::super::exit::Exit;
-use super::super::super::session::Session;
 use super::super::history::{Events, Prefix, Replayed};
 use super::pages::Pages;
 use super::report::{Outcome, Report};
 use super::scope::Exclusion;
 use super::source::Source;
-use crate::cli::output::printable;
+use crate::cli::{Exit, printable};
+use crate::ctl::session::Session;
 
 /// A larger plan moves to an unlinked file.
 const MAX_PLAN_MEMORY_BYTES: usize = 16 << 20;

@@ -6,12 +6,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::super::super::exit::{Code, Exit};
-use super::super::super::flags::Flags;
-use super::super::super::print::{Format, write_out};
 use super::plan::{Plan, Step};
 use super::source::Source;
-use crate::cli::output::{Progress, note, printable};
+use crate::cli::{Code, Exit, Flags, Progress, note, printable, write_out};
+use crate::ctl::print::Format;
 
 const LISTED_KEYS: u64 = 20;
 

@@ -2,12 +2,10 @@
 
 use server_base::kubernetes::DeletionId;
 
-use super::super::super::tree::Invocation;
 use super::identity::Identity;
 use super::search::BACKUP_FLAGS;
 use super::source::{Origin, Source};
-use crate::cli::flags::Flags;
-use crate::cli::output::printable;
+use crate::cli::{Flags, Invocation, printable};
 
 /// The plan replaces these flags, or they are secret.
 const LEFT_OUT: [&str; 15] = [

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use server_base::kubernetes::DeletionId;
 
-use super::super::super::exit::Exit;
-use super::super::super::range::Extent;
-use super::super::super::tree::Invocation;
 use super::objects::{self, Objects};
-use crate::cli::flags::Flags;
-use crate::cli::output::printable;
+use crate::cli::{Exit, Flags, Invocation, printable};
+use crate::ctl::range::Extent;
 
 pub(super) struct Scope {
     /// The prefix, the one key, or the key of the Namespace object.

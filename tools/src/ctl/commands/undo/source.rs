@@ -11,14 +11,11 @@ use features::backup::{Target, Time};
 use server_base::admin_api::gravenpb::RevisionTimesRequest;
 use state::snapshot::Compacted;
 
-use super::super::super::client::{CallError, StatusText};
-use super::super::super::exit::Exit;
-use super::super::super::range::ZERO;
-use super::super::super::tree::Invocation;
 use super::super::history::Prefix;
-use super::super::member;
-use crate::cli::backup_flags;
-use crate::cli::output::{Progress, note, printable};
+use crate::cli::{Exit, Invocation, Progress, backup_flags, note, printable};
+use crate::ctl::client::{CallError, StatusText};
+use crate::ctl::commands::member;
+use crate::ctl::range::ZERO;
 use crate::utl::load_snapshot;
 
 /// The keys outside of the prefix that are compared with a backup or snapshot.

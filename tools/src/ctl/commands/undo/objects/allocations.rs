@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::object::{Object, items, text};
 use super::plan::{Action, Item};
 use super::registry::Registry;
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 /// The resources whose objects hold something, their paths and their kinds.
 const HOLDERS: [(&str, &str, &str); 4] = [

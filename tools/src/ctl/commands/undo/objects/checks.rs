@@ -9,7 +9,7 @@ use super::plan::{Action, Item};
 use super::registry::Registry;
 use super::volumes::CLAIMS;
 use super::{Objects, States, order, rejected};
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 pub(super) const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 

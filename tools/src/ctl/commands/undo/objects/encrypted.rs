@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::object::{ENCRYPTED, Object};
 use super::plan::{Item, Plan};
 use super::{States, unchecked};
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 /// What `deletionTimestamp`, `deletionGracePeriodSeconds` and at most one finalizer add to a value, with a cipher's
 /// padding. An owner reference adds more.

@@ -61,9 +61,7 @@ use super::rejected;
 use super::report::Report;
 use super::scope::{Exclusion, duration};
 use super::source::Source;
-use crate::cli::exit::Exit;
-use crate::cli::flags::{Flag, Flags, Kind};
-use crate::cli::output::{printable, write_err};
+use crate::cli::{Exit, Flag, Flags, Kind, printable, write_err};
 use crate::ctl::commands::history::Prefix;
 
 pub(super) const REGISTRY_PREFIX: Flag =

@@ -15,10 +15,7 @@ use super::super::source::Source;
 use super::object::{Metadata, Object};
 use super::registry::Registry;
 use super::{Objects, States, rejected};
-use crate::cli::backup_flags;
-use crate::cli::exit::Exit;
-use crate::cli::output::Progress;
-use crate::cli::tree::Invocation;
+use crate::cli::{Exit, Invocation, Progress, backup_flags};
 use crate::ctl::commands::backup_log;
 use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
 

@@ -10,7 +10,7 @@ use super::Objects;
 use super::allocations::is_finished;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 /// The paths of the resources that own pods.
 const OWNERS: [&str; 5] = ["controllers", "daemonsets", "jobs", "replicasets", "statefulsets"];

@@ -15,7 +15,7 @@ use super::plan::{Item, Plan};
 use super::registry::Registry;
 use super::volumes::{CLAIMS, VOLUMES};
 use super::{States, rejected};
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 /// No pod starts without these. Other names, such as that of a storage class, often have no object.
 const REQUIRED: [&str; 5] = ["configmaps", CLAIMS, VOLUMES, "secrets", "serviceaccounts"];

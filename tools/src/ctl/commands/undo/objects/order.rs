@@ -8,7 +8,7 @@ use super::checks::DEFINITIONS;
 use super::object::{Object, Owner, text};
 use super::plan::{Action, Item};
 use super::registry::{Registry, Resource};
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 /// Outside a deleted namespace: the stages that follow all owners, and the end of all stages.
 const AFTER_OWNERS: u64 = 1 << 19;

@@ -14,8 +14,7 @@ use super::object::{Object, Owner, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
 use super::{Objects, States, allocations, checks, encrypted, nearby, needs, order, rejected, unchecked};
-use crate::cli::exit::Exit;
-use crate::cli::output::{note, printable};
+use crate::cli::{Exit, note, printable};
 
 const NAME_TAKEN: &str =
     "another object has its name now. If that one is not needed, delete it and repeat the undo";

@@ -16,7 +16,7 @@ use server_base::kubernetes::ObjectKey;
 use super::super::pages::Pages;
 use super::super::source::Source;
 use super::object::{Metadata, Object};
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 use crate::ctl::commands::history::Prefix;
 use crate::ctl::range::{Extent, prefix_end};
 use crate::ctl::session::Session;

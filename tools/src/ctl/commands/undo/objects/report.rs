@@ -11,8 +11,7 @@ use super::super::report::{Report, lines};
 use super::super::source::Source;
 use super::Objects;
 use super::plan::{Action, Item, Plan};
-use crate::cli::exit::{Code, Exit};
-use crate::cli::output::printable;
+use crate::cli::{Code, Exit, printable};
 
 /// In the order of [`Action`].
 const NAMES: [&str; 8] =

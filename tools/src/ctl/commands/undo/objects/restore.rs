@@ -17,8 +17,7 @@ use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
 use super::{Objects, States, allocations, encrypted, order, rejected, report, unchecked, volumes};
-use crate::cli::exit::Exit;
-use crate::cli::output::{note, printable};
+use crate::cli::{Exit, note, printable};
 use crate::ctl::commands::history::Prefix;
 use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES};
 

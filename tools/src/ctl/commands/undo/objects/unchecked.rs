@@ -10,7 +10,7 @@ use super::needs::is_replaceable;
 use super::object::{ENCRYPTED, Object};
 use super::plan::{Action, Item};
 use super::registry::Registry;
-use crate::cli::exit::Exit;
+use crate::cli::Exit;
 
 /// The sentences have text from users.
 pub(super) fn find(

@@ -12,8 +12,7 @@ use super::States;
 use super::object::{Object, text};
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use crate::cli::exit::Exit;
-use crate::cli::output::{write_err, write_out};
+use crate::cli::{Exit, write_err, write_out};
 use crate::ctl::commands::history::Prefix;
 
 pub(super) const VOLUMES: &str = "persistentvolumes";
