@@ -166,15 +166,8 @@ impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::Io { source, .. } | Self::NoSegment { source, .. } => Some(source),
-            Self::Damaged(error) => error.source(),
             _ => None,
         }
-    }
-}
-
-impl From<Box<Corruption>> for Error {
-    fn from(error: Box<Corruption>) -> Error {
-        Error::Damaged(error)
     }
 }
 

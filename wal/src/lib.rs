@@ -132,8 +132,8 @@
 //! No log can detect the loss of everything after some instant: an older disk image, or the newest segment and the
 //! preallocated file missing together. The caller must check its applied index against the log for that.
 //!
-//! [`Wal::open_streaming`] delivers batches before this classification is complete. The same code then decides in the
-//! same order, so streaming does not change which logs are rejected, or with which error.
+//! [`UnopenedLog::open_streaming`] delivers batches before this classification is complete. The same code then decides in
+//! the same order, so streaming does not change which logs are rejected, or with which error.
 //!
 //! Across files, segment ids are consecutive. A header records its own id, and the previous segment's end and last
 //! checksum. Every frame names the oldest segment still needed. A missing, swapped, copied or foreign segment
@@ -198,7 +198,7 @@ pub use io::{
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
-pub use log::{CommitFile, Erasure, UnopenedLog, UnsyncedEntries, Wal, exists, metadata};
+pub use log::{CommitFile, Erasure, UnopenedLog, UnsyncedEntries, Wal, exists};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};

@@ -112,19 +112,6 @@ impl Histogram {
     pub fn max(&self) -> Duration {
         self.max
     }
-
-    /// The quantile for `share` (0 to 1), at the histogram's resolution.
-    pub fn quantile(&self, share: f64) -> Duration {
-        let wanted = (share * self.count() as f64).ceil() as u64;
-        let mut seen = 0;
-        for (bound, count) in self.buckets() {
-            seen += count;
-            if count > 0 && seen >= wanted {
-                return bound.unwrap_or(self.max);
-            }
-        }
-        self.max
-    }
 }
 
 fn bucket(micros: u64) -> usize {
@@ -169,14 +156,12 @@ mod tests {
     }
 
     #[test]
-    fn quantiles() {
+    fn count_and_maximum() {
         let mut histogram = Histogram::default();
         for micros in 1..=100 {
             histogram.record(Duration::from_micros(micros * 10 - 1));
         }
         assert_eq!(histogram.count(), 100);
-        assert_eq!(histogram.quantile(0.5), Duration::from_micros(500));
-        assert_eq!(histogram.quantile(0.99), Duration::from_micros(990));
         assert_eq!(histogram.max(), Duration::from_micros(999));
     }
 }

@@ -29,9 +29,7 @@ pub struct ScrubCursor {
 /// The result of one slice of a scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubProgress {
-    /// Pages read, including the path to the resume position.
-    pub pages: u64,
-    /// Bytes read.
+    /// Bytes read, including the path to the resume position.
     pub bytes: u64,
     /// The round is complete: it has visited everything that the view can reach.
     pub done: bool,
@@ -76,7 +74,7 @@ impl ReadTxn {
         if done {
             *cursor = ScrubCursor::default();
         }
-        Ok(ScrubProgress { pages: scrub.pages, bytes: scrub.pages * PAGE_BYTES as u64, done })
+        Ok(ScrubProgress { bytes: scrub.pages * PAGE_BYTES as u64, done })
     }
 }
 

@@ -24,7 +24,7 @@ use append::Begun;
 pub use commit_file::CommitFile;
 pub use erase::Erasure;
 use in_flight::InFlight;
-pub use open::{exists, metadata};
+pub use open::exists;
 pub use unopened::UnopenedLog;
 pub use unsynced::UnsyncedEntries;
 
@@ -143,11 +143,6 @@ impl Wal {
     /// The newest durable hard state.
     pub fn hard_state(&self) -> Option<HardState> {
         self.hard_state
-    }
-
-    /// The metadata given at creation.
-    pub fn metadata(&self) -> &Metadata {
-        &self.metadata
     }
 
     /// Bytes that can be appended even if the file system fills up: the rest of the current segment, plus the next one

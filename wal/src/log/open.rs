@@ -18,7 +18,6 @@ use crate::maintenance::{Failure, Maintainer, Preallocated, SegmentAllocator, Wo
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::recovery::headers::NextFile;
 use crate::recovery::scan::Scanned;
-use crate::recovery::streaming::RecoveredBatch;
 use crate::recovery::{RecoveredState, SegmentInfo};
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::name::Name;
@@ -39,12 +38,6 @@ pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
-}
-
-/// Reads the metadata given at creation, from the segment headers only.
-pub fn metadata(dir: &Path, io: Arc<dyn Io>) -> Result<Metadata, Error> {
-    let (metadata, _) = Wal::read_headers(dir, &io)?;
-    Ok(metadata)
 }
 
 impl Wal {
@@ -161,23 +154,6 @@ impl Wal {
     /// process has left in flight.
     pub fn open(dir: &Path, io: Arc<dyn Io>, options: Options) -> Result<(Self, Recovered), Error> {
         UnopenedLog::find(dir, io)?.open(options)
-    }
-
-    /// Like [`Wal::open`], with the same result, but also passes batches to `on_batch` while the rest is being read, in
-    /// order and on this thread. It delivers every batch with entries after index `after`, and perhaps earlier ones,
-    /// but never the last batch, and not always those that were in flight with it or before it. [`Recovered`] contains
-    /// all entries again.
-    ///
-    /// `on_batch` must make no durable changes, because recovery may still fail. A later batch may replace delivered
-    /// entries, unless the caller knows that they are committed.
-    pub fn open_streaming(
-        dir: &Path,
-        io: Arc<dyn Io>,
-        options: Options,
-        after: u64,
-        on_batch: &mut dyn FnMut(RecoveredBatch),
-    ) -> Result<(Self, Recovered), Error> {
-        UnopenedLog::find(dir, io)?.open_streaming(options, after, on_batch)
     }
 
     /// Makes a recovered log ready for appends.

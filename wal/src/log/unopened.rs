@@ -43,7 +43,13 @@ impl UnopenedLog {
         Wal::from_recovered(state, &self.dir, self.io, options)
     }
 
-    /// See [`Wal::open_streaming`].
+    /// Like [`Wal::open`], with the same result, but also passes batches to `on_batch` while the rest is being read, in
+    /// order and on this thread. It delivers every batch with entries after index `after`, and perhaps earlier ones,
+    /// but never the last batch, and not always those that were in flight with it or before it. [`Recovered`] contains
+    /// all entries again.
+    ///
+    /// `on_batch` must make no durable changes, because recovery may still fail. A later batch may replace delivered
+    /// entries, unless the caller knows that they are committed.
     pub fn open_streaming(
         self,
         options: Options,

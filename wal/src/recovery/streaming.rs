@@ -12,7 +12,7 @@ use crate::batch::{Entry, HardState, Position};
 /// The batches that are sent to another thread together have about this many bytes.
 const GROUP_BYTES: usize = 64 << 10;
 
-/// One append, as [`crate::Wal::open_streaming`] delivers it.
+/// One append, as [`crate::UnopenedLog::open_streaming`] delivers it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredBatch {
     /// The position before the first entry. These entries replace any earlier ones after it.

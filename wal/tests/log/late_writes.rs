@@ -7,7 +7,7 @@ use std::sync::Arc;
 use harness::fake_disk::{Disk, Hooked, Outcome};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Access, Batch, File, Io, Method, Options, Recovered, Wal};
+use wal::{Access, Batch, File, Io, Method, Options, Recovered, UnopenedLog, Wal};
 
 use crate::support::{Model, append, create, dir, entry, open, options};
 
@@ -26,7 +26,7 @@ fn in_two_passes(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), 
 }
 
 fn streaming(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
-    Wal::open_streaming(dir(), io, options, 0, &mut drop)
+    UnopenedLog::find(dir(), io)?.open_streaming(options, 0, &mut drop)
 }
 
 const REOPENINGS: [Reopen; 3] = [in_one_pass, in_two_passes, streaming];

@@ -10,7 +10,7 @@ use harness::fake_disk::Disk;
 use harness::test_size::sized;
 use wal::{
     Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, OsIo, Recovered, RecoveredBatch,
-    Start, Wal,
+    Start, UnopenedLog, Wal,
 };
 
 use crate::support::{append, contents, create, dir, entry, options};
@@ -43,7 +43,8 @@ fn stream(
     after: u64,
 ) -> (Streamed, Result<(Wal, Recovered), Error>) {
     let mut streamed = Streamed::default();
-    let opened = Wal::open_streaming(dir, io, options.clone(), after, &mut |batch| streamed.take(batch));
+    let opened = UnopenedLog::find(dir, io)
+        .and_then(|log| log.open_streaming(options.clone(), after, &mut |batch| streamed.take(batch)));
     (streamed, opened)
 }
 

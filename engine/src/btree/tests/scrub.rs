@@ -16,8 +16,7 @@ fn round(txn: &ReadTxn, cursor: &mut ScrubCursor, max_bytes: usize) -> Result<u6
     let mut pages = 0;
     for _ in 0..100_000 {
         let progress = txn.scrub_slice(cursor, max_bytes)?;
-        assert_eq!(progress.bytes, progress.pages * PAGE_BYTES as u64);
-        pages += progress.pages;
+        pages += progress.bytes / PAGE_BYTES as u64;
         if progress.done {
             return Ok(pages);
         }

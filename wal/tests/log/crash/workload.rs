@@ -8,7 +8,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{
     Batch, Entry, Error, Fill, HardState, MAX_WRITES_IN_FLIGHT, Maintenance, Method, Options, Recovered,
-    RecoveredBatch, Start, Wal,
+    RecoveredBatch, Start, UnopenedLog, Wal,
 };
 
 use crate::support::{Model, compress, dir, metadata, similar_data};
@@ -101,7 +101,7 @@ pub(crate) fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), E
             streamed.extend(batch.entries);
         }
     };
-    let (wal, recovered) = Wal::open_streaming(dir(), io, options.clone(), 0, &mut on_batch)?;
+    let (wal, recovered) = UnopenedLog::find(dir(), io)?.open_streaming(options.clone(), 0, &mut on_batch)?;
     // Other planted faults must be found by their effect on recovery.
     if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::StreamsLastFrame))) {
         let depth = if overlaps(options) { MAX_WRITES_IN_FLIGHT } else { 1 };
