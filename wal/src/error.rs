@@ -23,18 +23,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An earlier operation failed; this repeats its error.
-    Poisoned {
-        /// The operation that failed.
-        operation: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// File offset.
-        offset: u64,
-        /// The errno, if any.
-        errno: Option<i32>,
-        /// The OS error's text.
-        message: String,
-    },
+    Poisoned(Poison),
     /// There is no space or no file descriptor for the next segment. The batch is not appended, the log is not
     /// poisoned, and the next append that needs the segment retries. Other preallocation failures are [`Error::Io`].
     NoSegment {
@@ -122,7 +111,7 @@ impl fmt::Display for Error {
             Self::Io { operation, path, offset, source } => {
                 write!(f, "{operation} {path} at offset {offset}: {source}", path = path.display())
             }
-            Self::Poisoned { operation, path, offset, message, .. } => write!(
+            Self::Poisoned(Poison { operation, path, offset, message, .. }) => write!(
                 f,
                 "the log is stopped after an earlier failure: {operation} {path} at offset {offset}: {message}",
                 path = path.display()
@@ -198,7 +187,37 @@ impl Error {
 
     /// Whether the log is poisoned and rejects every further call.
     pub fn is_fatal(&self) -> bool {
-        matches!(self, Self::Io { .. } | Self::Poisoned { .. })
+        matches!(self, Self::Io { .. } | Self::Poisoned(_))
+    }
+}
+
+/// A copy of the I/O error that poisoned a log, which every later call returns.
+#[derive(Debug, Clone)]
+pub struct Poison {
+    /// The operation that failed.
+    pub operation: &'static str,
+    /// The file.
+    pub path: PathBuf,
+    /// File offset.
+    pub offset: u64,
+    /// The errno, if any.
+    pub errno: Option<i32>,
+    /// The OS error's text.
+    pub message: String,
+}
+
+impl Poison {
+    pub(crate) fn of(error: &Error) -> Poison {
+        let Error::Io { operation, path, offset, source } = error else {
+            unreachable!("writing fails with an I/O error")
+        };
+        Poison {
+            operation,
+            path: path.clone(),
+            offset: *offset,
+            errno: source.raw_os_error(),
+            message: source.to_string(),
+        }
     }
 }
 

@@ -171,7 +171,6 @@ mod log;
 mod maintenance;
 mod monitor;
 mod options;
-mod poison;
 mod probe;
 mod reader;
 mod recovery;
@@ -187,7 +186,7 @@ pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, Start, T
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 pub use compression_policy::{CompressionPolicy, CpuShortage};
 pub use depth::{DepthPolicy, MAX_WRITES_IN_FLIGHT, Overlap, WriteDepth};
-pub use error::{Corruption, Error, Evidence};
+pub use error::{Corruption, Error, Evidence, Poison};
 pub use inspect::{
     FrameReport, Inspection, SegmentContent, SegmentReport, Summary, WalkResult, inspect, inspect_segment,
     walk,

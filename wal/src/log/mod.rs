@@ -33,11 +33,10 @@ use crate::compression::CompressionFilter;
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::DepthPolicy;
 use crate::encoding::FrameEncoder;
-use crate::error::Error;
+use crate::error::{Error, Poison};
 use crate::io::Io;
 use crate::maintenance::{Failure, Maintainer};
 use crate::options::Options;
-use crate::poison::Poison;
 use crate::recovery::SegmentInfo;
 use crate::stats::{Histogram, NextSegment, Stats};
 use crate::sync::lock;
@@ -219,7 +218,7 @@ impl Wal {
 
     fn check_not_poisoned(&self) -> Result<(), Error> {
         match &self.poison {
-            Some(poison) => Err(poison.repeat()),
+            Some(poison) => Err(Error::Poisoned(poison.clone())),
             None => Ok(()),
         }
     }

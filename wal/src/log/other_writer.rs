@@ -161,7 +161,7 @@ mod tests {
             pause(&mut image);
             let error = first_write(&mut image).unwrap_err();
             assert!(error.to_string().contains(REASON), "{error}");
-            assert!(matches!(append(&mut image, 1), Err(Error::Poisoned { .. })));
+            assert!(matches!(append(&mut image, 1), Err(Error::Poisoned(_))));
             drop(image);
             assert_eq!(open().1.entries, acknowledged);
         }

@@ -132,7 +132,7 @@ fn assert_stopped(wal: &mut Wal, error: &Error) {
             _ => wal.release_before(1),
         };
         match result.unwrap_err() {
-            Error::Poisoned { path: p, offset: o, errno, message, .. } => {
+            Error::Poisoned(wal::Poison { path: p, offset: o, errno, message, .. }) => {
                 assert_eq!((&p, o, errno), (path, *offset, source.raw_os_error()));
                 assert_eq!(message, source.to_string());
             }

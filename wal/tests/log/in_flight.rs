@@ -292,9 +292,9 @@ fn a_failed_write_poisons_the_others() {
     disk.fail_at(0, Fault::Eio);
     assert!(matches!(wal.complete(second), Err(Error::Io { offset: 4096, .. })));
     for write in [third, first] {
-        assert!(matches!(wal.complete(write), Err(Error::Poisoned { .. })));
+        assert!(matches!(wal.complete(write), Err(Error::Poisoned(_))));
     }
-    assert!(matches!(wal.prepare(&Batch::default()), Err(Error::Poisoned { .. })));
+    assert!(matches!(wal.prepare(&Batch::default()), Err(Error::Poisoned(_))));
     assert_eq!((wal.last_index(), wal.writes_in_flight()), (0, 0));
 }
 

@@ -88,7 +88,7 @@ impl Paths {
     fn of_wal_cause(&self, error: &wal::Error) -> Kind {
         match error {
             wal::Error::Io { path, .. }
-            | wal::Error::Poisoned { path, .. }
+            | wal::Error::Poisoned(wal::Poison { path, .. })
             | wal::Error::NoSegment { path, .. } => Kind::Io(path.clone()),
             wal::Error::Damaged(corruption) => Kind::Corrupt(corruption.path.clone()),
             wal::Error::MissingSegment { path, .. }

@@ -41,7 +41,7 @@ impl DataDir {
         }
 
         // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
-        match files::create_marker_with_format(&*self.disk, &self.path, format) {
+        match files::create_marker(&*self.disk, &self.path, format) {
             Ok(marker) => {
                 self.created_marker.get_or_init(|| HeldLock(marker));
                 info!(path = %own.display(), "added the marker to the member directory");

@@ -165,7 +165,8 @@ impl DataDir {
         let created_marker = if is_marked {
             OnceLock::new()
         } else {
-            let marker = files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?;
+            let marker =
+                files::create_marker(&*disk, path, files::FORMAT).map_err(|error| not_locked(path, error))?;
             OnceLock::from(HeldLock(marker))
         };
 

@@ -115,7 +115,8 @@ impl NewDirectory {
             self.locks.push(HeldLock(file));
         }
         if !existing.contains(&own) {
-            self.locks.push(HeldLock(files::create_marker(&self.data_dir).map_err(not_locked)?));
+            let marker = files::create_marker(&files::OsDisk, &self.data_dir, files::FORMAT);
+            self.locks.push(HeldLock(marker.map_err(not_locked)?));
             self.created.push(own);
         }
         Ok(())

@@ -112,17 +112,7 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 
 /// Creates the marker in an existing `member/`, and returns it locked. A crash leaves no marker or a complete one. Of
 /// several processes that try this at once, one succeeds.
-pub fn create_marker(data_dir: &Path) -> Result<File, LockError> {
-    create_marker_on(&OsDisk, data_dir)
-}
-
-/// Like [`create_marker`], on any disk.
-pub fn create_marker_on(disk: &dyn Disk, data_dir: &Path) -> Result<File, LockError> {
-    create_marker_with_format(disk, data_dir, crate::files::FORMAT)
-}
-
-/// Like [`create_marker_on`], for a directory that already has `format`.
-pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<File, LockError> {
+pub fn create_marker(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<File, LockError> {
     let marker = crate::files::marker(data_dir);
     let temporary = marker.with_file_name(NEW_MARKER);
     let file = open_locked(disk, &temporary, OpenOptions::new().create(true).mode(0o600))?;
@@ -196,12 +186,12 @@ mod tests {
         fs::create_dir(&member).unwrap();
         let other = lock_or_create(&member.join(NEW_MARKER)).unwrap();
         assert!(
-            matches!(create_marker(dir.path()), Err(LockError::Held(_))),
+            matches!(create_marker(&OsDisk, dir.path(), FORMAT), Err(LockError::Held(_))),
             "another process is creating it"
         );
         drop(other);
-        let _first = create_marker(dir.path()).unwrap();
-        assert!(matches!(create_marker(dir.path()), Err(LockError::Held(_))));
+        let _first = create_marker(&OsDisk, dir.path(), FORMAT).unwrap();
+        assert!(matches!(create_marker(&OsDisk, dir.path(), FORMAT), Err(LockError::Held(_))));
         assert!(matches!(lock_existing(&marker), Err(LockError::Held(_))));
         assert_eq!(fs::read_to_string(&marker).unwrap(), crate::files::new_marker());
         assert_eq!(fs::read_dir(member).unwrap().count(), 1);

@@ -22,8 +22,7 @@ pub use durable::{
     write_atomic_on, write_synced,
 };
 pub use lock::{
-    LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
-    outside_locks, raise_marker, set_witness_format,
+    LockError, create_marker, lock_existing, lock_or_create, outside_locks, raise_marker, set_witness_format,
 };
 pub use optional_calls::OptionalCall;
 pub use temporary::TemporaryDir;
