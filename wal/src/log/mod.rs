@@ -5,7 +5,6 @@ mod commit_file;
 mod erase;
 mod grow;
 mod in_flight;
-mod older_entries;
 mod open;
 mod other_writer;
 mod prepare;
@@ -16,7 +15,8 @@ mod unsynced;
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -37,6 +37,7 @@ use crate::error::{Error, Poison};
 use crate::io::Io;
 use crate::maintenance::{Failure, Maintainer};
 use crate::options::Options;
+use crate::reader::EntryReader;
 use crate::recovery::SegmentInfo;
 use crate::stats::{Histogram, NextSegment, Stats};
 use crate::sync::lock;
@@ -142,6 +143,25 @@ impl Wal {
     /// The newest durable hard state.
     pub fn hard_state(&self) -> Option<HardState> {
         self.hard_state
+    }
+
+    /// A reader of this log, which is in `dir`.
+    pub fn entry_reader(&self, dir: &Path) -> EntryReader {
+        EntryReader::new(dir, Arc::clone(&self.io))
+    }
+
+    /// The id of the oldest segment that may have the entry at `index`.
+    pub fn segment_of(&self, index: u64) -> u64 {
+        match self.segments.iter().find(|segment| segment.highest >= index) {
+            Some(segment) => segment.id,
+            None => self.tail.id,
+        }
+    }
+
+    /// The bytes of the segments that a release before `indexes.end` frees, and one before `indexes.start` does not.
+    pub fn bytes_between(&self, indexes: Range<u64>) -> u64 {
+        let segments = self.segment_of(indexes.end).saturating_sub(self.segment_of(indexes.start));
+        segments * self.options.segment_bytes
     }
 
     /// Bytes that can be appended even if the file system fills up: the rest of the current segment, plus the next one

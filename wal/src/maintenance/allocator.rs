@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use base::mutants::fault;
+
 use super::failure::{Failure, SYNC, step};
 use super::fill::{NewFile, clear_file, clear_header};
 use super::handoff::Worker;
-use super::publish::{publish, republish};
 use super::state::AllocatorState;
 use crate::io::{Access, File, Io, Method, Overwriting};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
@@ -433,6 +434,27 @@ impl Worker for SegmentAllocator {
         }
         true
     }
+}
+
+/// Renames a finished file to segment `id`, and returns its new path.
+fn publish(io: &dyn Io, dir: &Path, from: &Path, id: u64) -> Result<PathBuf, Failure> {
+    let path = Name::Segment(id).in_dir(dir);
+    step("rename", from, io.rename(from, &path))?;
+    // Without this sync, a power cut could take the name from a segment with acknowledged frames.
+    fault!(WalFault::SkipsDirectorySync, return Ok(path));
+    step(SYNC, dir, io.sync_dir(dir))?;
+    Ok(path)
+}
+
+/// Makes the name of a preallocated file durable. It renames the file away and back, so that this works also if an
+/// earlier sync of the directory has failed.
+pub(crate) fn republish(io: &dyn Io, dir: &Path, id: u64) -> Result<(), Failure> {
+    let path = Name::Segment(id).in_dir(dir);
+    let temporary = Name::New(id).in_dir(dir);
+    fault!(WalFault::TrustsNames, return Ok(()));
+    step("rename", &path, io.rename(&path, &temporary))?;
+    publish(io, dir, &temporary, id)?;
+    Ok(())
 }
 
 /// See [`File::keep_space`].

@@ -5,7 +5,6 @@ mod failure;
 mod fill;
 mod fill_pacer;
 mod handoff;
-mod publish;
 mod state;
 
 use std::io;
@@ -13,11 +12,10 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use allocator::{Preallocated, SegmentAllocator};
+pub(crate) use allocator::{Preallocated, SegmentAllocator, republish};
 pub(crate) use failure::Failure;
 pub(crate) use handoff::Worker;
 use handoff::{Handoff, Taken};
-pub(crate) use publish::republish;
 use state::AllocatorState;
 
 use crate::options::Maintenance;

@@ -7,13 +7,11 @@
 //! | `allocator` | which free pages a background write takes |
 //! | `previous_copies` | slots that make the next copy of a page cheaper |
 //! | `disk_state`, `reserve` | growing the file, and the free pages that are kept for a full disk |
-//! | `dead_entries` | deleting the dead entries of a leaf together, for a compaction |
 //! | `defragment` | shrinking the file |
 //! | `erasure` | removing the bytes of deleted entries from the file |
 //! | `other_processes` | the pages that readers in other processes hold |
 
 pub(super) mod allocator;
-mod dead_entries;
 pub(super) mod defragment;
 pub(super) mod disk_state;
 pub(super) mod epochs;
