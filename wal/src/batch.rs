@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub struct Metadata(pub Bytes);
 
 /// An entry's index and term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// Index of the entry; 0 is before the first.
     pub index: u64,

@@ -1,20 +1,12 @@
 //! Log entries, and their conversion to and from those of the write-ahead log.
 
 use bytes::Bytes;
+pub use wal::{HardState, Position};
 
 use crate::error::Error;
 
 /// Bytes that the log stores per entry besides its data.
 pub const ENTRY_OVERHEAD: usize = 16;
-
-/// The index and term of a log entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    /// Index of the entry.
-    pub index: u64,
-    /// Term of the leader that created the entry.
-    pub term: u64,
-}
 
 /// The kind of a log entry. The numbers are stored in the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -100,21 +92,4 @@ pub fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
         }
     };
     Ok(Entry { index: entry.index, term: entry.term, kind, data: entry.data })
-}
-
-/// The term, the vote and the commit index, which the log stores beside the entries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HardState {
-    /// Current term.
-    pub term: u64,
-    /// The member voted for in this term; 0 if none.
-    pub vote: u64,
-    /// The commit index. May lag behind the true one.
-    pub commit: u64,
-}
-
-/// The hard state as the log stores it.
-#[inline]
-pub fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
-    wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
 }

@@ -53,7 +53,7 @@ pub use state_machine::{
 pub use status::{Lag, PeerProgress, Status};
 // For the driver of `graven-replication`.
 pub use {
-    entry::{ENTRY_OVERHEAD, from_wal, hard_state_to_wal, to_wal},
+    entry::{ENTRY_OVERHEAD, from_wal, to_wal},
     markers::Markers,
     membership::ConfChange,
     startup::LogContents,

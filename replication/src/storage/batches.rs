@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::vec;
 
 use base::mutants::fault;
-use entries::{Entry, HardState, hard_state_to_wal, to_wal};
+use entries::{Entry, HardState, to_wal};
 
 use crate::node::ready::Persist;
 
@@ -23,7 +23,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(super) fn to_wal(&self) -> wal::Batch<'_> {
-        wal::Batch { entries: &self.entries, hard_state: self.hard_state.map(hard_state_to_wal) }
+        wal::Batch { entries: &self.entries, hard_state: self.hard_state }
     }
 
     pub(super) fn last_index(&self) -> Option<u64> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use entries::{Entry, Error, HardState, Position, from_wal, hard_state_to_wal, to_wal};
+use entries::{Entry, Error, HardState, Position, from_wal, to_wal};
 
 use super::Storage;
 use super::batches::Batch;
@@ -122,14 +122,14 @@ impl Task {
             Task::Replace(NewLog { after, entries, hard_state }) => {
                 let entries: Vec<_> = entries.drain(..).map(to_wal).collect();
                 let start = wal::Start { index: after.index, term: after.term };
-                wal.reset(start, &entries, hard_state_to_wal(*hard_state))
+                wal.reset(start, &entries, *hard_state)
             }
         }
     }
 }
 
 fn seal(wal: &mut wal::Wal, hard_state: Option<HardState>) -> Result<(), wal::Error> {
-    wal.append(&wal::Batch { entries: &[], hard_state: hard_state.map(hard_state_to_wal) })?;
+    wal.append(&wal::Batch { entries: &[], hard_state })?;
     wal.seal()
 }
 

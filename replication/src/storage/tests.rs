@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use entries::{Entry, EntryKind, HardState, hard_state_to_wal};
+use entries::{Entry, EntryKind, HardState};
 use harness::fake_disk::{Hooked, Operation};
 
 use super::*;
@@ -104,5 +104,5 @@ fn seal_and_restart_tolerate_a_full_disk() {
     let last = storage.wal().last_index();
     drop(storage);
     let (wal, recovered) = open();
-    assert_eq!((wal.last_index(), recovered.hard_state), (last, Some(hard_state_to_wal(hard_state))));
+    assert_eq!((wal.last_index(), recovered.hard_state), (last, Some(hard_state)));
 }

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Log;
 use crate::config::{Bootstrap, Identity, InitialMember};
-use crate::entry::{Entry, EntryKind, HardState, hard_state_to_wal, to_wal};
+use crate::entry::{Entry, EntryKind, HardState, to_wal};
 use crate::error::Error;
 use crate::markers::MarkerFile;
 use crate::membership::{MembershipChange, MembershipKind};
@@ -29,7 +29,7 @@ impl Log {
     /// Writes a hard state, so that the next start knows that the log is empty on purpose.
     fn bootstrap_empty(&mut self) -> Result<(), Error> {
         self.hard_state = HardState { term: self.before.term, vote: 0, commit: self.before.index };
-        let hard_state = Some(hard_state_to_wal(self.hard_state));
+        let hard_state = Some(self.hard_state);
         Ok(self.wal.append(&wal::Batch { entries: &[], hard_state })?)
     }
 
@@ -47,7 +47,7 @@ impl Log {
         while !unwritten.is_empty() {
             let (batch, rest) = unwritten.split_at(batch_len(unwritten));
             // The commit index goes with the last batch, when all entries are written.
-            let hard_state = rest.is_empty().then_some(hard_state_to_wal(self.hard_state));
+            let hard_state = rest.is_empty().then_some(self.hard_state);
             self.wal.append(&wal::Batch { entries: batch, hard_state })?;
             unwritten = rest;
         }

@@ -27,7 +27,7 @@ use self::bootstrap::{decode_identity, encode_identity};
 use self::replay::Replay;
 use crate::config::{Bootstrap, Config, Identity};
 use crate::consistency::LogRange;
-use crate::entry::{Entry, HardState, Position, from_wal, hard_state_to_wal};
+use crate::entry::{Entry, HardState, Position, from_wal};
 use crate::error::Error;
 use crate::markers::{MarkerFile, Markers};
 use crate::state_machine::ReplicatedState;
@@ -267,8 +267,7 @@ impl Log {
 
         let identity = config.identity;
         let metadata = wal::Metadata(encode_identity(identity));
-        let start = wal::Start { index: applied.index, term: applied.term };
-        let wal = wal::Wal::create(&config.wal_dir, Arc::clone(io), metadata, start, config.wal.clone())?;
+        let wal = wal::Wal::create(&config.wal_dir, Arc::clone(io), metadata, applied, config.wal.clone())?;
         let mut log = Log {
             wal,
             identity,
@@ -306,16 +305,12 @@ impl Log {
             );
         }
 
-        let hard_state = recovered.hard_state.map(|stored| HardState {
-            term: stored.term,
-            vote: stored.vote,
-            commit: stored.commit,
-        });
+        let hard_state = recovered.hard_state;
         let mut log = Log {
             wal,
             identity,
             markers: Markers::read(config, io)?,
-            before: Position { index: recovered.start.index, term: recovered.start.term },
+            before: recovered.start,
             entries: recovered.entries.into_iter().map(from_wal).collect::<Result<_, Error>>()?,
             unread,
             hard_state: hard_state.unwrap_or_default(),
@@ -350,8 +345,7 @@ impl Log {
         self.before = at;
         self.entries = Vec::new();
         self.unread = None;
-        let start = wal::Start { index: at.index, term: at.term };
-        Ok(self.wal.reset(start, &[], hard_state_to_wal(self.hard_state))?)
+        Ok(self.wal.reset(at, &[], self.hard_state)?)
     }
 
     /// Rejects a state that this log does not continue.

@@ -141,7 +141,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
     }
 
     /// Takes the entries of one append. As in the log, they replace all entries after `before`.
-    fn append(&mut self, before: wal::Position, entries: Vec<wal::Entry>) {
+    fn append(&mut self, before: Position, entries: Vec<wal::Entry>) {
         // The first appends may be older than the stored state. But once the replay has applied an entry, no later append
         // may replace it.
         let has_replayed = self.applied != self.initial;

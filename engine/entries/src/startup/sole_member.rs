@@ -5,7 +5,7 @@ use super::long_log::Window;
 use super::{Log, LogOpener};
 use crate::config::Config;
 use crate::consistency::LogRange;
-use crate::entry::{Position, from_wal};
+use crate::entry::from_wal;
 use crate::error::Error;
 use crate::state_machine::ReplicatedState;
 
@@ -61,7 +61,7 @@ impl LogOpener {
         let applied = state.last_applied();
         let summary = wal::Summary::read(&self.config.wal_dir, &self.io)?;
 
-        let before = Position { index: summary.start.index, term: summary.start.term };
+        let before = summary.start;
         let commit = summary.hard_state.map_or(0, |hard_state| hard_state.commit);
         let range = LogRange { before, last: summary.last_index, commit };
         range.check_state(applied, |index| summary.term_at(index).expect("the index is within the log"))?;

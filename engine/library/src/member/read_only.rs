@@ -115,8 +115,7 @@ pub(super) fn replay(
 fn apply_unsynced(machine: &mut Machine, paths: &Paths, data_dir: &DataDir) -> Result<u64, Error> {
     let file = unsynced::read(data_dir).map_err(|error| paths.of_storage(error))?;
     let Some(file) = file else { return Ok(0) };
-    let Position { index, term } = machine.last_applied();
-    let entries = wal::UnsyncedEntries::decode(file, wal::Position { index, term }).entries;
+    let entries = wal::UnsyncedEntries::decode(file, machine.last_applied()).entries;
     for entry in &entries {
         let at = Position { index: entry.index, term: entry.term };
         machine.apply(at, &entry.data, Caller::None).map(drop)?;
