@@ -8,7 +8,6 @@ const MISMATCH_REMEDY: &str = "Put back a database and a whole log from the same
 
 /// An error in the log or its contents. The member cannot continue after any of them.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Error {
     /// The write-ahead log failed or cannot be opened.
     Wal(wal::Error),

@@ -56,7 +56,6 @@ pub use {
     entry::{ENTRY_OVERHEAD, from_wal, to_wal},
     markers::Markers,
     membership::ConfChange,
-    startup::LogContents,
     startup::logged_changes::decode_change_in,
     startup::replay::{PREFETCH_ENTRIES, prefetch},
     status::{Cells, StageTime, set_flag, set_number},

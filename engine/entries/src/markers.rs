@@ -11,7 +11,6 @@ use crate::error::Error;
 
 /// An empty file in the log's directory that records a fact for the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MarkerFile {
     /// `installing-INDEX-TERM`: a state at this position may be ahead of the log without any entry being lost.
     Installing(Position),

@@ -30,7 +30,6 @@ pub struct PeerProgress {
 
 /// Why a member cannot keep up with its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Lag {
     /// The disk of the log or of the state has no space for committed entries.
     DiskFull = 1,

@@ -23,7 +23,6 @@ pub const fn witness_id(number: u16) -> u64 {
 
 /// This member's view of the witness.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WitnessStatus {
     /// The raft ID of the witness; 0 if there is none.
     pub witness: u64,

@@ -10,7 +10,6 @@ const SECRETS_PREFIX: &[u8] = b"/registry/secrets/";
 
 /// The settings of compression. They affect only what is written: compressed data is always readable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Compression {
     is_enabled: bool,
     /// See [`engine::Compression::only_in_large_store`].

@@ -161,8 +161,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         transport: Box<dyn Transport<S::View>>,
     ) -> Result<RaftCore<S>, Error> {
         let limits = config.limits.clone();
-        let replayed = log.replayed();
-        let log = log.into_contents();
+        let replayed = log.replayed;
         let identity = log.identity;
         let is_replica = log.is_replica;
         config.check()?;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use base::mutants::fault;
 use bytes::Bytes;
 use entries::{
-    Config, Entry, EntryKind, Error, HardState, LogContents, MarkerFile, Markers, Membership,
-    MembershipChange, MembershipKind, ReplicatedState, decode_change_in,
+    Config, Entry, EntryKind, Error, HardState, Log, MarkerFile, Markers, Membership, MembershipChange,
+    MembershipKind, ReplicatedState, decode_change_in,
 };
 
 use crate::known_commit::KnownCommit;
@@ -20,11 +20,11 @@ use crate::witness::{FORCED_REMOVAL, is_witness, witness_id};
 
 /// Splits the log into the node's initial state, the storage, the markers and the record of the commit index.
 pub(crate) fn restore<S: ReplicatedState>(
-    log: LogContents,
+    log: Log,
     config: &Config,
     state: &S,
 ) -> Result<(InitialState, Storage, Markers, KnownCommit), Error> {
-    let LogContents { wal, mut markers, identity, before, entries, hard_state, is_forced_learner, .. } = log;
+    let Log { wal, mut markers, identity, before, entries, hard_state, is_forced_learner, .. } = log;
     let membership = Membership::decode(&state.stored_conf_state())?;
     let applied = state.last_applied();
     let mut restored = InitialState { before, entries, hard_state, applied, membership };

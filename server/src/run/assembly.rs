@@ -219,7 +219,7 @@ pub(super) fn assemble(
             Arc::clone(&handles.fail_stop),
         );
         if config.is_replica {
-            log.mark_replica();
+            log.is_replica = true;
         }
         if forced == Some(force::Forced::Learner) {
             log.mark_forced_learner();
@@ -390,7 +390,7 @@ fn replay(opener: LogOpener, machine: &mut Applier) -> Result<replication::Log, 
     let log = opener.replay(machine)?;
     info!(
         entries = machine.last_applied().index - before,
-        proposals = log.replayed(),
+        proposals = log.replayed,
         applied_index = machine.last_applied().index,
         took = ?started.elapsed(),
         "read the log and applied what it calls committed"

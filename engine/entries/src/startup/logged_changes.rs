@@ -9,7 +9,6 @@ use crate::membership::MembershipChange;
 
 /// A membership change in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoggedChange {
     /// The change, which may be invalid.
     pub change: MembershipChange,

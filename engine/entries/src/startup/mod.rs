@@ -32,24 +32,8 @@ use crate::error::Error;
 use crate::markers::{MarkerFile, Markers};
 use crate::state_machine::ReplicatedState;
 
-/// An opened or newly created log, before the member begins to append to it.
+/// An opened or newly created log, before the member begins to append to it. The raft driver takes over its fields.
 pub struct Log {
-    wal: wal::Wal,
-    markers: Markers,
-    identity: Identity,
-    before: Position,
-    entries: Vec<Entry>,
-    /// Describes the entries of a long log until they are read: see `long_log`.
-    unread: Option<wal::Summary>,
-    hard_state: HardState,
-    replayed: u64,
-    is_forced_learner: bool,
-    is_replica: bool,
-}
-
-/// The contents of a [`Log`], for the raft driver, which takes it over.
-#[non_exhaustive]
-pub struct LogContents {
     /// The open log.
     pub wal: wal::Wal,
     /// The marker files in its directory.
@@ -60,11 +44,15 @@ pub struct LogContents {
     pub before: Position,
     /// The entries that are in memory.
     pub entries: Vec<Entry>,
+    /// Describes the entries of a long log until they are read: see `long_log`.
+    unread: Option<wal::Summary>,
     /// The last stored hard state.
     pub hard_state: HardState,
+    /// The number of proposals applied during the replay.
+    pub replayed: u64,
     /// See [`Log::mark_forced_learner`].
     pub is_forced_learner: bool,
-    /// See [`Log::mark_replica`].
+    /// Makes a learner that has lost acknowledged entries stop, because its recovery would cause an election.
     pub is_replica: bool,
 }
 
@@ -101,15 +89,7 @@ impl LogOpener {
         let config = config.clone();
         if !exists(&config, &*io)? {
             let log = Log::create(&config, &io, applied)?;
-            return Ok(LogOpener {
-                config,
-                io,
-                identity: log.identity,
-                applied,
-                open: Some(log),
-                unopened: None,
-                unopened_bytes: 0,
-            });
+            return Ok(LogOpener::of_open_log(log, config, io, applied));
         }
 
         let ((metadata, unopened_bytes), unopened) = if access == wal::Access::Read {
@@ -157,15 +137,12 @@ impl LogOpener {
         let applied = self.applied;
         let log = self.finish()?;
         log.check_state(applied)?;
-        Ok(LogOpener {
-            config,
-            io,
-            identity: log.identity,
-            applied,
-            open: Some(log),
-            unopened: None,
-            unopened_bytes: 0,
-        })
+        Ok(LogOpener::of_open_log(log, config, io, applied))
+    }
+
+    fn of_open_log(log: Log, config: Config, io: Arc<dyn wal::Io>, applied: Position) -> LogOpener {
+        let identity = log.identity;
+        LogOpener { config, io, identity, applied, open: Some(log), unopened: None, unopened_bytes: 0 }
     }
 
     /// Reads and verifies the whole log.
@@ -230,11 +207,6 @@ fn find_unless_known(
 }
 
 impl Log {
-    /// The number of proposals applied during the replay.
-    pub fn replayed(&self) -> u64 {
-        self.replayed
-    }
-
     /// From now on, compresses the entries whose data `filter` accepts.
     pub fn compress(&mut self, filter: wal::CompressionFilter) {
         self.wal.compress(filter);
@@ -244,11 +216,6 @@ impl Log {
     pub fn mark_forced_learner(&mut self) {
         fault!(OperatorFault::ReusesRevisions, return);
         self.is_forced_learner = true;
-    }
-
-    /// Makes a learner that has lost acknowledged entries stop, because its recovery would cause an election.
-    pub fn mark_replica(&mut self) {
-        self.is_replica = true;
     }
 
     /// Creates a log that starts after `applied`.
@@ -371,14 +338,6 @@ impl Log {
         let offset = index.checked_sub(self.before.index + 1)?;
         let entry = self.entries.get(usize::try_from(offset).ok()?)?;
         Some(entry.term)
-    }
-
-    /// Hands the log over to the raft driver.
-    pub fn into_contents(self) -> LogContents {
-        let Log {
-            wal, markers, identity, before, entries, hard_state, is_forced_learner, is_replica, ..
-        } = self;
-        LogContents { wal, markers, identity, before, entries, hard_state, is_forced_learner, is_replica }
     }
 }
 

@@ -10,7 +10,6 @@ use crate::error::Error;
 use crate::state_machine::ReplicatedState;
 
 /// A log whose entries are all applied.
-#[non_exhaustive]
 pub struct SoleLog {
     /// The caller appends to it.
     pub wal: wal::Wal,

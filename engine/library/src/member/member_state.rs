@@ -22,7 +22,6 @@ const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// The state of maintenance, as of its last step.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct MaintenanceStatus {
     /// The sizes of the database file.
     pub sizes: engine::Sizes,

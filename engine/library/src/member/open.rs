@@ -48,7 +48,6 @@ const SMALL_GROWTH_BYTES: u64 = 16 << 10;
 
 /// What opening a member had to do.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Recovery {
     /// The time until the database was open.
     pub database: Duration,

@@ -14,7 +14,6 @@ use super::{MaintenanceStatus, Settings};
 
 /// One step of maintenance, which runs between two batches.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct MaintenanceStep<'a> {
     /// Its duration.
     pub took: Duration,

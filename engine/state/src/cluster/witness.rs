@@ -23,7 +23,6 @@ const MEMBERS_WITH_WITNESS: usize = 2;
 
 /// A cluster's witness.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Witness {
     /// Its id in raft.
     pub id: u64,
