@@ -37,8 +37,10 @@ pub struct MemoryFollower {
     root: PathBuf,
     /// See [`Cgroups::hidden_memory_limit`]. Pressure has other causes too, so this only starts checkpoints early.
     hidden_limit: Option<u64>,
-    pub(crate) sets_checkpoints: bool,
-    pub(crate) keeps_index_dirty: bool,
+    /// The limit for changes follows the memory too.
+    pub sets_checkpoints: bool,
+    /// That limit also follows the index: see [`engine::CheckpointPolicy::dirty_bytes_for_index`].
+    pub keeps_index_dirty: bool,
 }
 
 impl MemoryFollower {
@@ -52,17 +54,6 @@ impl MemoryFollower {
             sets_checkpoints: false,
             keeps_index_dirty: false,
         }
-    }
-
-    /// The limit for changes follows the memory too.
-    #[must_use]
-    pub fn with_checkpoints(self) -> MemoryFollower {
-        MemoryFollower { sets_checkpoints: true, ..self }
-    }
-
-    /// That limit also follows the index: see [`engine::CheckpointPolicy::dirty_bytes_for_index`].
-    pub fn with_dirty_index(self) -> MemoryFollower {
-        MemoryFollower { keeps_index_dirty: true, ..self }
     }
 
     pub(crate) fn read_now(&mut self) -> u64 {
@@ -104,7 +95,8 @@ mod tests {
         write("proc/self", "cgroup", "0::/\n");
         write("sys/fs/cgroup", "memory.max", "max\n");
         write("sys/fs/cgroup", "memory.current", "2147483648\n");
-        let mut follower = MemoryFollower::new(|| 64 << 30).with_checkpoints();
+        let mut follower = MemoryFollower::new(|| 64 << 30);
+        follower.sets_checkpoints = true;
         follower.root = root.path().to_owned();
         let mut now = Instant::now();
         for (percent, dirty_bytes, is_early) in

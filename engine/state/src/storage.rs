@@ -181,9 +181,11 @@ pub struct Stored<'d> {
     pub applied: Position,
     /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
-    compression: Compression,
-    /// How the caller will use the log.
-    log_access: wal::Access,
+    /// What the log and the database compress; by default nothing. The caller must call
+    /// [`DataDir::raise_format_for`] before it writes to either.
+    pub compression: Compression,
+    /// How the caller will use the log: see [`LogOpener::begin_with`].
+    pub log_access: wal::Access,
     /// Whether opening the database syncs `member/` and the log's directory.
     syncs_directories: bool,
 }
@@ -231,18 +233,6 @@ impl<'d> Stored<'d> {
             log_access: wal::Access::Read,
             syncs_directories: true,
         })
-    }
-
-    /// Sets what the log and the database compress; by default nothing. The caller must call
-    /// [`DataDir::raise_format_for`] before it writes to either.
-    #[must_use]
-    pub fn with_compression(self, compression: &Compression) -> Stored<'d> {
-        Stored { compression: compression.clone(), ..self }
-    }
-
-    /// See [`LogOpener::begin_with`].
-    pub fn with_log_access(self, log_access: wal::Access) -> Stored<'d> {
-        Stored { log_access, ..self }
     }
 
     /// For a caller that opens the log before it writes anything, which syncs the log's directory. Locking has synced

@@ -121,8 +121,7 @@ impl Task {
             }
             Task::Replace(NewLog { after, entries, hard_state }) => {
                 let entries: Vec<_> = entries.drain(..).map(to_wal).collect();
-                let start = wal::Start { index: after.index, term: after.term };
-                wal.reset(start, &entries, *hard_state)
+                wal.reset(*after, &entries, *hard_state)
             }
         }
     }

@@ -418,7 +418,7 @@ impl Apply for Applier {
             self.handles.lessor.batch_ended();
         }
         self.stopwatch.end_batch(&mut self.batch.times);
-        let published = self.machine.publish_deferred();
+        let published = self.machine.publish_batch();
         let Ok((published, changes)) = published.inspect_err(|error| self.fail(error)) else { return };
         self.batch.changes = changes;
         if self.machine.take_changes_in_history() {

@@ -17,7 +17,7 @@ pub(super) fn follower(
     proposer: Arc<OnceLock<Proposer<Waiter>>>,
 ) -> MemoryFollower {
     let (response_bytes, mut known) = (config.clients.response_memory_bytes, memory::bytes());
-    let follower = MemoryFollower::new(move || {
+    let mut follower = MemoryFollower::new(move || {
         let bytes = memory::bytes();
         if std::mem::replace(&mut known, bytes) != bytes {
             tracing::info!(bytes, "the memory limit has changed");
@@ -26,5 +26,6 @@ pub(super) fn follower(
         proposer.get().inspect(|proposer| proposer.set_process_memory(bytes));
         bytes
     });
-    if config.storage.checkpoint_bytes_is_default { follower.with_checkpoints() } else { follower }
+    follower.sets_checkpoints = config.storage.checkpoint_bytes_is_default;
+    follower
 }

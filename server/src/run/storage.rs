@@ -55,7 +55,8 @@ pub(super) fn open(
     if matches!(found, Err(StorageError::Database { .. })) {
         check_log_before_repair(&data_dir, &replication, &io)?;
     }
-    let stored = found?.with_compression(&config.storage.compression);
+    let mut stored = found?;
+    stored.compression = config.storage.compression.clone();
     replication.wal.method = wal_method::choose(
         &config.storage.wal_method,
         data_dir.wal_dir(),

@@ -14,7 +14,7 @@ use net::front::grpc::{
 };
 use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest};
 use net::front::loops::LoopId;
-use state::auth::{Access, check_role_add};
+use state::auth::{Access, check_name};
 use state::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
 
 use super::access_table::{Page, check_state, listed_access};
@@ -173,7 +173,7 @@ fn route(admission: Admission<'_>) -> Outcome {
         }
         Method::UserGrantRole => admission.admit_listed(no_validation, auth::user_grant_role),
         Method::UserRevokeRole => admission.admit_listed(no_validation, auth::user_revoke_role),
-        Method::RoleAdd => admission.admit_listed(|r| Ok(check_role_add(r)?), auth::role_add),
+        Method::RoleAdd => admission.admit_listed(|r| Ok(check_name(&r.name)?), auth::role_add),
         Method::RoleGet => admission.admit_unary(no_validation, |r| Access::Role(&r.role), auth::role_get),
         Method::RoleList => admission.admit_listed(no_validation, auth::role_list),
         Method::RoleDelete => admission.admit_listed(no_validation, auth::role_delete),

@@ -407,8 +407,8 @@ mod tests {
         let single = |key: String| KeyRange { start: key.into(), end: End::Single };
         for number in 0..1000_u32 {
             let (start, end) = (format!("{number:04}").into(), format!("{:04}", number + 2).into());
-            index.insert(&KeyRange { start, end: End::Before(end) }, (1, i64::from(number)));
-            index.insert(&single("shared".into()), (2 + u64::from(number), 0));
+            index.register(&KeyRange { start, end: End::Before(end) }, (1, i64::from(number)));
+            index.register(&single("shared".into()), (2 + u64::from(number), 0));
         }
         let mut candidates =
             Candidates::new(StreamIndex { index: &index, stream: 1 }, (0..1000).map(|id: i32| id.into()));

@@ -53,7 +53,7 @@ impl HistoryFetch {
 
 fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
     let mut index = Index::default();
-    with_previous.iter().for_each(|range| index.insert(range, ()));
+    with_previous.iter().for_each(|range| _ = index.register(range, ()));
     let mut changes = view.contents().changes_from(from.max(Revision::new(view.compact_revision(), 0)));
     let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from.main, Vec::new());
     while let Some(change) = changes.try_next()? {

@@ -261,7 +261,7 @@ impl Committer {
         shared: Arc<MemberState>,
         options: &Settings,
     ) -> Box<Committer> {
-        machine.state_mut().store_for_reserve().record_detached_leases(KEY_LEASE_IDS);
+        machine.state_mut().store_mut().record_detached_leases(KEY_LEASE_IDS);
         let now = Instant::now();
         let committer = Box::new(Committer {
             opened_at: machine.checkpointed_index(),

@@ -125,7 +125,7 @@ impl Machine {
         }
 
         let MemberState { paths, hub, .. } = &*self.shared;
-        let (_, changes) = self.state.publish_deferred().map_err(|error| paths.of_engine(error))?;
+        let (_, changes) = self.state.publish_batch().map_err(|error| paths.of_engine(error))?;
         self.state.lessor().published();
         if let Some(changes) = changes
             && !hub.skip(changes.last_revision())
@@ -246,9 +246,8 @@ fn new_maintainer(
     }
     let read_memory = Arc::clone(&options.read_memory);
     let mut follower = MemoryFollower::new(move || read_memory());
-    if options.has_default_memory_limit() {
-        follower = follower.with_checkpoints().with_dirty_index();
-    }
+    follower.sets_checkpoints = options.has_default_memory_limit();
+    follower.keeps_index_dirty = follower.sets_checkpoints;
     maintainer.follow_memory(follower);
     (maintainer, worker)
 }

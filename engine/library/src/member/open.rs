@@ -304,9 +304,10 @@ fn find_files<'d>(paths: &Paths, data_dir: &'d DataDir, options: &Settings) -> R
         DatabaseFile::InDirectory(configure_file)
     };
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file);
-    let stored = stored.map_err(|error| paths.of_storage(error))?;
-    let log_access = if options.is_read_only { wal::Access::Read } else { wal::Access::Write };
-    Ok(stored.with_compression(&options.compression).with_log_access(log_access).without_repeated_syncs())
+    let mut stored = stored.map_err(|error| paths.of_storage(error))?;
+    stored.compression = options.compression.clone();
+    stored.log_access = if options.is_read_only { wal::Access::Read } else { wal::Access::Write };
+    Ok(stored.without_repeated_syncs())
 }
 
 /// Appends the unsynced writes of an earlier process to the log, and reads its headers or creates it.

@@ -14,7 +14,7 @@ use api::Rejection;
 use api::etcdserverpb::PutRequest;
 use base::mutants::fault;
 use bytes::Bytes;
-use engine::{Applied, Change, DeferredChanges, Store, View, WriteHints};
+use engine::{Applied, DeferredChanges, Store, View, WriteHints};
 use entries::{Leadership, MembershipChange, Position};
 
 use super::alarm::AlarmApplier;
@@ -344,20 +344,9 @@ impl StateMachine {
         self.had_leader |= leadership.leader != 0;
     }
 
-    /// Makes the batch visible, and then passes its changes, if any, to `on_changes`. Respond to callers afterward.
-    pub fn publish_batch(
-        &mut self,
-        on_changes: impl FnOnce(&mut Vec<Change>),
-    ) -> Result<Published, engine::Error> {
-        let (published, changes) = self.publish_deferred()?;
-        if let Some(changes) = changes {
-            on_changes(&mut changes.read()?);
-        }
-        Ok(published)
-    }
-
-    /// Like [`StateMachine::publish_batch`], but any thread may read the changes later, if it needs them.
-    pub fn publish_deferred(&mut self) -> Result<(Published, Option<DeferredChanges>), engine::Error> {
+    /// Makes the batch visible, and returns its changes, if any. Any thread may read them later, if it needs them.
+    /// Respond to callers afterward.
+    pub fn publish_batch(&mut self) -> Result<(Published, Option<DeferredChanges>), engine::Error> {
         let revoked_now = self.publish_policy_and_store();
         let revoked_earlier = std::mem::take(&mut self.permissions_revoked);
         self.store.batch_ended();
@@ -414,13 +403,9 @@ impl StateMachine {
         self.maintainer.finish_write(&mut self.store)
     }
 
-    /// For the reserve of the file and for compaction. The caller must not write keys.
-    pub fn store_for_reserve(&mut self) -> &mut Store {
-        &mut self.store
-    }
-
-    /// For an exclusive write, which has no entry.
-    pub fn store_for_exclusive(&mut self) -> &mut Store {
+    /// For the size and the reserve of the file, and for compaction. The caller may write keys only in an exclusive
+    /// write, which has no entry.
+    pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store
     }
 
@@ -433,11 +418,6 @@ impl StateMachine {
     /// Rejects a write without an entry if an active alarm forbids its operation.
     pub fn check_alarms(&self, operation: Operation) -> Result<(), Rejection> {
         self.alarms.admit(&Proposal { operation, body: Bytes::new() })
-    }
-
-    /// Gives free pages back to the file system after the last checkpoint.
-    pub fn shrink_database(&mut self) -> Result<(), engine::Error> {
-        self.store.shrink_file()
     }
 
     /// Returns a request without effect. etcd stores the keys of the v2 API apart from all other state, so the members

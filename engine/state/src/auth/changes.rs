@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::Rejection;
 use api::authpb::{self, Permission, UserAddOptions};
 use api::etcdserverpb::{
-    AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
+    AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest,
 };
 use base64::Engine as _;
@@ -35,11 +35,6 @@ const GO_BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD.with_decode
 /// Keeps a name that is too long for etcd out of the log.
 pub fn check_name(name: &str) -> Result<(), Rejection> {
     if name.len() > MAX_NAME_BYTES { Err(Rejection::RequestTooLarge) } else { Ok(()) }
-}
-
-/// Validates a new role before it is proposed.
-pub fn check_role_add(request: &AuthRoleAddRequest) -> Result<(), Rejection> {
-    check_name(&request.name)
 }
 
 /// Changes the policy and the store together.

@@ -14,7 +14,7 @@ mod policy_tests;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest};
 pub(crate) use changes::Change;
-pub use changes::{check_name, check_role_add};
+pub use changes::check_name;
 use engine::Contents;
 pub use password_cache::{LoginAttempt, PasswordCache};
 pub use policy::{AuthPolicy, Principal, ROOT, User};

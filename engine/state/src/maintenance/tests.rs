@@ -30,7 +30,9 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
     };
     let clock = Arc::new(move || start + Duration::from_millis(read_millis.load(SeqCst)));
     let (mut maintainer, _worker) = Maintainer::with_worker(options, clock, || ());
-    maintainer.follow_memory(MemoryFollower::new(move || read_memory.load(SeqCst)).with_checkpoints());
+    let mut follower = MemoryFollower::new(move || read_memory.load(SeqCst));
+    follower.sets_checkpoints = true;
+    maintainer.follow_memory(follower);
     for (at, bytes, limit, exceeds) in [
         (0, 8192 * MIB, 512 * MIB, false),
         (999, 4096, 512 * MIB, false),
@@ -71,8 +73,10 @@ fn the_limit_for_changes_follows_an_index_that_fits() {
     };
     let (mut maintainer, _worker) = Maintainer::with_worker(options, Arc::new(Instant::now), || ());
     let mut limit_in = |memory_bytes: u64, store: &Store| {
-        maintainer
-            .follow_memory(MemoryFollower::new(move || memory_bytes).with_checkpoints().with_dirty_index());
+        let mut follower = MemoryFollower::new(move || memory_bytes);
+        follower.sets_checkpoints = true;
+        follower.keeps_index_dirty = true;
+        maintainer.follow_memory(follower);
         maintainer.adjust_to_memory(store, Instant::now()).unwrap();
         maintainer.full_bytes as u64 / MIB
     };

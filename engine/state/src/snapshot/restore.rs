@@ -131,7 +131,7 @@ pub(crate) fn restore_history<T>(
     records: impl FnOnce(Each<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let mut previous = None;
-    let mut writer = RestoreWriter::start()?;
+    let mut writer = RestoreWriter::start();
     let imported = records(&mut |key, stored| {
         let (revision, tombstone) = revision_of(key).ok_or_else(|| invalid_record("key", key))?;
         if previous.is_some_and(|previous| revision <= previous) {

@@ -31,18 +31,18 @@ pub struct RestoreWriter {
 
 impl RestoreWriter {
     /// For records in the order of their revisions.
-    pub fn start() -> Result<RestoreWriter, Error> {
-        Ok(RestoreWriter {
+    pub fn start() -> RestoreWriter {
+        RestoreWriter {
             writer: BackgroundWriter::new(|_| ()),
             max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
             compresses: false,
             held_bytes: 0,
-        })
+        }
     }
 
-    pub(crate) fn for_sorted_keys() -> Result<RestoreWriter, Error> {
-        let writer = RestoreWriter::start()?;
-        Ok(RestoreWriter { max_dirty_bytes: writer.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..writer })
+    pub(crate) fn for_sorted_keys() -> RestoreWriter {
+        let writer = RestoreWriter::start();
+        RestoreWriter { max_dirty_bytes: writer.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..writer }
     }
 
     /// Starts the next write if one is due.

@@ -17,7 +17,7 @@ const READ_BYTES: usize = 4 << 10;
 /// breaks off is an [`Error::Write`].
 pub fn restore_stored(stream: impl Read, store: &mut Store) -> Result<(), Error> {
     let mut import = StoredImport::begin(BufReader::with_capacity(READ_BYTES, stream)).map_err(convert)?;
-    let mut writer = RestoreWriter::for_sorted_keys()?;
+    let mut writer = RestoreWriter::for_sorted_keys();
     let imported = import_all(&mut import, store, &mut writer);
     // Reports a failed write first, because it is the cause of the store's later errors.
     writer.wait(store)?;

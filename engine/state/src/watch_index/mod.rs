@@ -37,21 +37,6 @@ impl<T> Default for Index<T> {
 }
 
 impl<T: Copy + Eq> Index<T> {
-    /// Adds a watcher of a range.
-    pub fn insert(&mut self, range: &KeyRange, watcher: T) {
-        self.register(range, watcher);
-    }
-
-    /// Removes a watcher that was added with this range. It searches all watchers of the range.
-    pub fn remove(&mut self, range: &KeyRange, watcher: T) {
-        let Some(group) = self.group(range) else { return };
-        let matching = group.entries.iter().filter(|entry| entry.watcher == Some(watcher));
-        let registrations: Vec<Registration> = matching.map(|entry| entry.registration).collect();
-        for registration in registrations {
-            self.unregister(range, registration);
-        }
-    }
-
     /// Adds a watcher of a range, for [`unregister`](Self::unregister).
     pub fn register(&mut self, range: &KeyRange, watcher: T) -> Registration {
         self.last.0 += 1;
@@ -274,28 +259,28 @@ mod tests {
         for seed in harness::test_size::seeds(0..20) {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut index = Index::default();
-            let mut plain = Vec::<(KeyRange, u32)>::new();
+            let mut plain = Vec::<(KeyRange, u32, Registration)>::new();
             for step in 0..400 {
                 if plain.is_empty() || rng.random_range(0..5) < 3 {
                     let range = random_range(&mut rng);
-                    index.insert(&range, step);
-                    plain.push((range, step));
+                    let registration = index.register(&range, step);
+                    plain.push((range, step, registration));
                 } else {
                     let at = rng.random_range(0..plain.len());
-                    let (range, watcher) = plain.swap_remove(at);
-                    index.remove(&range, watcher);
+                    let (range, _, registration) = plain.swap_remove(at);
+                    index.unregister(&range, registration);
                 }
                 let key = random_key(&mut rng);
                 let mut found = Vec::new();
                 index.stab(&key, |watcher| found.push(watcher));
                 found.sort_unstable();
                 let mut expected: Vec<_> =
-                    plain.iter().filter(|(range, _)| range.contains(&key)).map(|(_, w)| *w).collect();
+                    plain.iter().filter(|(range, ..)| range.contains(&key)).map(|(_, w, _)| *w).collect();
                 expected.sort_unstable();
                 assert_eq!(found, expected, "seed {seed} step {step} key {key:?}");
             }
-            for (range, watcher) in plain {
-                index.remove(&range, watcher);
+            for (range, _, registration) in plain {
+                index.unregister(&range, registration);
             }
             assert!(index.is_empty(), "seed {seed}");
         }

@@ -45,7 +45,7 @@ impl<'s> Replay<'s> {
     pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Result<Self> {
         Ok(Replay {
             store,
-            writer: RestoreWriter::start()?,
+            writer: RestoreWriter::start(),
             target,
             timeline,
             at: Point::default(),

@@ -93,8 +93,16 @@ impl Machine {
         let mut writer = ResponseWriter::new(&mut arena, ResponseHeader::default(), &budget);
         let (_, result) =
             self.state.apply(at, entry.copy_to_bytes(entry.remaining()), Caller::Request, &mut writer)?;
-        self.state.publish_batch(|_| ())?;
+        self.publish()?;
         allow_rejection(result.map(drop).map_err(Failure::from))
+    }
+
+    /// Also reads the changes, as a member with watchers does.
+    fn publish(&mut self) -> Result<()> {
+        if let (_, Some(changes)) = self.state.publish_batch()? {
+            changes.read()?;
+        }
+        Ok(())
     }
 
     /// Runs until no work is left and no write is in progress.
@@ -104,7 +112,7 @@ impl Machine {
             let is_busy = self.state.run_maintenance(|_| false)?.log.again_soon
                 || self.state.is_compacting()
                 || self.state.maintainer().is_defragmenting();
-            self.state.publish_batch(|_| ())?;
+            self.publish()?;
             // This machine has no log.
             if self.state.maintainer_mut().take_log_erasure_request() {
                 self.state.maintainer_mut().log_erased(Ok(()));

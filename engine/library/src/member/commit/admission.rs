@@ -98,7 +98,7 @@ impl Committer {
         let is_clock_reading =
             entry.operation == Operation::LeaseCheckpoint && entry.request_bytes <= CHECKPOINT_HEADER_BYTES;
         if !is_clock_reading {
-            self.with_reserve(engine::Store::restore_reserve)?;
+            self.with_store(engine::Store::restore_reserve)?;
         }
 
         let request_bytes = entry.request_bytes as u64;

@@ -59,7 +59,7 @@ impl Committer {
                 self.with_log(Log::restart)?;
             }
             self.with_log(Log::shrink)?;
-            self.machine.state_mut().shrink_database().map_err(|error| self.shared.paths.of_engine(error))?;
+            self.with_store(engine::Store::shrink_file)?;
         } else if checkpointed > self.opened_at {
             self.with_log(|log| log.release_before(checkpointed + 1))?;
         }

@@ -234,7 +234,7 @@ impl Committer {
 
     #[inline]
     fn take_detached_leases(&mut self) {
-        for id in self.machine.state_mut().store_for_reserve().take_detached_leases() {
+        for id in self.machine.state_mut().store_mut().take_detached_leases() {
             self.key_leases.maybe_empty.insert(id);
         }
     }

@@ -191,7 +191,7 @@ impl KeyWriter<'_, '_> {
     }
 
     fn begin_extents(&mut self) -> Result<(), Error> {
-        let store = self.committer.machine.state_mut().store_for_exclusive();
+        let store = self.committer.machine.state_mut().store_mut();
         let Some(extents) = store.begin_exclusive_extents() else { return Ok(()) };
 
         // The thread gets its work only once it exists, because a failed start drops the closure.

@@ -17,7 +17,7 @@
 //! to hold all those changes, or show nothing from that entry on until a writer has stored them.
 
 use base::mutants::fault;
-use engine::{Contents, Store};
+use engine::Contents;
 use entries::SpaceEffect;
 use state::space::write_cost::{KeyChange, WriteCost};
 use state::space::{Decision, WaitingDeletion};
@@ -203,13 +203,13 @@ impl Committer {
     /// refusal.
     fn make_room_to_add(&mut self, cost: WriteCost, longest_put_bytes: u64) -> Result<Option<Error>, Error> {
         let bytes = self.group.cost.disk_bytes + cost.disk_bytes;
-        if self.with_reserve(|store| store.make_room_to_add(bytes, longest_put_bytes))? {
+        if self.with_store(|store| store.make_room_to_add(bytes, longest_put_bytes))? {
             return Ok(None);
         }
         // A checkpoint frees the pages that earlier writes have replaced. One that has failed is repeated with backoff.
         if !self.machine.state().maintainer().is_out_of_space() {
             self.checkpoint_and_recycle_log()?;
-            if self.with_reserve(|store| store.make_room_to_add(cost.disk_bytes, longest_put_bytes))? {
+            if self.with_store(|store| store.make_room_to_add(cost.disk_bytes, longest_put_bytes))? {
                 return Ok(None);
             }
         }
@@ -223,7 +223,7 @@ impl Committer {
             self.commit_partial_group()?;
         }
         loop {
-            match self.with_reserve(|store| deletion.decide(store))? {
+            match self.with_store(|store| deletion.decide(store))? {
                 Decision::Accept => return Ok(None),
                 Decision::Checkpoint => self.checkpoint_and_recycle_log()?,
                 Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
@@ -259,15 +259,6 @@ impl Committer {
         call: impl FnOnce(Contents<'_>) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
         call(self.machine.state().store().contents()).map_err(|error| self.shared.paths.of_engine(error))
-    }
-
-    /// Calls the store for its reserve, and converts its error.
-    pub(super) fn with_reserve<T>(
-        &mut self,
-        call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
-    ) -> Result<T, Error> {
-        let store = self.machine.state_mut().store_for_reserve();
-        call(store).map_err(|error| self.shared.paths.of_engine(error))
     }
 }
 

@@ -47,7 +47,7 @@ impl Committer {
 
         // This also completes the background write in progress.
         self.checkpoint_now()?;
-        let store = self.machine.state_mut().store_for_exclusive();
+        let store = self.machine.state_mut().store_mut();
         if !store.is_checkpointed() {
             return Err(self.no_space_in_database());
         }
@@ -65,7 +65,7 @@ impl Committer {
     }
 
     pub(in crate::member) fn exclusive_view(&mut self) -> Result<View, Error> {
-        Ok(self.machine.state_mut().store_for_exclusive().exclusive_view())
+        Ok(self.machine.state_mut().store_mut().exclusive_view())
     }
 
     pub(super) fn write_exclusive<T>(
@@ -241,8 +241,7 @@ impl Committer {
         &mut self,
         call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
-        call(self.machine.state_mut().store_for_exclusive())
-            .map_err(|error| self.shared.paths.of_engine(error))
+        call(self.machine.state_mut().store_mut()).map_err(|error| self.shared.paths.of_engine(error))
     }
 
     /// Like [`Committer::with_store`], for a call that has no effect if the file cannot grow, whatever limits it.
@@ -250,7 +249,7 @@ impl Committer {
         &mut self,
         call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
-        match call(self.machine.state_mut().store_for_exclusive()) {
+        match call(self.machine.state_mut().store_mut()) {
             Err(engine::Error::Limit { .. }) => Err(self.no_space_in_database()),
             result => result.map_err(|error| self.shared.paths.of_engine(error)),
         }
