@@ -127,15 +127,11 @@ fn message(item: &Item<'_>, derives: &mut Vec<&str>) -> Vec<String> {
     let mut calls = vec![item.call("message", by_tag.into_iter().map(Field::entry))];
     let mut shown = Vec::new();
     for Field { name, kind, enumeration, .. } in &item.fields {
-        let stem = name.trim_start_matches("r#");
         match enumeration {
             None => shown.push((*name).to_owned()),
-            Some(path) if kind.starts_with("packed") => {
-                calls.push(item.call("accessors", [format!("{name}, push_{stem}: [{path}]")]));
-                shown.push(format!("{name} as [{path}]"));
-            }
+            Some(path) if kind.starts_with("packed") => shown.push(format!("{name} as [{path}]")),
             Some(path) => {
-                calls.push(item.call("accessors", [format!("{name}, set_{stem}: {path}")]));
+                calls.push(item.call("getter", [format!("{name}: {path}")]));
                 shown.push(format!("{name} as ({path})"));
             }
         }

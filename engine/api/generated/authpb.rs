@@ -26,7 +26,7 @@ pub struct Permission {
     pub range_end: ::prost::bytes::Bytes,
 }
 message!(Permission { 1 => perm_type: int32, 2 => key: bytes, 3 => range_end: bytes });
-accessors!(Permission { perm_type, set_perm_type: permission::Type });
+getter!(Permission { perm_type: permission::Type });
 debug!(Permission { perm_type as (permission::Type), key, range_end });
 /// Nested message and enum types in `Permission`.
 pub mod permission {

@@ -1002,8 +1002,8 @@ message!(RangeRequest {
     12 => min_create_revision: int64,
     13 => max_create_revision: int64
 });
-accessors!(RangeRequest { sort_order, set_sort_order: range_request::SortOrder });
-accessors!(RangeRequest { sort_target, set_sort_target: range_request::SortTarget });
+getter!(RangeRequest { sort_order: range_request::SortOrder });
+getter!(RangeRequest { sort_target: range_request::SortTarget });
 debug!(RangeRequest {
     key,
     range_end,
@@ -1206,8 +1206,8 @@ message!(Compare {
     4 | 5 | 6 | 7 | 8 => target_union: oneof(compare::TargetUnion),
     64 => range_end: bytes
 });
-accessors!(Compare { result, set_result: compare::CompareResult });
-accessors!(Compare { target, set_target: compare::CompareTarget });
+getter!(Compare { result: compare::CompareResult });
+getter!(Compare { target: compare::CompareTarget });
 debug!(Compare {
     result as (compare::CompareResult),
     target as (compare::CompareTarget),
@@ -1851,8 +1851,8 @@ pub struct AlarmRequest {
     pub alarm: i32,
 }
 message!(AlarmRequest { 1 => action: int32, 2 => member_id: uint64, 3 => alarm: int32 });
-accessors!(AlarmRequest { action, set_action: alarm_request::AlarmAction });
-accessors!(AlarmRequest { alarm, set_alarm: AlarmType });
+getter!(AlarmRequest { action: alarm_request::AlarmAction });
+getter!(AlarmRequest { alarm: AlarmType });
 debug!(AlarmRequest {
     action as (alarm_request::AlarmAction),
     member_id,
@@ -1897,7 +1897,7 @@ pub struct AlarmMember {
     pub alarm: i32,
 }
 message!(AlarmMember { 1 => member_id: uint64, 2 => alarm: int32 });
-accessors!(AlarmMember { alarm, set_alarm: AlarmType });
+getter!(AlarmMember { alarm: AlarmType });
 debug!(AlarmMember { member_id, alarm as (AlarmType) });
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct AlarmResponse {
@@ -2015,7 +2015,7 @@ pub struct DowngradeRequest {
     pub version: ::prost::alloc::string::String,
 }
 message!(DowngradeRequest { 1 => action: int32, 2 => version: string });
-accessors!(DowngradeRequest { action, set_action: downgrade_request::DowngradeAction });
+getter!(DowngradeRequest { action: downgrade_request::DowngradeAction });
 debug!(DowngradeRequest { action as (downgrade_request::DowngradeAction), version });
 /// Nested message and enum types in `DowngradeRequest`.
 pub mod downgrade_request {
@@ -2488,7 +2488,6 @@ message!(WatchCreateRequest {
     7 => watch_id: int64,
     8 => fragment: bool
 });
-accessors!(WatchCreateRequest { filters, push_filters: [watch_create_request::FilterType] });
 debug!(WatchCreateRequest {
     key,
     range_end,

@@ -10,7 +10,7 @@ pub struct HealthCheckResponse {
     pub status: i32,
 }
 message!(HealthCheckResponse { 1 => status: int32 });
-accessors!(HealthCheckResponse { status, set_status: health_check_response::ServingStatus });
+getter!(HealthCheckResponse { status: health_check_response::ServingStatus });
 debug!(HealthCheckResponse { status as (health_check_response::ServingStatus) });
 /// Nested message and enum types in `HealthCheckResponse`.
 pub mod health_check_response {

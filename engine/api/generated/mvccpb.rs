@@ -31,7 +31,7 @@ message!(Event {
     2 => kv: optional message,
     3 => prev_kv: optional message
 });
-accessors!(Event { r#type, set_type: event::EventType });
+getter!(Event { r#type: event::EventType });
 debug!(Event { r#type as (event::EventType), kv, prev_kv });
 /// Nested message and enum types in `Event`.
 pub mod event {

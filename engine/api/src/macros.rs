@@ -201,13 +201,6 @@ macro_rules! oneof {
 /// Implements the conversions between an enumeration and `i32`. The first variant is the default.
 macro_rules! enumeration {
     ($name:ident { $first_number:literal => $first:ident $(, $number:literal => $variant:ident)* }) => {
-        impl $name {
-            /// Whether a variant has this number.
-            pub const fn is_valid(value: i32) -> bool {
-                matches!(value, $first_number $(| $number)*)
-            }
-        }
-
         impl Default for $name {
             fn default() -> $name {
                 $name::$first
@@ -235,36 +228,13 @@ macro_rules! enumeration {
     };
 }
 
-/// Implements the typed getter and setter of a field that holds an enumeration, or a list of them, as `i32`.
-macro_rules! accessors {
-    ($name:ident { $field:ident, $push:ident: [$enumeration:path] }) => {
-        impl $name {
-            /// The values of the field, without unknown numbers.
-            pub fn $field(
-                &self,
-            ) -> ::core::iter::FilterMap<
-                ::core::iter::Cloned<::core::slice::Iter<'_, i32>>,
-                fn(i32) -> Option<$enumeration>,
-            > {
-                self.$field.iter().cloned().filter_map(|number| number.try_into().ok())
-            }
-
-            /// Appends a value to the field.
-            pub fn $push(&mut self, value: $enumeration) {
-                self.$field.push(value as i32);
-            }
-        }
-    };
-    ($name:ident { $field:ident, $set:ident: $enumeration:path }) => {
+/// Implements the typed getter of a field that holds an enumeration as `i32`.
+macro_rules! getter {
+    ($name:ident { $field:ident: $enumeration:path }) => {
         impl $name {
             /// The value of the field, or the default if its number is unknown.
             pub fn $field(&self) -> $enumeration {
                 self.$field.try_into().unwrap_or_default()
-            }
-
-            /// Sets the field.
-            pub fn $set(&mut self, value: $enumeration) {
-                self.$field = value as i32;
             }
         }
     };

@@ -2,7 +2,6 @@
 
 use std::fmt::Debug;
 
-use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::{self as pb, compare};
 use prost::Message;
 
@@ -154,14 +153,9 @@ fn enumerations_convert_known_numbers_only() {
     assert_eq!(CompareResult::default(), CompareResult::Equal);
     assert_eq!(CompareResult::try_from(3).map(i32::from), Ok(3));
     assert_eq!(CompareResult::try_from(4), Err(prost::UnknownEnumValue(4)));
-    assert_eq!([-1, 0, 3, 4].map(CompareResult::is_valid), [false, true, true, false]);
 
     let mut compare = pb::Compare { result: 4, ..pb::Compare::default() };
     assert_eq!(compare.result(), CompareResult::Equal);
-    compare.set_result(CompareResult::Less);
-    assert_eq!((compare.result, compare.result()), (2, CompareResult::Less));
-
-    let mut watch = pb::WatchCreateRequest { filters: vec![7], ..pb::WatchCreateRequest::default() };
-    watch.push_filters(FilterType::Nodelete);
-    assert_eq!(watch.filters().collect::<Vec<_>>(), [FilterType::Nodelete]);
+    compare.result = 2;
+    assert_eq!(compare.result(), CompareResult::Less);
 }
