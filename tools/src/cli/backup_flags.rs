@@ -28,7 +28,7 @@ pub(crate) fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
     }
     let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
     let key = key.map_err(bad_flag("backup-key-file"))?;
-    Archive::open_with_notes(location, key, given("history"), note).map_err(Exit::error)
+    Archive::open(location, key, given("history"), note).map_err(Exit::error)
 }
 
 /// Like [`open`], for a command that also has `--ignore-clock-jumps`.

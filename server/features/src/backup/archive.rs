@@ -40,18 +40,9 @@ pub struct Plan<'a> {
 }
 
 impl Archive {
-    /// Lists all histories, or only the named one.
-    pub fn open(location: Location, key: Option<Key>, only: Option<&str>) -> Result<Archive> {
-        Archive::open_with_notes(location, key, only, |_| {})
-    }
-
-    /// Like [`Archive::open`]. While requests to the store are being retried, `note` gets a line every few seconds.
-    pub fn open_with_notes(
-        location: Location,
-        key: Option<Key>,
-        only: Option<&str>,
-        note: fn(&str),
-    ) -> Result<Archive> {
+    /// Lists all histories, or only the named one. While requests to the store are being retried, `note` gets a line
+    /// every few seconds.
+    pub fn open(location: Location, key: Option<Key>, only: Option<&str>, note: fn(&str)) -> Result<Archive> {
         let remote = Remote::new(location, key, RetryPolicy::new(clock::system(), RETRY_PERIOD, note))?;
         Archive::read(remote, clock::system(), only)
     }
@@ -175,7 +166,7 @@ impl Plan<'_> {
     ) -> Result<Restored> {
         let mut replay = Replay::new(store, self.target, &self.history.timeline)?;
         let (mut sizes, mut done) = (self.objects.iter().map(|(_, bytes)| *bytes), 0_u64);
-        let applied = fetch_each(self.remote, self.history(), &self.objects, |name, contents| {
+        let applied = fetch_each(self.remote, self.history(), &self.objects, &mut |name, contents| {
             replay.apply_object(self.history(), name, &contents?)?;
             done = done.saturating_add(sizes.next().unwrap_or(0));
             progress(done);

@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, Thread};
 
+use base::threads::lock;
 use engine::{Reader, Store, StoreEvent, View};
 
 use crate::backup::clock::{self, Clock};
@@ -112,16 +113,16 @@ impl ChangeBuffer {
 
     /// The apply stage blocks while this lock is held.
     pub(crate) fn recent(&self) -> MutexGuard<'_, Entries> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.recent)
     }
 
     /// Makes the next batch unpark the current thread. Check the entries after this call, and then park.
     pub(crate) fn unpark_at_next_batch(&self) {
-        *self.parked.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread::current());
+        *lock(&self.parked) = Some(thread::current());
     }
 
     fn unpark(&self) {
-        self.parked.lock().unwrap_or_else(PoisonError::into_inner).take().iter().for_each(Thread::unpark);
+        lock(&self.parked).take().iter().for_each(Thread::unpark);
     }
 
     /// Drops the earlier segments if they leave little room. A follower needs new entries to adopt a history.

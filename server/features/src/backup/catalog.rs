@@ -73,7 +73,7 @@ pub(crate) fn fetch_each(
     remote: &Remote,
     history: &str,
     mut objects: &[Listed],
-    mut each: impl FnMut(Name, Result<Vec<u8>>) -> Result<()>,
+    each: &mut dyn FnMut(Name, Result<Vec<u8>>) -> Result<()>,
 ) -> Result<()> {
     while !objects.is_empty() {
         let fitting =

@@ -38,7 +38,7 @@ impl ChangeLog<'_> {
         // Revision 1 is the empty store.
         let mut seen = after.max(1);
         let (objects, gaps) = self.objects(seen, until);
-        fetch_each(self.remote, self.history.name(), &objects, |name, contents| {
+        fetch_each(self.remote, self.history.name(), &objects, &mut |name, contents| {
             let Name::Log { from, to } = name else { return Ok(()) };
             let malformed = || Error::object(&name.path(self.history.name()), "is garbled");
             let contents = contents?;

@@ -5,7 +5,7 @@
 //! record a state that it has in its own buffer.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use base::files;
 
@@ -48,7 +48,7 @@ impl Lineage {
     }
 
     pub(crate) fn known(&self) -> Option<&str> {
-        self.file.history()
+        self.file.history.as_deref()
     }
 
     /// Whether this process has seen another member write the history.
@@ -112,13 +112,13 @@ impl Lineage {
 
     /// A directory that has lost all its histories is probably the mount point of an unmounted volume.
     pub(crate) fn reject_empty_directory(&self, remote: &Remote, histories: &[String]) -> Result<()> {
-        if remote.location.directory().is_none() || !self.file.path().exists() || !histories.is_empty() {
+        if remote.location.directory().is_none() || !self.file.path.exists() || !histories.is_empty() {
             return Ok(());
         }
         Err(Error::Setting(format!(
             "{} holds no backup, though this member has had one: mount its volume, or delete {} to start a new one there",
             remote.location,
-            self.file.path().display()
+            self.file.path.display()
         )))
     }
 
@@ -180,7 +180,7 @@ pub(crate) fn reject_missing_key(remote: &Remote, histories: &[String]) -> Resul
 //
 // The first line is the history's name. The second is the anchor in JSON; release cc8e807 wrote none.
 
-pub(crate) struct HistoryFile {
+struct HistoryFile {
     path: PathBuf,
     history: Option<String>,
     anchor: Option<Anchor>,
@@ -189,7 +189,7 @@ pub(crate) struct HistoryFile {
 
 impl HistoryFile {
     /// A missing or invalid file means that the member has no history.
-    pub(crate) fn open(path: PathBuf) -> HistoryFile {
+    fn open(path: PathBuf) -> HistoryFile {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let mut lines = text.trim().lines();
         let history = lines.next().map(str::trim).filter(|name| is_history(name)).map(str::to_owned);
@@ -197,22 +197,14 @@ impl HistoryFile {
         HistoryFile { path, history, anchor, has_failed: false }
     }
 
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub(crate) fn history(&self) -> Option<&str> {
-        self.history.as_deref()
-    }
-
-    pub(crate) fn anchor(&self, history: &str) -> Option<Anchor> {
-        self.anchor.filter(|_| self.history() == Some(history))
+    fn anchor(&self, history: &str) -> Option<Anchor> {
+        self.anchor.filter(|_| self.history.as_deref() == Some(history))
     }
 
     /// If the write fails, the next start may have to begin a new history.
-    pub(crate) fn store(&mut self, history: &str, anchor: Option<Anchor>) {
+    fn store(&mut self, history: &str, anchor: Option<Anchor>) {
         let without_time = |anchor: Anchor| (anchor.point.index, anchor.digest);
-        let is_stored = self.history() == Some(history) && !self.has_failed;
+        let is_stored = self.history.as_deref() == Some(history) && !self.has_failed;
         if is_stored && self.anchor.map(without_time) == anchor.map(without_time) {
             return;
         }

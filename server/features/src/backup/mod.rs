@@ -24,15 +24,14 @@
 
 mod archive;
 mod aws_profile;
-mod backoff;
+pub(crate) mod backoff;
 mod buffer;
 mod catalog;
 mod changes;
 mod checkpoint;
 mod checkpointer;
-mod clock;
+pub(crate) mod clock;
 mod compress;
-mod conditional;
 mod descent;
 mod digest;
 mod effects;
@@ -40,33 +39,31 @@ mod head;
 mod history;
 mod key;
 mod lineage;
-mod location;
-mod log_writer;
+pub(crate) mod location;
 mod object;
 #[cfg(feature = "testing")]
 pub mod parsers;
 mod point;
 mod remote;
 mod replay;
-mod retrying_client;
+pub(crate) mod retrying_client;
 mod risk;
 mod schedule;
 mod secrets;
 mod service;
-mod settings;
+pub(crate) mod settings;
 mod shared;
 mod shipper;
 mod store_clock;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod transport;
+pub(crate) mod transport;
 mod verify;
 
 pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
 pub use changes::ChangeLog;
-pub use conditional::{ConditionalObject, ObjectError};
 pub use history::HistoryRange;
 pub use key::Key;
 pub use location::Location;

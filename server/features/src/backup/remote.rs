@@ -1,7 +1,7 @@
 //! Blocking access to the directory or object store.
 
 use std::ops::Range;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::backup::key::Key;
 use crate::backup::location::{Backend, Location};
 use crate::backup::point::Time;
 use crate::backup::retrying_client::RetryingConnector;
-use crate::backup::settings::Settings;
+use crate::backup::settings::{Settings, environment};
 use crate::backup::transport::Transport;
 use crate::backup::{Error, Result, object};
 
@@ -70,9 +70,7 @@ struct Connection {
 impl Remote {
     /// Does no I/O on the location.
     pub(crate) fn new(location: Location, key: Option<Key>, policy: RetryPolicy) -> Result<Remote> {
-        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        Remote::with_environment(location, key, policy, variables, None)
+        Remote::with_environment(location, key, policy, environment(), None)
     }
 
     pub(crate) fn with_environment(
@@ -133,16 +131,18 @@ impl Remote {
     }
 
     fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut output = None;
+        self.run(pin!(async { output = Some(future.await) }));
+        output.expect("the future has ended")
+    }
+
+    /// It is not generic, so that the runtime's scheduler is compiled once.
+    fn run(&self, mut future: Pin<&mut (dyn Future<Output = ()> + '_)>) {
         if !self.is_inline {
             return self.runtime.block_on(future);
         }
-        let mut future = pin!(future);
         // It waits for nothing, but may yield.
-        loop {
-            if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                return result;
-            }
-        }
+        while future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {}
     }
 
     async fn unless_abandoned<T>(&self, request: impl Future<Output = T>) -> Option<T> {
@@ -166,17 +166,8 @@ impl Remote {
     }
 
     /// Returns the stored size. A retry does not write an object that an earlier attempt has stored.
-    pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64> {
-        self.put_with_secrets(name, contents, &[])
-    }
-
-    /// Like `put`. The `secrets`, which ascend, are the parts of `contents` that must not be compressed.
-    pub(crate) fn put_with_secrets(
-        &self,
-        name: &str,
-        contents: &[u8],
-        secrets: &[Range<usize>],
-    ) -> Result<u64> {
+    /// The `secrets`, which ascend, are the parts of `contents` that must not be compressed.
+    pub(crate) fn put(&self, name: &str, contents: &[u8], secrets: &[Range<usize>]) -> Result<u64> {
         let stored = Bytes::from(object::finish(name, contents, secrets, self.key.as_ref())?);
         let attempt = async |store: &dyn ObjectStore| {
             let is_retry = lock(&self.failed_write).replace(name.to_owned()).is_some_and(|last| last == name);
@@ -297,18 +288,12 @@ impl Remote {
                 return Err(self.failed("open", "", &error));
             }
             let Some(result) = self.unless_abandoned(request(&*connection.store)).await else {
-                return Err(self.failed(
-                    action,
-                    name,
-                    &std::io::Error::other("abandoned for a defragmentation"),
-                ));
+                let error = std::io::Error::other("abandoned for a defragmentation");
+                return Err(self.failed(action, name, &error));
             };
             match (result, backoffs.next()) {
                 (Ok(response), _) => return Ok(response),
-                (Err(_), Some(backoff)) if self.is_inline => {
-                    self.runtime.block_on(async { self.policy.clock.sleep(backoff).await });
-                }
-                (Err(_), Some(backoff)) => self.policy.clock.sleep(backoff).await,
+                (Err(_), Some(backoff)) => self.sleep(backoff).await,
                 (Err(error), None) => {
                     // The keys or the CA may have been rotated, so read their files again.
                     if self.settings.selects_profile() || self.ca_file(&connection.settings).is_some() {
@@ -319,6 +304,12 @@ impl Remote {
                 }
             }
         }
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        // A timer must be created within the runtime.
+        let sleep = async { self.policy.clock.sleep(duration).await };
+        if self.is_inline { self.runtime.block_on(sleep) } else { sleep.await }
     }
 
     fn connection(&self) -> Result<Arc<Connection>> {
@@ -345,8 +336,7 @@ impl Remote {
     }
 
     fn ca_file(&self, settings: &Settings) -> Option<(&'static str, std::path::PathBuf)> {
-        let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", file.into()));
-        self.location.ca_file.clone().map(|file| ("--backup-ca-file", file)).or_else(by_variable)
+        settings.ca_file("--backup-ca-file", self.location.ca_file.clone())
     }
 
     fn failed(&self, action: &'static str, name: &str, error: &dyn std::error::Error) -> Error {
@@ -365,7 +355,7 @@ impl Location {
             return remote.directories().map(|_| true);
         }
         let list = remote.send("list", "", async |store| store.list_with_delimiter(None).await);
-        match remote.runtime.block_on(async { tokio::time::timeout(timeout, list).await }) {
+        match remote.block_on(async { tokio::time::timeout(timeout, list).await }) {
             Ok(listed) => listed.map(|_| true),
             Err(_) => Ok(false),
         }

@@ -6,6 +6,7 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use crate::backup::clock::micros;
+use crate::backup::location::Location;
 use crate::backup::point::Time;
 
 /// Maximum time between rounds after a failure, or until the member has found its history.
@@ -44,17 +45,11 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn for_bucket(max_lag: Duration) -> Schedule {
-        Schedule {
-            max_round_interval: MAX_ROUND_INTERVAL.max(max_lag / 2),
-            ..Schedule::for_directory(max_lag)
-        }
-    }
-
-    pub(crate) fn for_directory(max_lag: Duration) -> Schedule {
+    pub(crate) fn new(max_lag: Duration, location: &Location) -> Schedule {
+        let idle = if location.directory().is_some() { Duration::ZERO } else { MAX_ROUND_INTERVAL };
         Schedule {
             max_lag,
-            max_round_interval: max_lag / 2,
+            max_round_interval: idle.max(max_lag / 2),
             last_round: Time(0),
             next_round: Time(0),
             index: 0,

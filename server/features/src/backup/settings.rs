@@ -1,5 +1,6 @@
 //! Object store endpoints and credentials, from the environment.
 
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -20,6 +21,12 @@ use crate::backup::{Error, aws_profile};
 /// Error messages from a store are truncated to this length.
 const MAX_ERROR_CHARS: usize = 600;
 
+/// The variables of this process.
+pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
+}
+
 #[derive(Default)]
 pub(crate) struct Settings(Vec<(String, String)>);
 
@@ -38,6 +45,16 @@ impl Settings {
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The file with the store's CAs, and the name of its setting. The value of `flag` precedes AWS's variable.
+    pub(crate) fn ca_file(
+        &self,
+        flag: &'static str,
+        given: Option<PathBuf>,
+    ) -> Option<(&'static str, PathBuf)> {
+        let by_variable = || self.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", file.into()));
+        given.map(|file| (flag, file)).or_else(by_variable)
     }
 
     pub(crate) fn selects_profile(&self) -> bool {

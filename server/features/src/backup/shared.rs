@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
@@ -144,7 +144,7 @@ impl BackupState {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        base::threads::lock(&self.state)
     }
 
     pub(crate) fn session(&self) -> Option<WriterSession> {
@@ -182,7 +182,7 @@ impl BackupState {
 
     pub(crate) fn put(&self, remote: &Remote, name: &str, contents: &[u8]) -> Result<(), Error> {
         let secrets = secrets::find(name, contents, &remote.secret_prefixes);
-        let bytes = remote.put_with_secrets(name, contents, &secrets)?;
+        let bytes = remote.put(name, contents, &secrets)?;
         self.state().health.written_bytes += bytes;
         Ok(())
     }

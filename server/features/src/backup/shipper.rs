@@ -7,20 +7,21 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::backup::catalog::{histories, new_history};
+use crate::backup::buffer::Entries;
+use crate::backup::catalog::{Name, histories, new_history};
 use crate::backup::clock::{Clock, micros};
 use crate::backup::descent::{Anchor, Continuation, fingerprint};
 use crate::backup::digest::Digest;
-use crate::backup::head::{Head, Writer};
+use crate::backup::effects::Entry;
+use crate::backup::head::{Head, Writer, if_valid};
 use crate::backup::lineage::{Lineage, Lookup, reject_missing_key};
-use crate::backup::log_writer::LogWriter;
 use crate::backup::object::TARGET_OBJECT_BYTES;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::schedule::{Progress, Schedule};
 use crate::backup::shared::{BackupState, Role, Task, WriterSession};
 use crate::backup::timeline::Timeline;
-use crate::backup::{Result, store_clock};
+use crate::backup::{Result, checkpoint, store_clock};
 
 /// Clocks drift, so the writer reads the store's clock again after this time.
 const STORE_CLOCK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -56,10 +57,7 @@ impl Shipper {
         let clock = Arc::clone(&shared.buffer.clock);
         Shipper {
             lineage: Lineage::open(shared.member.history_file.clone(), shared.buffer.clone()),
-            schedule: match remote.location.directory() {
-                Some(_) => Schedule::for_directory(shared.options.max_lag),
-                None => Schedule::for_bucket(shared.options.max_lag),
-            },
+            schedule: Schedule::new(shared.options.max_lag, &remote.location),
             started: clock.wall(),
             shared,
             clock,
@@ -130,7 +128,7 @@ impl Shipper {
         let (timeline, _) = self.resume_timeline(&history, &head, head.end.time)?;
         let end = Anchor { point: head.end, digest: head.digest.unwrap_or_default() };
         let session = &mut self.shared.new_session(history, term, end, timeline);
-        LogWriter { shared: &self.shared, remote: &self.remote, session }.put_all(&recent)
+        self.put_all(session, &recent)
     }
 
     pub(crate) fn round(&mut self, idle_head: IdleHead) -> Result<()> {
@@ -300,7 +298,7 @@ impl Shipper {
         // Read the clock first, so that every write acknowledged by then is in the buffer.
         let time = session.timeline.now(&*self.clock);
         let recent = self.shared.buffer.recent().clone();
-        LogWriter { shared: &self.shared, remote: &self.remote, session: &mut session }.put_all(&recent)?;
+        self.put_all(&mut session, &recent)?;
         if session.stored.index < recent.end().index {
             session = self.skip(session, me, recent.end())?;
         }
@@ -334,11 +332,11 @@ impl Shipper {
     }
 
     /// Continues at `to` after a gap. The new session triggers a checkpoint.
-    fn skip(&mut self, mut session: WriterSession, me: Writer, to: Point) -> Result<WriterSession> {
+    fn skip(&mut self, session: WriterSession, me: Writer, to: Point) -> Result<WriterSession> {
         let (stored, mut end) = (session.stored, end_of_buffer(to, &session.timeline));
         end.point.time = end.point.time.max(stored.time);
         let next = self.shared.new_session(session.history.clone(), me.term, end, session.timeline.clone());
-        LogWriter { shared: &self.shared, remote: &self.remote, session: &mut session }.put_end_marker()?;
+        self.put_end_marker(&session)?;
         self.put_head(&next, me, self.shared.restorable())?;
         warn!(
             history = next.history,
@@ -350,6 +348,61 @@ impl Shipper {
         );
         self.shared.state().health.gaps += 1;
         Ok(self.begin_session(next))
+    }
+
+    /// Uploads the entries after the session's end, up to the first one that is lost.
+    fn put_all(&self, session: &mut WriterSession, recent: &Entries) -> Result<()> {
+        for segment in recent.segments() {
+            let stored = session.stored;
+            if stored.index < segment.base.index {
+                let Some(effects) = checkpoint::reconstruct(&self.shared.buffer, stored, segment)? else {
+                    break;
+                };
+                self.put_entries(session, [Entry::reconstructed(segment.base, &effects)].into_iter())?;
+            }
+            let entries = segment.after(session.stored.index);
+            self.put_entries(session, entries)?;
+            if let Some(lost_at) = segment.next_lost_at.filter(|_| segment.end().is_same(session.stored)) {
+                session.stored.time = history_time(session, lost_at.plus(-1));
+                self.shared.publish_session(session);
+            }
+        }
+        Ok(())
+    }
+
+    /// Before a gap: stores an empty object whose name says until when the last state was current.
+    fn put_end_marker(&self, session: &WriterSession) -> Result<()> {
+        let WriterSession { history, stored, .. } = session;
+        let name = Name::Log { from: *stored, to: *stored }.path(history);
+        // An earlier attempt, or an earlier writer, may have stored it.
+        match if_valid(self.remote.get(&name))? {
+            Some(None) => self.shared.put(&self.remote, &name, &[]),
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives the entries their history times, and advances the session with each object that it stores.
+    fn put_entries<'e>(
+        &self,
+        session: &mut WriterSession,
+        entries: impl Iterator<Item = Entry<'e>>,
+    ) -> Result<()> {
+        let (mut entries, mut object) = (entries.peekable(), Vec::new());
+        let (mut digest, mut end) = (session.digest, session.stored);
+        while let Some(entry) = entries.next() {
+            digest.add(entry.effects, end.revision);
+            end = Point { time: history_time(session, entry.point.time), ..entry.point };
+            Entry { point: end, ..entry }.encode(&mut object);
+            if object.len() >= TARGET_OBJECT_BYTES || entries.peek().is_none() {
+                let name = Name::Log { from: session.stored, to: end }.path(&session.history);
+                self.shared.put(&self.remote, &name, &object)?;
+                (session.stored, session.digest) = (end, digest);
+                self.shared.publish_session(session);
+                self.shared.buffer.release(end.index);
+                object.clear();
+            }
+        }
+        Ok(())
     }
 
     fn put_head(&mut self, session: &WriterSession, writer: Writer, restorable: Option<Point>) -> Result<()> {
@@ -369,6 +422,11 @@ impl Shipper {
         self.record_head(&head);
         Ok(())
     }
+}
+
+/// Never before the session's end, which another member's clock may have given.
+fn history_time(session: &WriterSession, uptime: Time) -> Time {
+    session.timeline.at_uptime(uptime).max(session.stored.time)
 }
 
 /// The start of a log that has no predecessor.

@@ -15,7 +15,7 @@ pub(crate) fn offset(remote: &Remote, history: &str, clock: &dyn Clock) -> Resul
     let directory = format!("{history}/{DIRECTORY}");
     let name = format!("{directory}/{id:016x}");
     let sent = clock.uptime();
-    remote.put(&name, &[])?;
+    remote.put(&name, &[], &[])?;
     let took = clock.uptime().minus(sent);
     let written = remote.list(&directory, None)?.into_iter().find(|object| object.name == name);
     Ok(written.filter(|_| took <= MAX_WRITE_MICROS).map(|object| {

@@ -17,7 +17,6 @@ use crate::backup::{Error, Result};
 
 /// The result of verifying one history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Verified {
     /// The history's name.
     pub history: String,
@@ -124,7 +123,7 @@ fn read(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Option<usize>> {
     let (mut continuity, mut broken, mut position) = (Continuity::default(), None, 0);
-    fetch_each(remote, history.name(), &segment.objects, |name, contents| {
+    fetch_each(remote, history.name(), &segment.objects, &mut |name, contents| {
         let checked = contents.and_then(|contents| match broken {
             Some(_) => Ok(()),
             None => {
@@ -200,19 +199,19 @@ fn just_before(point: Point) -> Point {
 
 /// Follows a checkpoint and the log after it as `replay.rs` does, with the same checks, but without a store.
 #[derive(Default)]
-pub(crate) struct Continuity {
+struct Continuity {
     /// The state after the last complete entry.
     at: Point,
     /// The revision that a store would have.
     revision: i64,
     last_record: Option<Revision>,
     /// The periods whose changes have no exact times.
-    pub(crate) untimed: Vec<(Time, Time)>,
+    untimed: Vec<(Time, Time)>,
 }
 
 impl Continuity {
     /// Returns what is wrong with the object. Discard `self` after that.
-    pub(crate) fn add(&mut self, name: Name, mut contents: &[u8]) -> Result<(), String> {
+    fn add(&mut self, name: Name, mut contents: &[u8]) -> Result<(), String> {
         match name {
             Name::Part { at, is_last, .. } => {
                 self.add_effects(contents, at.revision).ok_or_else(|| self.malformed())?;

@@ -3,7 +3,7 @@
 //! A hub may serve thousands of members. So each member keeps one connection, and logs in only when its token has
 //! failed: a login costs the hub a bcrypt hash, and a new connection does not need one.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -212,7 +212,7 @@ impl KeyStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        base::threads::lock(&self.state)
     }
 }
 

@@ -5,10 +5,11 @@ use std::net::Ipv6Addr;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::witness::bucket_store::BucketStore;
 use crate::witness::credentials::Credentials;
 use crate::witness::key_store::KeyStore;
 use crate::witness::problem::Problem;
-use crate::witness::store::{ObjectStore, Store};
+use crate::witness::store::Store;
 
 const MAX_URL_BYTES: usize = 1024;
 const FORMS: &str =
@@ -33,7 +34,7 @@ enum Backend {
 pub fn open(location: &Location, credentials: &Credentials) -> Arc<dyn Store> {
     match &location.backend {
         Backend::Key { endpoints, key } => Arc::new(KeyStore::new(endpoints, key, credentials)),
-        Backend::Object(object) => Arc::new(ObjectStore::new(object, credentials)),
+        Backend::Object(object) => Arc::new(BucketStore::new(object.clone(), credentials.cacert.clone())),
     }
 }
 

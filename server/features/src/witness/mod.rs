@@ -11,8 +11,9 @@
 //!   harm if a proxy repeats a write.
 //! - Only [`create`] writes where there is no record, and only `witness add` calls it.
 //!
-//! Everything but the two stores of [`open`] is deterministic, and reads no clock. All items are for the workspace.
+//! Everything but the two stores of [`open`] is deterministic, and reads no clock.
 
+pub(crate) mod bucket_store;
 mod client;
 mod credentials;
 mod document;

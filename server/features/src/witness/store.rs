@@ -1,9 +1,6 @@
-//! The interface to the place that holds the record, and its implementation for an object in a bucket.
+//! The interface to the place that holds the record.
 
-use crate::backup::{ConditionalObject, ObjectError};
-use crate::witness::credentials::Credentials;
-use crate::witness::document::MAX_BYTES;
-use crate::witness::problem::{Problem, printable};
+use crate::witness::problem::Problem;
 
 /// A value as it was read or written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,41 +27,5 @@ pub trait Store: Send + Sync {
     /// The ID of the cluster that has served the last request, if the store is a cluster.
     fn cluster_id(&self) -> Option<u64> {
         None
-    }
-}
-
-pub(crate) struct ObjectStore(ConditionalObject);
-
-impl ObjectStore {
-    pub(crate) fn new(location: &crate::backup::Location, credentials: &Credentials) -> ObjectStore {
-        ObjectStore(ConditionalObject::new(location.clone(), "--witness-cacert", credentials.cacert.clone()))
-    }
-}
-
-#[async_trait::async_trait]
-impl Store for ObjectStore {
-    async fn read(&self) -> Result<Option<Stored>, Problem> {
-        let found = self.0.read(MAX_BYTES as u64).await.map_err(problem)?;
-        Ok(found.map(|(bytes, version)| Stored { bytes, version }))
-    }
-
-    async fn write(&self, bytes: &[u8], expected: Option<&Stored>) -> Result<Option<String>, Problem> {
-        let version = expected.map(|stored| stored.version.as_str());
-        self.0.write(bytes, version).await.map_err(problem)
-    }
-
-    async fn delete(&self) -> Result<(), Problem> {
-        self.0.delete().await.map_err(problem)
-    }
-}
-
-fn problem(error: ObjectError) -> Problem {
-    match error {
-        ObjectError::Setting(why) => Problem::Invalid(printable(&why)),
-        ObjectError::Denied(why) => Problem::Denied(printable(&why)),
-        ObjectError::Failed(why) => Problem::Unreachable(printable(&why)),
-        ObjectError::NoBucket(why) => Problem::NoBucket(printable(&why)),
-        ObjectError::TooLong => Problem::Malformed("it is too long".to_owned()),
-        ObjectError::NoVersion => Problem::IgnoresConditions("its objects have no ETag or generation"),
     }
 }

@@ -146,7 +146,7 @@ fn retention_keeps_the_checkpoint_that_the_oldest_state_needs() {
     let at = member.shared.restorable().unwrap();
     let abandoned = Name::Part { at: Point { index: 2, ..at }, number: 0, is_last: false }.path(&history);
     let foreign = format!("{history}/log/notes");
-    [&abandoned, &foreign].into_iter().for_each(|name| _ = site.remote().put(name, b"").unwrap());
+    [&abandoned, &foreign].into_iter().for_each(|name| _ = site.remote().put(name, b"", &[]).unwrap());
     for hours in [20, 20, 5] {
         advance(hours * 3600 * SECOND);
         member.work(1);
@@ -168,7 +168,9 @@ fn a_backward_jump_in_a_backup_of_cc8e807_is_named() {
         points
             .iter()
             .for_each(|&point| Entry { point, source: Source::Live, effects: &[4] }.encode(&mut object));
-        site.remote().put(&Name::Log { from, to: points[points.len() - 1] }.path(&history), &object).unwrap();
+        site.remote()
+            .put(&Name::Log { from, to: points[points.len() - 1] }.path(&history), &object, &[])
+            .unwrap();
     };
     put_log(point(1, 0), &[point(2, HOUR), point(3, 10), point(4, 20)]);
     site.assert_rejects(Target::Time(point(0, 15).time), JUMPED);

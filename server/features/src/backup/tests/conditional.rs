@@ -3,13 +3,18 @@
 use hyper::Method;
 
 use super::*;
-use crate::backup::conditional::{ConditionalObject, ObjectError};
+use crate::witness::bucket_store::BucketStore;
+use crate::witness::{Problem, Store as _, Stored};
 
-fn object() -> (Bucket, ConditionalObject) {
+fn object() -> (Bucket, BucketStore) {
     let machine = Machine::new();
     let bucket = Bucket::new(Arc::clone(&machine));
-    let object = ConditionalObject::new("s3://bucket/sites/17".parse().unwrap(), "--ca", None);
+    let object = BucketStore::new("s3://bucket/sites/17".parse().unwrap(), None);
     (bucket.clone(), object.simulated(owned(&VARIABLES).collect(), machine, Arc::new(bucket)))
+}
+
+fn at(version: &str) -> Stored {
+    Stored { bytes: Vec::new(), version: version.to_owned() }
 }
 
 fn wait<T>(future: impl Future<Output = T>) -> T {
@@ -20,14 +25,15 @@ fn wait<T>(future: impl Future<Output = T>) -> T {
 fn a_conditional_object_is_written_only_at_its_current_version() {
     let (bucket, object) = object();
     wait(async {
-        assert_eq!(object.read(9).await, Ok(None));
-        assert_eq!(object.write(b"a", Some("1")).await, Ok(None));
+        assert_eq!(object.read().await, Ok(None));
+        assert_eq!(object.write(b"a", Some(&at("1"))).await, Ok(None));
         let first = object.write(b"a", None).await.unwrap().unwrap();
         assert_eq!(object.write(b"b", None).await, Ok(None));
-        let second = object.write(b"bb", Some(&first)).await.unwrap().unwrap();
-        assert_eq!(object.write(b"c", Some(&first)).await, Ok(None));
-        assert_eq!(object.read(2).await, Ok(Some((b"bb".to_vec(), second))));
-        assert_eq!(object.read(1).await, Err(ObjectError::TooLong));
+        let second = object.write(b"bb", Some(&at(&first))).await.unwrap().unwrap();
+        assert_eq!(object.write(b"c", Some(&at(&first))).await, Ok(None));
+        assert_eq!(object.read().await, Ok(Some(Stored { bytes: b"bb".to_vec(), version: second.clone() })));
+        assert!(object.write(&[0; 4097], Some(&at(&second))).await.unwrap().is_some());
+        assert!(matches!(object.read().await, Err(Problem::Malformed(_))));
         assert!(bucket.state().objects.contains_key("sites/17"));
         object.delete().await.unwrap();
         assert!(bucket.state().objects.is_empty());
@@ -42,7 +48,7 @@ fn connections_are_reused_except_after_a_failed_conditional_write() {
         let clients = bucket.state().clients;
         assert_eq!(object.write(b"b", None).await, Ok(None));
         assert_eq!(bucket.state().clients, clients);
-        assert!(object.read(9).await.unwrap().is_some());
+        assert!(object.read().await.unwrap().is_some());
         assert!(bucket.state().clients > clients);
     });
 }
@@ -53,7 +59,7 @@ fn a_conditional_write_with_an_unknown_outcome_is_an_error_and_not_repeated() {
     {
         let ((bucket, object), start) = (object(), true_time());
         bucket.state().faults.push_back(Some(fault));
-        assert!(matches!(wait(object.write(b"a", None)), Err(ObjectError::Failed(_))), "{fault:?}");
+        assert!(matches!(wait(object.write(b"a", None)), Err(Problem::Unreachable(_))), "{fault:?}");
         assert_eq!(bucket.state().requests.len(), 1, "{fault:?}");
         assert!(true_time().minus(start) <= micros(10 * SECOND), "{fault:?}");
     }
@@ -67,11 +73,11 @@ fn a_conditional_write_is_repeated_only_if_the_store_asks_for_that() {
     };
     wait(async {
         reject(&[403, 409, 429]);
-        assert!(matches!(object.write(b"a", None).await, Err(ObjectError::Denied(_))));
+        assert!(matches!(object.write(b"a", None).await, Err(Problem::Denied(_))));
         let version = object.write(b"a", None).await.unwrap().unwrap();
         reject(&[409; 6]);
-        assert!(matches!(object.write(b"b", Some(&version)).await, Err(ObjectError::Failed(_))));
-        assert!(object.write(b"b", Some(&version)).await.unwrap().is_some());
+        assert!(matches!(object.write(b"b", Some(&at(&version))).await, Err(Problem::Unreachable(_))));
+        assert!(object.write(b"b", Some(&at(&version))).await.unwrap().is_some());
     });
     assert_eq!(bucket.state().requests.iter().filter(|(method, _)| *method == Method::PUT).count(), 11);
 }
@@ -92,10 +98,10 @@ fn a_conditional_object_keeps_its_credentials_until_the_store_rejects_them() {
         for fault in [Fault::Status(503), Fault::Refused, Fault::Silence, Fault::Status(400)] {
             let clients = bucket.state().clients;
             bucket.state().faults.push_back(Some(fault));
-            assert!(matches!(object.write(b"a", None).await, Err(ObjectError::Failed(_))), "{fault:?}");
+            assert!(matches!(object.write(b"a", None).await, Err(Problem::Unreachable(_))), "{fault:?}");
             assert!(bucket.state().clients > clients, "the connection before {fault:?} was reused");
         }
-        assert!(matches!(object.read(9).await, Err(ObjectError::Setting(_))));
+        assert!(matches!(object.read().await, Err(Problem::Invalid(_))));
     });
 }
 
@@ -104,5 +110,5 @@ fn a_long_conditional_object_is_not_downloaded() {
     let (bucket, object) = object();
     bucket.state().objects.insert("sites/17".to_owned(), (vec![0; 1 << 20].into(), true_time()));
     bucket.state().faults.push_back(Some(Fault::SilentBody));
-    assert_eq!(wait(object.read(9)), Err(ObjectError::TooLong));
+    assert!(matches!(wait(object.read()), Err(Problem::Malformed(_))));
 }

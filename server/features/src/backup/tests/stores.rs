@@ -50,7 +50,7 @@ fn a_wrong_key_or_endpoint_is_reported_early() {
 fn a_failed_page_of_a_listing_is_requested_again_alone() {
     let site = Site::with_bucket();
     let remote = site.remote();
-    (0..6).for_each(|number| _ = remote.put(&format!("h/{number}"), b"").unwrap());
+    (0..6).for_each(|number| _ = remote.put(&format!("h/{number}"), b"", &[]).unwrap());
     requests(&site);
     site.bucket().page_size = 2;
     site.bucket().faults = [None, Some(Fault::Status(500)), None, Some(Fault::LostResponse)].into();
@@ -75,7 +75,7 @@ fn objects_cross_a_link_that_is_very_slow_or_keeps_pausing() {
     ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut contents);
     let remote = site.remote();
     site.bucket().bytes_per_second = Some(2000.0);
-    assert!((0..10).any(|_| remote.put("h/object", &contents).is_ok()));
+    assert!((0..10).any(|_| remote.put("h/object", &contents, &[]).is_ok()));
     outage(&site, Fault::Pauses(3 * MINUTE), LONG);
     assert!(remote.get_existing("h/object").unwrap() == contents);
 }
@@ -173,7 +173,8 @@ fn an_upload_is_abandoned_during_its_retries() {
     let site = Site::with_bucket();
     outage(&site, Fault::Refused, LONG);
     let (remote, from) = (site.remote(), true_time().plus(micros(SECOND)));
-    let error = remote.abandoning_if(move || true_time() >= from, || remote.put("name", b"")).unwrap_err();
+    let error =
+        remote.abandoning_if(move || true_time() >= from, || remote.put("name", b"", &[])).unwrap_err();
     assert!(
         error.to_string().contains("abandoned") && true_time().minus(from) < micros(2 * SECOND),
         "{error}"

@@ -47,7 +47,7 @@ fn finds_contents_that_do_not_continue_the_log_despite_a_valid_checksum() {
     without_effects.extend_from_slice(rest);
     for contents in [&good[..good.len() - 1], rest, &without_effects] {
         fs::remove_file(site.directory().join(last)).unwrap();
-        remote.put(last, contents).unwrap();
+        remote.put(last, contents, &[]).unwrap();
         let [verified] = site.archive(None).verify(&mut |_, _| {}).unwrap().try_into().unwrap();
         assert!(verified.faults.concat().starts_with(&format!("object {last} is garbled")), "{verified:#?}");
         assert!(!verified.is_newest_restorable);

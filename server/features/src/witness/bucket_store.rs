@@ -1,10 +1,10 @@
-//! One small object with conditional writes, for the record of a witness. It shares the backup's endpoints, credentials
-//! and TLS, but has short timeouts and leaves retries to its caller.
+//! The record as an object in a bucket. It shares the backup's endpoints, credentials and TLS, but has short timeouts
+//! and leaves retries to its caller.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base::threads::lock;
@@ -19,9 +19,13 @@ use crate::backup::backoff::{RetryPolicy, Transient, causes};
 use crate::backup::clock::Clock;
 use crate::backup::location::{Backend, Cloud, Location};
 use crate::backup::retrying_client::RetryingConnector;
-use crate::backup::settings::{Settings, error_code};
+use crate::backup::settings::{Settings, environment, error_code};
 use crate::backup::transport::Transport;
+use crate::witness::document::MAX_BYTES;
+use crate::witness::problem::{Problem, printable};
+use crate::witness::store::{Store, Stored};
 
+const CA_FLAG: &str = "--witness-cacert";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The first request also connects, and may have to fetch credentials.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,32 +38,14 @@ const MAX_WRITE_RETRIES: u32 = 4;
 const MAX_RESPONSE_BYTES: u64 = 256 << 10;
 
 /// The object that a bucket's [`Location`] names. Its calls need a tokio runtime.
-pub struct ConditionalObject {
+pub(crate) struct BucketStore {
     location: Location,
-    ca_flag: &'static str,
     ca_file: Option<PathBuf>,
     variables: Vec<(String, String)>,
     clock: Arc<dyn Clock>,
     /// Replaces the network in tests.
     transport: Option<Arc<dyn HttpConnector>>,
     connection: Mutex<Option<Arc<Connection>>>,
-}
-
-/// Why a request has failed. No text contains a secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ObjectError {
-    /// A variable or a profile is invalid.
-    Setting(String),
-    /// The store rejects the credentials.
-    Denied(String),
-    /// The bucket or container does not exist.
-    NoBucket(String),
-    /// Any other failure. A write may have taken effect.
-    Failed(String),
-    /// The object is longer than the caller accepts.
-    TooLong,
-    /// The store did not name the object's version.
-    NoVersion,
 }
 
 struct Connection {
@@ -81,14 +67,11 @@ enum Reply {
     Conflict,
 }
 
-impl ConditionalObject {
-    /// Does no I/O. `ca_flag` is the name of `ca_file` in messages.
-    pub fn new(location: Location, ca_flag: &'static str, ca_file: Option<PathBuf>) -> ConditionalObject {
-        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
-        let clock = crate::backup::clock::system();
-        let connection = Mutex::default();
-        ConditionalObject { location, ca_flag, ca_file, variables, clock, transport: None, connection }
+impl BucketStore {
+    /// Does no I/O.
+    pub(crate) fn new(location: Location, ca_file: Option<PathBuf>) -> BucketStore {
+        let (variables, clock) = (environment().collect(), crate::backup::clock::system());
+        BucketStore { location, ca_file, variables, clock, transport: None, connection: Mutex::default() }
     }
 
     #[cfg(test)]
@@ -97,27 +80,87 @@ impl ConditionalObject {
         variables: Vec<(String, String)>,
         clock: Arc<dyn Clock>,
         transport: Arc<dyn HttpConnector>,
-    ) -> ConditionalObject {
-        ConditionalObject { variables, clock, transport: Some(transport), ..self }
+    ) -> BucketStore {
+        BucketStore { variables, clock, transport: Some(transport), ..self }
     }
 
-    /// Returns the contents and the version, or `None` if there is no object.
-    pub async fn read(&self, max_bytes: u64) -> Result<Option<(Vec<u8>, String)>, ObjectError> {
+    async fn send(
+        &self,
+        connection: &Connection,
+        request: BoxFuture<'_, object_store::Result<Reply>>,
+    ) -> Result<Reply, Problem> {
+        let generation = connection.generation.load(Ordering::Relaxed);
+        let is_connected = connection.served_generation.load(Ordering::Relaxed) == generation;
+        let timeout = if is_connected { REQUEST_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
+        let error = match select(request, self.clock.sleep(timeout)).await {
+            Either::Left((Ok(reply), _)) => {
+                connection.served_generation.store(generation, Ordering::Relaxed);
+                return Ok(reply);
+            }
+            Either::Left((Err(error), _)) => {
+                // The keys may have been rotated. S3 reports an expired token with status 400.
+                if !causes(&error).any(|cause| cause.is::<Transient>()) {
+                    *lock(&self.connection) = None;
+                }
+                let why =
+                    printable(&connection.settings.describe(&error).replace("--backup-ca-file", CA_FLAG));
+                match error {
+                    object_store::Error::PermissionDenied { .. }
+                    | object_store::Error::Unauthenticated { .. } => Problem::Denied(why),
+                    _ if lacks_bucket(&error) => Problem::NoBucket(why),
+                    _ => Problem::Unreachable(why),
+                }
+            }
+            Either::Right(_) => Problem::Unreachable(format!("no response within {timeout:?}")),
+        };
+        // Other pooled connections may be dead too.
+        connection.generation.fetch_add(1, Ordering::Relaxed);
+        Err(error)
+    }
+
+    fn connection(&self) -> Result<Arc<Connection>, Problem> {
+        let mut cached = lock(&self.connection);
+        if let Some(connection) = &*cached {
+            return Ok(Arc::clone(connection));
+        }
+        let Backend::Bucket { cloud, bucket, prefix } = &self.location.backend else {
+            return Err(Problem::Invalid("a directory has no conditional writes".to_owned()));
+        };
+        let invalid = |error: crate::backup::Error| Problem::Invalid(printable(&error.to_string()));
+        let settings =
+            Settings::of(*cloud, self.variables.iter().cloned()).with_profile().map_err(invalid)?;
+        let ca_file = settings.ca_file(CA_FLAG, self.ca_file.clone());
+        let transport = self.transport.clone().unwrap_or_else(|| Arc::new(Transport { ca_file }));
+        let (generation, served_generation) = (Arc::default(), AtomicU64::new(u64::MAX));
+        let transport = Arc::new(Pools { transport, generation: Arc::clone(&generation) });
+        let mut policy = RetryPolicy::new(Arc::clone(&self.clock), Duration::ZERO, |_| {});
+        policy.max_response_bytes = MAX_RESPONSE_BYTES;
+        let policy = Arc::new(policy);
+        let store =
+            settings.connect(*cloud, bucket, RetryingConnector { transport, policy }).map_err(invalid)?;
+        let (cloud, path) = (*cloud, prefix.clone());
+        let connection = Connection { store, cloud, path, settings, generation, served_generation };
+        Ok(Arc::clone(cached.insert(Arc::new(connection))))
+    }
+}
+
+#[async_trait::async_trait]
+impl Store for BucketStore {
+    async fn read(&self) -> Result<Option<Stored>, Problem> {
         let connection = self.connection()?;
-        match self.send(&connection, Box::pin(connection.get(max_bytes))).await? {
-            Reply::Object { bytes, version } => Ok(Some((bytes, connection.version(version)?))),
-            Reply::TooLong => Err(ObjectError::TooLong),
+        match self.send(&connection, Box::pin(connection.get())).await? {
+            Reply::Object { bytes, version } => {
+                Ok(Some(Stored { bytes, version: connection.version(version)? }))
+            }
+            Reply::TooLong => Err(Problem::Malformed("it is too long".to_owned())),
             Reply::Nothing | Reply::Throttled | Reply::Conflict => Ok(None),
         }
     }
 
-    /// Writes if the object has the `expected` version, where `None` means that there is no object. Returns the new
-    /// version, or `None` if the condition has failed.
-    ///
     /// Only a write that the store has rejected as too frequent or as concurrent is repeated.
-    pub async fn write(&self, bytes: &[u8], expected: Option<&str>) -> Result<Option<String>, ObjectError> {
+    async fn write(&self, bytes: &[u8], expected: Option<&Stored>) -> Result<Option<String>, Problem> {
         let connection = self.connection()?;
-        let mut retries = 0;
+        let (expected, mut retries) = (expected.map(|stored| stored.version.as_str()), 0);
         loop {
             let (backoff, why) =
                 match self.send(&connection, Box::pin(connection.put(bytes, expected))).await? {
@@ -134,86 +177,26 @@ impl ConditionalObject {
                     }
                 };
             if retries == MAX_WRITE_RETRIES {
-                return Err(ObjectError::Failed(format!("the store rejects writes as {why}")));
+                return Err(Problem::Unreachable(format!("the store rejects writes as {why}")));
             }
             retries += 1;
             self.clock.sleep(backoff).await;
         }
     }
 
-    /// Deletes the object, if there is one.
-    pub async fn delete(&self) -> Result<(), ObjectError> {
+    async fn delete(&self) -> Result<(), Problem> {
         let connection = self.connection()?;
         self.send(&connection, Box::pin(connection.delete())).await.map(drop)
-    }
-
-    async fn send(
-        &self,
-        connection: &Connection,
-        request: BoxFuture<'_, object_store::Result<Reply>>,
-    ) -> Result<Reply, ObjectError> {
-        let generation = connection.generation.load(Ordering::Relaxed);
-        let is_connected = connection.served_generation.load(Ordering::Relaxed) == generation;
-        let timeout = if is_connected { REQUEST_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
-        let error = match select(request, self.clock.sleep(timeout)).await {
-            Either::Left((Ok(reply), _)) => {
-                connection.served_generation.store(generation, Ordering::Relaxed);
-                return Ok(reply);
-            }
-            Either::Left((Err(error), _)) => {
-                // The keys may have been rotated. S3 reports an expired token with status 400.
-                if !causes(&error).any(|cause| cause.is::<Transient>()) {
-                    *lock(&self.connection) = None;
-                }
-                let why = connection.settings.describe(&error).replace("--backup-ca-file", self.ca_flag);
-                match error {
-                    object_store::Error::PermissionDenied { .. }
-                    | object_store::Error::Unauthenticated { .. } => ObjectError::Denied(why),
-                    _ if lacks_bucket(&error) => ObjectError::NoBucket(why),
-                    _ => ObjectError::Failed(why),
-                }
-            }
-            Either::Right(_) => ObjectError::Failed(format!("no response within {timeout:?}")),
-        };
-        // Other pooled connections may be dead too.
-        connection.generation.fetch_add(1, Ordering::Relaxed);
-        Err(error)
-    }
-
-    fn connection(&self) -> Result<Arc<Connection>, ObjectError> {
-        let mut cached = lock(&self.connection);
-        if let Some(connection) = &*cached {
-            return Ok(Arc::clone(connection));
-        }
-        let Backend::Bucket { cloud, bucket, prefix } = &self.location.backend else {
-            return Err(ObjectError::Setting("a directory has no conditional writes".to_owned()));
-        };
-        let invalid = |error: crate::backup::Error| ObjectError::Setting(error.to_string());
-        let settings =
-            Settings::of(*cloud, self.variables.iter().cloned()).with_profile().map_err(invalid)?;
-        let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", PathBuf::from(file)));
-        let ca_file = self.ca_file.clone().map(|file| (self.ca_flag, file)).or_else(by_variable);
-        let transport = self.transport.clone().unwrap_or_else(|| Arc::new(Transport { ca_file }));
-        let (generation, served_generation) = (Arc::default(), AtomicU64::new(u64::MAX));
-        let transport = Arc::new(Pools { transport, generation: Arc::clone(&generation) });
-        let mut policy = RetryPolicy::new(Arc::clone(&self.clock), Duration::ZERO, |_| {});
-        policy.max_response_bytes = MAX_RESPONSE_BYTES;
-        let policy = Arc::new(policy);
-        let store =
-            settings.connect(*cloud, bucket, RetryingConnector { transport, policy }).map_err(invalid)?;
-        let (cloud, path) = (*cloud, prefix.clone());
-        let connection = Connection { store, cloud, path, settings, generation, served_generation };
-        Ok(Arc::clone(cached.insert(Arc::new(connection))))
     }
 }
 
 impl Connection {
-    async fn get(&self, max_bytes: u64) -> object_store::Result<Reply> {
+    async fn get(&self) -> object_store::Result<Reply> {
         let found = match self.store.get(&self.path).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(Reply::Nothing),
             found => found?,
         };
-        if found.meta.size > max_bytes {
+        if found.meta.size > MAX_BYTES as u64 {
             return Ok(Reply::TooLong);
         }
         let version = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: found.meta.version.clone() };
@@ -250,10 +233,10 @@ impl Connection {
     }
 
     /// The name that this cloud's conditions use. It must fit into a header.
-    fn version(&self, version: UpdateVersion) -> Result<String, ObjectError> {
+    fn version(&self, version: UpdateVersion) -> Result<String, Problem> {
         let name = if self.cloud == Cloud::Google { version.version } else { version.e_tag };
         let is_valid = |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic());
-        name.filter(is_valid).ok_or(ObjectError::NoVersion)
+        name.filter(is_valid).ok_or(Problem::IgnoresConditions("its objects have no ETag or generation"))
     }
 }
 
@@ -270,10 +253,10 @@ fn is_throttled(error: &object_store::Error) -> bool {
 
 /// Closes the connections of a store's client without replacing that client, which holds the fetched credentials.
 #[derive(Clone, Debug)]
-pub(crate) struct Pools {
-    pub(crate) transport: Arc<dyn HttpConnector>,
+struct Pools {
+    transport: Arc<dyn HttpConnector>,
     /// After this is raised, requests use new connections.
-    pub(crate) generation: Arc<AtomicU64>,
+    generation: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -295,7 +278,7 @@ impl HttpService for Pool {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let generation = self.pools.generation.load(Ordering::Relaxed);
         let client = {
-            let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut current = lock(&self.client);
             if current.1 != generation {
                 let new = self.pools.transport.connect(&self.options);
                 *current = (new.map_err(|why| HttpError::new(HttpErrorKind::Connect, why))?, generation);
