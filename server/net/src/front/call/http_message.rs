@@ -1,6 +1,7 @@
 //! Requests and responses of plain HTTP endpoints, such as `/health`, `/version` and `/metrics`.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -135,6 +136,15 @@ impl HttpOutcome {
 impl From<HttpResponse> for HttpOutcome {
     fn from(response: HttpResponse) -> HttpOutcome {
         HttpOutcome::Ready(response)
+    }
+}
+
+impl fmt::Debug for HttpOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            HttpOutcome::Ready(response) => response.fmt(f),
+            HttpOutcome::Pending(timeout, _) => timeout.fmt(f),
+        }
     }
 }
 
