@@ -80,7 +80,7 @@ pub(crate) enum Extension {
         /// The sender accepts a read index that is not committed yet, and asks again if the leader changes before it is.
         accepts_announced_index: bool,
     },
-    /// The message is a notice (`node/notices.rs`).
+    /// The message is a notice (`node/announce.rs`).
     Notice {
         /// 0, or the leader's log is durable up to here and the receiver is a quorum with it (`node/announce.rs`).
         durable_index: u64,

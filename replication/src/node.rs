@@ -15,7 +15,6 @@ mod inbound;
 mod leader;
 mod log;
 pub(crate) mod logger;
-mod notices;
 mod outbound;
 mod raft_rs;
 pub(crate) mod ready;

@@ -1,16 +1,17 @@
 //! The wire format of a gRPC message: a flag byte, a four-byte length, and the message.
 
+use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use server_base::grpc::Status;
 use server_base::grpc::framing::{self, PREFIX_BYTES};
 use server_base::grpc::header::Header;
+use server_base::grpc::{Code, Status};
 
 use super::budget::Reservation;
-use super::pieces::{PieceSource, Pieces};
 
 /// A framed message, ready to be sent. Cloning shares the bytes.
 #[derive(Clone, Debug, Default)]
@@ -233,6 +234,53 @@ impl FrameBuilder<'_> {
 fn put_prefix(buffer: &mut BytesMut, length: usize) {
     buffer.put_u8(0);
     buffer.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
+}
+
+const WRONG_LENGTH: Status = Status::fixed(Code::Internal, "etcdserver: response has the wrong length");
+
+/// Supplies the message of [`Frame::in_pieces`], whose length is known before its bytes are. The transport asks for the
+/// bytes when it can send them. It is dropped when the call ends.
+pub trait PieceSource: Send + Sync {
+    /// The next bytes of the message, never empty. Runs on an event loop and must not block. It is not called after the
+    /// last byte or an error. An error ends the call.
+    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>>;
+}
+
+/// The part of a message that its source has not supplied yet.
+#[derive(Clone)]
+pub(crate) struct Pieces {
+    source: Arc<dyn PieceSource>,
+    remaining: usize,
+    outline: Bytes,
+}
+
+impl Pieces {
+    fn new(length: usize, source: Arc<dyn PieceSource>) -> Pieces {
+        Pieces { source, remaining: length, outline: Bytes::new() }
+    }
+
+    pub(crate) fn remaining(&self) -> usize {
+        self.remaining
+    }
+
+    /// The next piece, or `None` once the message is complete.
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        if self.remaining == 0 {
+            return Poll::Ready(Ok(None));
+        }
+        let piece = ready!(self.source.poll_next(cx))?;
+        if piece.is_empty() || piece.len() > self.remaining {
+            return Poll::Ready(Err(WRONG_LENGTH));
+        }
+        self.remaining -= piece.len();
+        Poll::Ready(Ok(Some(piece)))
+    }
+}
+
+impl fmt::Debug for Pieces {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pieces").field("remaining", &self.remaining).finish_non_exhaustive()
+    }
 }
 
 #[cfg(test)]

@@ -6,11 +6,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use server_base::grpc::{Code, Status};
 
 use super::PREFIX_BYTES;
-use super::frame::Frame;
+use super::frame::{Frame, Pieces};
 use super::http_message::HttpResponse;
 use super::metadata::Metadata;
 use super::method::Method;
-use super::pieces::Pieces;
 
 pub(super) const NEEDS_WHOLE_MESSAGES: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: response is too large for the gateway");

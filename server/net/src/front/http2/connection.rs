@@ -67,7 +67,7 @@ pub(super) enum End {
     /// The client is gone or does not read.
     Abrupt,
     Move(Move),
-    /// It takes its next turn right after its write has run on this thread. See `inline_write.rs`.
+    /// It takes its next turn right after its write has run on this thread. See `moves.rs`.
     InlineWrite,
 }
 

@@ -10,7 +10,6 @@ mod deframe;
 mod gateway;
 mod gzip;
 mod heads;
-mod inline_write;
 mod moves;
 mod plain_http;
 mod request;

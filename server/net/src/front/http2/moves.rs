@@ -1,4 +1,7 @@
 //! Takes an HTTP/2 connection and its calls to another loop. See `call/moves.rs`.
+//!
+//! A connection is also detached from its thread while that runs its write, and attached again. See
+//! `call/single_client.rs`.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -6,11 +9,12 @@ use std::time::Duration;
 
 use super::call_table::{CallEntry, CallTable, Pending, Reading, State};
 use super::connection::{Connection, TimeSlice};
-use super::heads::{Heads, Request};
+use super::heads::{Heads, MovedHeads, Request};
 use super::socket::Socket;
 use super::timeouts::Timeouts;
 use crate::front::call::{
-    ActiveCall, CallId, ConnectionGuard, EventLoop, LoopId, Mailbox, Move, RequestBytes, UnsentBytes,
+    ActiveCall, CallId, ConnectionGuard, DetachedConnection, EventLoop, LoopId, Mailbox, Move,
+    MovedConnection, MovedObserver, RequestBytes, UnsentBytes,
 };
 use crate::front::net::Origin;
 use crate::http2::server::{Connection as Protocol, StreamKey};
@@ -156,5 +160,75 @@ impl State {
             State::Stream(call) => call.depart(to),
             State::Plain(_) => unreachable!("its task keeps the connection on its loop"),
         }
+    }
+}
+
+/// The parts that are not `Send` stay on the thread, and this has copies of them.
+struct Detached {
+    index: u32,
+    parts: SendParts,
+    heads: MovedHeads,
+    observer: Option<MovedObserver>,
+    call: MovedEntry,
+}
+
+impl Connection {
+    /// Whether the loop's thread holds nothing but this connection and its one pending call.
+    pub(super) fn can_detach(&self) -> bool {
+        let is_pending = |call: &CallEntry| matches!(call.state, State::Pending(_));
+        self.call_table.only().is_some_and(is_pending)
+            && self.mailbox.is_empty()
+            && self.event_loop.has_one_connection()
+            && !self.event_loop.has_new_connections()
+            && !self.event_loop.is_stopping()
+    }
+
+    /// Call it only if `can_detach`. Returns `None` if another thread has taken over the loop and the connection.
+    pub(super) fn write_inline(mut self: Box<Self>) -> Option<Box<Self>> {
+        let now = self.turn.now;
+        let stream = self.call_table.only().expect("it has one call").stream;
+        let call = self.call_table.take(stream).expect("it has that call");
+        let on_response = call.active().take_on_response();
+        let (parts, mut local) = self.split();
+        let detached = Box::new(Detached {
+            index: local.mailbox.index,
+            parts,
+            heads: local.heads.depart(),
+            observer: local.mailbox.depart_observer(),
+            call: call.depart(local.event_loop.id),
+        });
+
+        let Some(detached) = local.event_loop.write_inline(detached, now) else {
+            // As after any move, the statistics miss the size of the response.
+            on_response.into_iter().for_each(|on_response| on_response(0));
+            return None;
+        };
+
+        let call = detached.call.arrive(&local.mailbox);
+        call.active().set_on_response(on_response);
+        local.call_table.put(call);
+        *self = Connection::join(detached.parts, local);
+        Some(self)
+    }
+}
+
+impl CallEntry {
+    fn active(&self) -> &ActiveCall {
+        let State::Pending(pending) = &self.state else { unreachable!("only a pending call is detached") };
+        &pending.active
+    }
+}
+
+impl DetachedConnection for Detached {
+    fn into_moved(self: Box<Self>) -> MovedConnection {
+        let Detached { index, parts, heads, observer, call } = *self;
+        MovedConnection::new(index, observer, move |event_loop, mailbox, guard| {
+            let mut call_table = CallTable::default();
+            call_table.put(call.arrive(&mailbox));
+            let local = LocalParts { event_loop, mailbox, heads: heads.arrive(), call_table };
+            let mut connection = Connection::arrive(parts, local);
+            connection.socket.stream.register_here();
+            connection.run(guard)
+        })
     }
 }
