@@ -36,13 +36,8 @@ impl Connection {
             Event::RepeatedRequest { stream, head, end_stream } => {
                 let (head, timeout) =
                     self.heads.remembered[head].clone().expect("only remembered heads are repeated");
-                self.open(
-                    stream,
-                    (head, self.protocol.repeated_timeout().or(timeout)),
-                    end_stream,
-                    input,
-                    rest,
-                );
+                let timeout = self.protocol.repeated_timeout().or(timeout);
+                self.open(stream, (head, timeout), end_stream, input, rest);
                 stream
             }
             Event::Data { stream, data, end_stream } => {
