@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use harness::test_support::memory_dir;
-use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
+use net::front::tls::{AllowedNames, ClientAuth, ConnectError, Endpoint, Settings, Tls};
 use net::tls::testing::TestCa;
 
 use super::*;
@@ -99,8 +99,9 @@ fn a_dialed_peer_must_have_a_certificate_for_its_url() {
         (DialOptions { authorities: Some(files.path("others")), ..good.clone() }, "unknown authority"),
         (DialOptions { server_name: Some("127.0.0.2".to_owned()), ..good.clone() }, "not 127.0.0.2"),
     ] {
-        let text = vote(&Client::start(dial.clone()).unwrap(), &one).unwrap_err().to_string();
-        assert!(text.contains(why), "{text}");
+        let error = vote(&Client::start(dial.clone()).unwrap(), &one).unwrap_err();
+        assert!(matches!(error, Error::Dial { why: ConnectError::Tls(_), .. }), "{error:?}");
+        assert!(error.to_string().contains(why), "{error}");
         vote(&Client::start(DialOptions { verify: false, ..dial }).unwrap(), &one).unwrap();
     }
 }
