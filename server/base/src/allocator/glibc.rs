@@ -13,8 +13,9 @@
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::hint::black_box;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
+use base::threads::lock;
 use libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD};
 
 /// glibc's limit on two cores. Small allocations come from a cache of each thread, without an arena's lock.
@@ -50,14 +51,14 @@ pub fn configure(memory_bytes: u64) {
 pub fn register_thread() {
     let allocation = Vec::<u8>::with_capacity(SMALL_BYTES);
     let region = allocation.as_ptr().addr() / REGION_BYTES;
-    ALLOCATIONS.lock().unwrap_or_else(PoisonError::into_inner).entry(region).or_insert(allocation);
+    lock(&ALLOCATIONS).entry(region).or_insert(allocation);
 }
 
 /// `malloc_trim` returns the free pages within all arenas, but the free end only of the main thread's. Another arena returns
 /// its end when a large allocation in it shrinks.
 pub(crate) fn trim() {
     let Some(kept) = KEPT_BYTES.get() else { return };
-    let mut allocations = ALLOCATIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut allocations = lock(&ALLOCATIONS);
     set(M_TRIM_THRESHOLD, 0);
     for allocation in allocations.values_mut() {
         if allocation.try_reserve_exact(LARGE_BYTES).is_ok() {

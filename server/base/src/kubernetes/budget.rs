@@ -29,7 +29,6 @@ impl Budget {
 
 /// Why a value cannot be shown as an object. The caller can still show its bytes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// The API server encrypted the value.
     #[error("encrypted by the API server with {provider}")]

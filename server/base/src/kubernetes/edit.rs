@@ -12,7 +12,10 @@ const RAW: u64 = 2;
 const METADATA: u64 = 1;
 const STATUS: u64 = 3;
 const OWNERS: u64 = 13;
-const DELETION: [(u64, &str); 2] = [(9, "deletionTimestamp"), (10, "deletionGracePeriodSeconds")];
+/// The number and the name of a field of `metadata`.
+const DELETION_TIME: u64 = 9;
+const FIELD: &str = "deletionTimestamp";
+const DELETION: [(u64, &str); 2] = [(DELETION_TIME, FIELD), (10, "deletionGracePeriodSeconds")];
 
 /// The object without `metadata.ownerReferences`.
 pub fn without_owners(value: &[u8]) -> Option<Vec<u8>> {
@@ -63,20 +66,16 @@ fn edit_protobuf(envelope: &[u8], path: &[u64], field: u64, encoded: &[u8]) -> O
     Some([PROTOBUF_PREFIX, &replace(envelope, path, field, encoded)?[..]].concat())
 }
 
-/// Replaces all occurrences of `field` in the message at `path`. The numbers in `path` are below 16.
+/// Replaces all occurrences of `field` in the message at `path`.
 fn replace(message: &[u8], path: &[u64], field: u64, encoded: &[u8]) -> Option<Vec<u8>> {
     let Some((&outer, path)) = path.split_first() else {
         let [before, _, after] = split(message, field)?;
         return Some([&before[..], encoded, &after[..]].concat());
     };
     let inner = replace(Raw::Bytes(message).field(outer).ok()??.bytes().ok()?, path, field, encoded)?;
-    let (mut wrapped, mut length) = (vec![((outer as u8) << 3) | 2], inner.len());
-    while length >= 0x80 {
-        wrapped.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    wrapped.push(length as u8);
-    replace(message, &[], outer, &[wrapped, inner].concat())
+    let mut wrapped = Vec::new();
+    prost::encoding::bytes::encode(outer as u32, &inner, &mut wrapped);
+    replace(message, &[], outer, &wrapped)
 }
 
 /// The encoded fields with a lower number, with this number, and with a higher one.
@@ -90,16 +89,14 @@ fn split(mut message: &[u8], field: u64) -> Option<[Vec<u8>; 3]> {
     }
 }
 
-/// The fields `raw` of the envelope, `metadata` of an object, and `deletionTimestamp`.
-const PATH: [u64; 3] = [2, 1, 9];
-const FIELD: &str = "deletionTimestamp";
-
 /// Recognizes an object that is being deleted, without the cost of decoding all others.
 ///
 /// The encoded `metadata.deletionTimestamp` of a stored value. `None` also for ciphertext, and for anything but an object.
 pub fn deletion_timestamp(value: &[u8]) -> Option<Vec<u8>> {
-    if let Some(envelope) = value.strip_prefix(b"k8s\0") {
-        let time = PATH.into_iter().try_fold(Raw::Bytes(envelope), |raw, field| raw.field(field).ok()?)?;
+    if let Some(envelope) = value.strip_prefix(PROTOBUF_PREFIX) {
+        let time = [RAW, METADATA, DELETION_TIME]
+            .into_iter()
+            .try_fold(Raw::Bytes(envelope), |raw, field| raw.field(field).ok()?)?;
         return time.bytes().ok().map(Vec::from);
     }
     let has_field = match value.starts_with(cbor::PREFIX) {

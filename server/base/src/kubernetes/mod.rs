@@ -4,8 +4,6 @@
 //! A value is protobuf in an envelope (built-in kinds), JSON or CBOR (custom resources), or ciphertext. All but that
 //! decode to the tree that `kubectl get -o json` prints, without what the API server adds when it reads:
 //! `resourceVersion`, new defaults, and the conversion to another version.
-//!
-//! This crate is public only for the other crates of the workspace.
 
 mod budget;
 mod cbor;

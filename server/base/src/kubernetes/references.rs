@@ -11,7 +11,6 @@ const SKIPPED: [&str; 9] =
     ["binaryData", "data", "hard", "matchLabels", "metadata", "nodeSelector", "schema", "selector", "status"];
 
 /// A possible reference to another object.
-#[non_exhaustive]
 pub struct Reference {
     /// Ends with the plural name of the resource, such as `imagepullsecrets`.
     pub plural: String,

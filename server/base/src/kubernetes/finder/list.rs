@@ -20,7 +20,6 @@ pub struct DeletionId {
 
 /// What a person or a program has deleted in one action, and what Kubernetes has deleted because of that.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Deletion {
     /// For `undo --deletion`.
     pub id: DeletionId,
@@ -50,7 +49,6 @@ pub struct Deletion {
 
 /// A key of a [`Deletion`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct DeletedKey {
     /// The whole key.
     pub key: Vec<u8>,

@@ -13,7 +13,6 @@ const MAX_NEWER_BYTES: usize = 16 << 20;
 
 /// All that a [`Finder`] has found.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Found {
     /// Oldest first.
     pub deletions: Vec<Deletion>,
@@ -27,7 +26,6 @@ pub struct Found {
 
 /// The deletion of one object.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Removal {
     /// The last state before its deletion. It is terminating if that began before the history.
     pub kv: KeyValue,
