@@ -124,7 +124,7 @@ fn run_proxy(command: &proxy::Command) -> Result<ExitCode> {
         .map_err(anyhow::Error::msg)?;
     server::raise_descriptor_limit();
     let loops = server::program::default_loops(CoreCount::from_environment());
-    let proxy = command.start_with(loops, &|| signals.end_startup())?;
+    let proxy = command.start(loops, &|| signals.end_startup())?;
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     manager.ready();
     let signal = signals.next();

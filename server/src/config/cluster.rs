@@ -122,13 +122,14 @@ fn timing(flags: &Flags) -> Result<(Duration, Duration), ConfigError> {
 /// The flags with a member's credentials for its witness. The witness's URL is stored in the cluster.
 pub(super) fn witness_credentials(flags: &Flags) -> Result<Credentials, ConfigError> {
     let path = |name| flags.nonempty_text(name).map(PathBuf::from);
-    let mut credentials = Credentials::default();
-    credentials.cacert = path("witness-cacert");
-    credentials.cert = path("witness-cert");
-    credentials.key = path("witness-key");
-    credentials.user = flags.nonempty_text("witness-user").map(str::to_owned);
-    credentials.password = flags.nonempty_text("witness-password").map(str::to_owned);
-    credentials.password_file = path("witness-password-file");
+    let credentials = Credentials {
+        cacert: path("witness-cacert"),
+        cert: path("witness-cert"),
+        key: path("witness-key"),
+        user: flags.nonempty_text("witness-user").map(str::to_owned),
+        password: flags.nonempty_text("witness-password").map(str::to_owned),
+        password_file: path("witness-password-file"),
+    };
     credentials.validate().or_else(|problem| reject(problem.to_string()))?;
     Ok(credentials)
 }

@@ -59,9 +59,8 @@ fn a_site_needs_only_its_witness_key_and_logs_in_once_for_each_token() {
         users.with("site", READ_WRITE, "/sites/17", "").await;
         let file = dir.path().join("password");
         std::fs::write(&file, "site\n").unwrap();
-        let mut credentials = Credentials::default();
-        credentials.user = Some("site".to_owned());
-        credentials.password_file = Some(file.clone());
+        let (user, password_file) = (Some("site".to_owned()), Some(file.clone()));
+        let credentials = Credentials { user, password_file, ..Credentials::default() };
         let url = format!("http://{}/sites/17", hub.address);
         let (store, before) = (open(&url, &credentials), logins(&hub));
         witness::create(&*store, SITE, WitnessRecord::default(), NOW).await.unwrap();

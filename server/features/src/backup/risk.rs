@@ -33,6 +33,10 @@ impl Risk {
         }
     }
 
+    pub(crate) fn from_name(name: &str) -> Option<Risk> {
+        Risk::ALL.into_iter().find(|risk| risk.name() == name)
+    }
+
     /// Examines the file system of `directory`. `data` is a directory of the member.
     pub fn of(directory: &Path, data: &Path) -> io::Result<Option<Risk>> {
         let magic = rustix::fs::statfs(directory)?.f_type as u32;

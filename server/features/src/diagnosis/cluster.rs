@@ -19,7 +19,6 @@ pub struct Cluster {
 
 /// A client endpoint at which something is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Endpoint {
     /// It does not respond.
     Unreachable {
@@ -162,6 +161,11 @@ impl Findings {
         cluster: &Cluster,
         rule: impl Fn(&MemberFacts) -> P,
     ) {
+        self.apply_rule(cluster, &|facts| rule(facts).into_iter().collect());
+    }
+
+    /// It is not generic, so that it is not compiled again for each rule.
+    fn apply_rule(&mut self, cluster: &Cluster, rule: &dyn Fn(&MemberFacts) -> Vec<Problem>) {
         let mut problems: Vec<(Vec<&MemberReport>, Problem, bool)> = Vec::new();
         for (member, facts) in cluster.examined() {
             for problem in rule(facts) {

@@ -8,7 +8,6 @@ use crate::diagnosis::words::{duration, names};
 
 /// What a diagnosis has covered, as phrases. They contain names from the network.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Coverage {
     /// The subjects that were checked for known causes.
     pub checked: Vec<String>,

@@ -1,7 +1,7 @@
 //! What stands in the way of replacing etcd members by Graven. A critical finding stops the migration, a warning needs
 //! a change or a decision, and a note is a setting for the new members.
 
-pub use api::FIRST_MATCHING_ETCD;
+use api::FIRST_MATCHING_ETCD;
 use server_base::admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
 use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
 
@@ -235,8 +235,9 @@ mod tests {
         }
         let command_line = Some(line.split(' ').map(str::to_owned).collect());
         let settings = [EtcdSettings { member_id: 1, command_line, serves_v2 }];
-        let found = Cluster::new(members, Vec::new()).diagnose_before_migration(&settings);
-        found.iter().map(|finding| format!("{} {} {}", finding.code, finding.cause, finding.remedy)).collect()
+        let found = Cluster::new(members, Vec::new()).troubles(Some(&settings), &[]);
+        let found = found.iter().map(|trouble| &trouble.finding);
+        found.map(|finding| format!("{} {} {}", finding.code, finding.cause, finding.remedy)).collect()
     }
 
     #[test]

@@ -31,14 +31,14 @@ mod troubles;
 mod witness;
 mod words;
 
-pub use backup_risk::BackupRisk;
+pub use backup_risk::add_backup_risk;
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
 pub use coverage::Coverage;
 pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use log_code::LogCode;
-pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
+pub use migration::EtcdSettings;
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 pub use overload::Overload;
 pub use peer_probe::{PeerProbe, PeerState};
@@ -54,8 +54,6 @@ pub use witness::{WitnessState, data_of_member, is_witness_ok, witness_copies, w
 pub use words::{display_name, duration};
 
 use crate::diagnosis::cluster::Findings;
-
-// Applies all rules to a cluster.
 
 /// The code of the finding that a member states about a snapshot that it sends or receives.
 pub const SNAPSHOT_TRANSFER: &str = "snapshot-transfer";
@@ -74,11 +72,6 @@ impl Cluster {
     /// The findings, worst first.
     pub fn diagnose(&self) -> Vec<Finding> {
         self.troubles(None, &[]).into_iter().map(|trouble| trouble.finding).collect()
-    }
-
-    /// Like [`Cluster::diagnose`], with the obstacles to replacing etcd members by Graven.
-    pub fn diagnose_before_migration(&self, settings: &[EtcdSettings]) -> Vec<Finding> {
-        self.troubles(Some(settings), &[]).into_iter().map(|trouble| trouble.finding).collect()
     }
 
     /// The findings with their periods, without those whose codes are `ignored`.

@@ -6,7 +6,8 @@ use server_base::admin_api::gravenpb::{
     AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, ReplicaFacts, WitnessView,
 };
 
-use crate::diagnosis::{BackupRisk, Counters, FailureCounts, Overload, witness_facts};
+use crate::backup::Risk;
+use crate::diagnosis::{Counters, FailureCounts, Overload, add_backup_risk, witness_facts};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -162,8 +163,8 @@ impl Scrape {
             backup: self.backup(),
             ..MemberFacts::default()
         };
-        if let Some(risk) = BackupRisk::from_label(&self.label("graven_backup_at_risk", "file_system")) {
-            risk.add_to(&mut facts);
+        if let Some(risk) = Risk::from_name(&self.label("graven_backup_at_risk", "file_system")) {
+            add_backup_risk(&mut facts, risk);
         }
         facts.witness = self.witness_view().as_ref().map(witness_facts);
         facts.replica = self.value("graven_replica_staleness_seconds").map(|seconds| ReplicaFacts {

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use base::threads::lock;
 use engine::Revision;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
 use crate::limiter::limit::Target;
 use crate::limiter::lists::Lists;
-use crate::limiter::lock;
 use crate::limiter::rule::Rule;
 use crate::limiter::table::Table;
 

@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
+use base::threads::lock;
 use engine::{Reader, View};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::grpc::Status;
 use server_base::kubernetes::deletion_timestamp;
 
 use crate::limiter::active::{ClientLimit, Limiter};
-use crate::limiter::lock;
 use crate::limiter::measure::follow;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::{Size, size_bounds};

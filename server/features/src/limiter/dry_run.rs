@@ -32,7 +32,6 @@ const LARGE_READS: usize = 3;
 
 /// The small reads, the large reads or the writes of one client in one place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Affected {
     /// A child of the target, or else a prefix or key one level below it.
     pub prefix: Bytes,

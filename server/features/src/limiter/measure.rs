@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 
+use base::threads::lock;
 use engine::{Error, Reader, Revision, View};
 
 use crate::limiter::active::Limiter;
 use crate::limiter::limit::Limit;
-use crate::limiter::lock;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::Size;
 use crate::limiter::table::Table;

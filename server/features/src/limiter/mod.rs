@@ -9,7 +9,7 @@
 //!   sizes    each member measures its own store, and reserves space for its writes in flight             space.rs, measure.rs
 //! ```
 //!
-//! This crate has no clock, thread or connection. It is public only for the other crates of the workspace.
+//! This crate has no clock, thread or connection.
 
 mod active;
 mod admit;
@@ -37,10 +37,3 @@ pub use space::RESERVATION_TIME;
 
 #[cfg(test)]
 mod tests;
-
-/// Locks that ignore poisoning.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-use std::sync::{Mutex, MutexGuard, PoisonError};

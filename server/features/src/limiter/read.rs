@@ -14,6 +14,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
+use base::threads::lock;
 use bytes::Bytes;
 use engine::{Error, Reader};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
@@ -21,7 +22,6 @@ use server_base::grpc::Status;
 
 use crate::limiter::active::{ClientLimit, Limiter};
 use crate::limiter::lists::{NextPage, Origin, Page};
-use crate::limiter::lock;
 use crate::limiter::rate::{Kind, Waiter};
 use crate::limiter::read_rates::{Class, Delay, Keys, ReadRate};
 

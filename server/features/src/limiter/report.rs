@@ -7,13 +7,13 @@ use std::mem::take;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use base::threads::lock;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
 use crate::limiter::active::Limiter;
 use crate::limiter::limit::MAX_CHILD_BYTES;
 use crate::limiter::lists::{NextPage, Origin};
-use crate::limiter::lock;
 use crate::limiter::rule::{BUCKETS, Rejections, Rule};
 
 /// A report ends after this size. With one more entry it is below the 64 KiB that a peer accepts.

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use base::text::{byte_size, quote};
+use base::threads::lock;
 use bytes::Bytes;
 use engine::Revision;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
@@ -14,7 +15,6 @@ use server_base::admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, Lim
 use server_base::grpc::{Code, Status};
 
 use crate::limiter::limit::{Limit, MEASURES, RATES};
-use crate::limiter::lock;
 use crate::limiter::rate::{Bucket, Queue};
 use crate::limiter::role::{StoredLimit, role_start};
 use crate::limiter::space::Space;

@@ -72,14 +72,9 @@ impl Command {
         if self.definition.name != GATEWAY && self.flags.bool("debug") { "debug" } else { "info" }
     }
 
-    /// Returns when the proxy accepts clients. It does not wait for a member.
-    pub fn start(&self) -> Result<Proxy, Error> {
-        self.start_with(base::threads::CoreCount::detected().get(), &|| {})
-    }
-
-    /// Like [`Command::start`]. A gRPC proxy gets this many event loops, instead of one for each core of the machine.
+    /// Returns when the proxy accepts clients. It does not wait for a member. A gRPC proxy gets this many event loops.
     /// It calls `on_ready` before it opens a port, and so before any probe can pass.
-    pub fn start_with(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
+    pub fn start(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
         let runtime = start_io_thread()?;
         Ok(Proxy(match self.definition.name {
             GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime, on_ready)?),

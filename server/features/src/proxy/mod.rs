@@ -24,7 +24,6 @@ pub use config::{DEFINITIONS, Definition};
 
 /// Why a proxy does not start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A flag has a value that cannot be used.
     #[error("--{flag}: {reason}")]

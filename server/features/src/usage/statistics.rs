@@ -43,10 +43,6 @@ pub struct Statistics {
 /// Receives a sampled call: its method, the code and error of its failure, its sender, its key and its weight.
 type OnCall = Box<dyn Fn(&str, Option<(&str, &str)>, &pb::ClientName, &[u8], u32) + Send + Sync>;
 
-// Released types that hold it are unwind safe. The record changes only under locks.
-impl std::panic::RefUnwindSafe for Statistics {}
-impl std::panic::UnwindSafe for Statistics {}
-
 impl Default for Statistics {
     fn default() -> Statistics {
         Statistics {
@@ -163,21 +159,6 @@ impl Statistics {
         self.clients.tick(age_ms);
     }
 
-    /// Whether a mark waits for its ReadIndex request.
-    pub(crate) fn is_confirming(&self) -> bool {
-        lock(&self.sampler).as_ref().is_some_and(|(sampler, _)| sampler.is_pending())
-    }
-
-    /// Records that mark if it is confirmed, and starts no other request.
-    pub(crate) fn take_confirmation(&self, reader: &Reader) {
-        let mut times = lock(&self.times);
-        if let Some((sampler, _)) = lock(&self.sampler).as_mut()
-            && let (Some(mark), _) = sampler.take_response(|| Mark::now(reader))
-        {
-            times.observe(mark, self.age_ms());
-        }
-    }
-
     fn observe_revision(&self, reader: &Reader) -> (MutexGuard<'_, RevisionTimes>, Mark) {
         let mut times = lock(&self.times);
         let mut now = Mark::now(reader);
@@ -241,12 +222,18 @@ impl StatisticsUpdater {
 
     /// Whether a ReadIndex request is in flight.
     pub fn is_confirming(&self) -> bool {
-        self.statistics.is_confirming()
+        lock(&self.statistics.sampler).as_ref().is_some_and(|(sampler, _)| sampler.is_pending())
     }
 
-    /// Takes the response to that request. Call it before a long pause: after the next write, it confirms nothing.
+    /// Takes the response to that request, and starts no other. Call it before a long pause: after the next write, it
+    /// confirms nothing.
     pub fn take_confirmation(&self) {
-        self.statistics.take_confirmation(&self.reader);
+        let mut times = lock(&self.statistics.times);
+        if let Some((sampler, _)) = lock(&self.statistics.sampler).as_mut()
+            && let (Some(mark), _) = sampler.take_response(|| Mark::now(&self.reader))
+        {
+            times.observe(mark, self.statistics.age_ms());
+        }
     }
 }
 

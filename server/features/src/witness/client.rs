@@ -38,7 +38,6 @@ pub struct Client {
 
 /// What a member knows about its witness.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Health {
     /// The newest record that the member has seen, also before it was restarted.
     pub last: Option<Document>,

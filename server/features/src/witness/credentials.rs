@@ -14,7 +14,6 @@ const MAX_PASSWORD_FILE_BYTES: u64 = 4096;
 ///
 /// The files are read for each new connection or login, so they can be replaced without a restart.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credentials {
     /// The trusted CAs. `None` selects the system's.
     pub cacert: Option<PathBuf>,

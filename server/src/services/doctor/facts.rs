@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::{ChangeKind, KeyRange, View};
-use features::backup::{Health, Risk};
-use features::diagnosis::{BackupRisk, replica_facts, summarize_loads, witness_facts};
+use features::backup::Health;
+use features::diagnosis::{add_backup_risk, replica_facts, summarize_loads, witness_facts};
 use features::usage::Scope;
 use prometheus::IntGauge;
 use replication::Lag;
@@ -67,11 +67,8 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     };
     if let Some((health, risk)) = member.metrics().backup() {
         facts.backup = Some(backup_facts(health, settings.backup_max_lag));
-        match risk {
-            Some(Risk::Tmpfs) => BackupRisk::Tmpfs.add_to(&mut facts),
-            Some(Risk::Overlay) => BackupRisk::Overlay.add_to(&mut facts),
-            Some(Risk::Data) => BackupRisk::Data.add_to(&mut facts),
-            None => {}
+        if let Some(risk) = risk {
+            add_backup_risk(&mut facts, risk);
         }
     }
     facts

@@ -42,9 +42,8 @@ pub(super) fn metrics(bytes: &[u8]) {
         vec![MemberDetails { member_id: scrape.member_id(), failed_requests, ..Default::default() }];
     let (records, since) = (vec![record(scrape.member_id(), bytes)], features::diagnosis::MAX_SINCE);
     let observations = Observations { details, records, since, ..Default::default() };
-    let findings =
-        Cluster::new(members, Vec::new()).with_observations(observations).diagnose_before_migration(&[]);
-    assert!(findings.is_sorted_by(|worse, better| worse.severity >= better.severity));
+    let troubles = Cluster::new(members, Vec::new()).with_observations(observations).troubles(Some(&[]), &[]);
+    assert!(troubles.is_sorted_by(|worse, better| worse.finding.severity >= better.finding.severity));
 }
 
 /// A record whose times and figures are taken from the bytes, small ones and huge ones.

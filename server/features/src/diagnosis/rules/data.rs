@@ -6,6 +6,7 @@ use server_base::admin_api::gravenpb::MemberDetails;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 
 use super::groups::Groups;
+use crate::backup::Risk;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
@@ -50,11 +51,8 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
 }
 
 pub(super) fn at_risk(details: &MemberDetails) -> Option<Problem> {
-    let place = match details.temporary_file_system.as_str() {
-        "tmpfs" => "a tmpfs, and is lost at a reboot",
-        "overlay" => "an overlay, and is lost with the container",
-        _ => return None,
-    };
+    let place =
+        Risk::from_name(&details.temporary_file_system).filter(|risk| *risk != Risk::Data)?.description();
     let remedy = "Save a snapshot before you stop the member, then put --data-dir and --wal-dir on a \
                   persistent volume.";
     let cause = format!("the data directory or the log is on {place}");

@@ -98,7 +98,7 @@ fn an_outdated_etcd_is_no_obstacle_under_kubernetes() {
         }
         let observations = Observations { is_kubernetes_store, ..observations() };
         let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
-        cluster.diagnose_before_migration(&[])[0].severity().as_str_name()
+        cluster.troubles(Some(&[]), &[])[0].finding.severity().as_str_name()
     });
     assert_eq!(worst, ["CRITICAL", "NOTE"]);
 }

@@ -6,10 +6,11 @@ use base::text::byte_size;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
 
+use crate::diagnosis::DEFAULT_SINCE;
+use crate::diagnosis::backup_risk::backup_risk;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::replica::may_be_replica;
 use crate::diagnosis::words::{millis, names};
-use crate::diagnosis::{BackupRisk, DEFAULT_SINCE};
 
 const CERTIFICATE_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 /// As in etcd.
@@ -159,11 +160,7 @@ fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
 }
 
 fn backup_at_risk(facts: &MemberFacts) -> Option<Problem> {
-    let place = match BackupRisk::of(facts)? {
-        BackupRisk::Tmpfs => "a tmpfs, and is lost at a reboot",
-        BackupRisk::Overlay => "an overlay, and is lost with the container",
-        BackupRisk::Data => "the data directory's file system, and is lost with the data",
-    };
+    let place = backup_risk(facts)?.description();
     let remedy = "Mount the backup's volume, or set --backup-url to another disk or a bucket.";
     Some(Problem::new(Warning, "backup-at-risk", format!("the backup's directory is on {place}"), remedy))
 }

@@ -5,7 +5,6 @@ use server_base::pflag::Kind::{Bool, Duration, Int, List, Text, Uint};
 
 /// A proxy's command, for help texts, man pages and completions.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Definition {
     /// The first argument of `graven`. The second is `start`.
     pub name: &'static str,

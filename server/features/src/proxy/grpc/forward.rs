@@ -12,7 +12,7 @@ use tokio::time::timeout_at;
 
 use super::cache::{Lookup, Ticket, Writes};
 use super::context::{Context, frame};
-use crate::proxy::upstream::{Call, Credentials, Request};
+use crate::proxy::upstream::{Call, Credentials, DEADLINE_EXCEEDED, Request};
 
 // Forwards a call that has one request and may take long: a snapshot, a range stream, a lock or an election.
 //
@@ -152,8 +152,7 @@ pub(super) async fn unary(
     // Before the client hears of its write, and also after an error, which does not mean that nothing was written.
     context.cache.invalidate(|| Writes::of(method, original));
     let response = response.ok_or(CANCELED)?;
-    let response =
-        response.map_err(|_| Status::fixed(Code::DeadlineExceeded, "context deadline exceeded"))??;
+    let response = response.map_err(|_| DEADLINE_EXCEEDED)??;
     let response = context.namespace.response(method, response)?;
     if let Some(ticket) = ticket {
         context.cache.fill(ticket, &response);

@@ -1,7 +1,7 @@
 //! The health and metrics pages. Those below `/proxy` are about the proxy, the others about the cluster behind it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use bytes::Bytes;
@@ -62,11 +62,7 @@ pub(super) fn serve(
 async fn check(context: &Context) -> Result<Bytes, Status> {
     let range = RangeRequest { key: "a".into(), count_only: true, ..RangeRequest::default() };
     let range = context.namespace.request(Method::Range, range.encode_to_vec().into())?;
-    match context
-        .upstream
-        .own_call::<RangeResponse>(Method::Range, range, Instant::now() + HEALTH_TIMEOUT)
-        .await
-    {
+    match context.upstream.own_call::<RangeResponse>(Method::Range, range, HEALTH_TIMEOUT).await {
         Err(status) if status != grpc::PERMISSION_DENIED && status != grpc::USER_EMPTY => Err(status),
         _ => Ok(Bytes::new()),
     }

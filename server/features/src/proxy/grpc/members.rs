@@ -1,7 +1,7 @@
 //! Member lists: the one that the proxy shows to its clients, and the one from which it learns its endpoints.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
@@ -152,7 +152,7 @@ async fn call<R: Message + Default>(
     request: &impl Message,
 ) -> Result<R, Status> {
     let request = context.namespace.request(method, request.encode_to_vec().into())?;
-    context.upstream.own_call(method, request, Instant::now() + CALL_TIMEOUT).await
+    context.upstream.own_call(method, request, CALL_TIMEOUT).await
 }
 
 fn proxy_member(name: &str, url: &str) -> Member {
@@ -172,8 +172,7 @@ pub(super) async fn sync_endpoints(upstream: Arc<Upstream>, interval: Duration) 
     let request = Bytes::from(MemberListRequest { linearizable: true }.encode_to_vec());
     loop {
         sleep(interval).await;
-        let listed =
-            upstream.own_call(Method::MemberList, request.clone(), Instant::now() + CALL_TIMEOUT).await;
+        let listed = upstream.own_call(Method::MemberList, request.clone(), CALL_TIMEOUT).await;
         let MemberListResponse { members, .. } = match listed {
             Ok(listed) => listed,
             Err(error) => {

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -14,12 +14,11 @@ use http::HeaderMap;
 use net::front::grpc;
 use net::front::grpc::{Code, Method, Status};
 use prost::Message;
+use server_base::grpc::framing::PREFIX_BYTES;
 
 use super::connection::{Connection, Member, error_text};
 use super::{Credentials, Upstream};
 
-/// The compression flag and the length of a message.
-const PREFIX_BYTES: usize = 5;
 /// `grpc-timeout` has at most eight digits.
 const MAX_TIMEOUT_MILLIS: u128 = 99_999_999;
 
@@ -187,7 +186,7 @@ impl Call {
         }
         if error.is_reset() && error.reason() == Some(Reason::CANCEL) {
             // grpc-go resets a call whose deadline has expired.
-            return Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+            return DEADLINE_EXCEEDED;
         }
         unavailable(error_text(error))
     }
@@ -212,8 +211,7 @@ fn take_message(buffer: &mut BytesMut, max: usize) -> Result<Option<Bytes>, Stat
         ));
     }
     if length > max {
-        let text = format!("grpc: received message larger than max ({length} vs. {max})");
-        return Err(Status::new(Code::ResourceExhausted, text));
+        return Err(Status::message_too_large(length, max));
     }
     if buffer.len() - PREFIX_BYTES < length {
         return Ok(None);
@@ -242,6 +240,9 @@ fn status(headers: &HeaderMap) -> Status {
 
 // Calls with one request, and when they are sent to another endpoint. A write is never sent twice.
 
+/// grpc-go's status, which lacks etcd's prefix.
+pub(crate) const DEADLINE_EXCEEDED: Status =
+    Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
 const NO_RESPONSE: Status = Status::fixed(Code::Internal, "grpc-proxy: the member sent no response");
 
 pub(crate) struct Request {
@@ -282,14 +283,13 @@ impl Upstream {
         &self,
         method: Method,
         message: Bytes,
-        deadline: Instant,
+        timeout: Duration,
     ) -> Result<R, Status> {
+        let deadline = Instant::now() + timeout;
         let request =
             Request { method, credentials: Credentials::default(), deadline: Some(deadline), message };
         let response = tokio::time::timeout_at(deadline.into(), self.unary(&request)).await;
-        let response =
-            response.map_err(|_| Status::fixed(Code::DeadlineExceeded, "context deadline exceeded"))??;
-        R::decode(response).map_err(|error| Status::undecodable(&error))
+        R::decode(response.map_err(|_| DEADLINE_EXCEEDED)??).map_err(|error| Status::undecodable(&error))
     }
 
     /// Sends the request, and returns the call with its first response.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use bytes::Bytes;
-pub(crate) use call::{Call, Request, is_read, is_unavailable};
+pub(crate) use call::{Call, DEADLINE_EXCEEDED, Request, is_read, is_unavailable};
 use connection::{Connection, Member, PingBackoff};
 use http::HeaderValue;
 use net::front::grpc::{Code, Metadata, Status};
