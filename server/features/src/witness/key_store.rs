@@ -142,8 +142,8 @@ impl KeyStore {
         let channel = channel.map_err(|error| Problem::Invalid(error.to_string()))?;
         if self.service.endpoints.len() > 1 {
             tokio::time::sleep(NEXT_HOST_DELAY * skipped as u32).await;
-            let mut client = pb::kv_client::KvClient::new(channel.clone());
-            let txn = client.txn(pb::TxnRequest::default());
+            let txn =
+                async { Session::open(channel.clone(), None).await?.txn(pb::TxnRequest::default()).await };
             let result = tokio::time::timeout(DIAL_TIMEOUT + REQUEST_TIMEOUT, txn).await;
             let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
             if let Err(Failure::Connection(problem)) = result.map_err(|status| classify(endpoint, &status)) {
