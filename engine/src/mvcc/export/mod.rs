@@ -5,6 +5,10 @@ pub(super) mod etcd_records;
 pub(super) mod hash;
 pub(super) mod stored_form;
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
 /// A step ends once it has exported this much.
 const STEP_BYTES: usize = 128 << 10;
 
@@ -12,10 +16,9 @@ const STEP_BYTES: usize = 128 << 10;
 ///
 /// Such an export is a future that waits for nothing: each poll runs one step. So a caller whose output is full stops
 /// polling, and continues later on any thread.
-///
-/// Counts the bytes of the current step.
 #[derive(Debug, Default)]
 pub struct Steps {
+    /// The bytes of the current step.
     bytes: usize,
 }
 
@@ -24,11 +27,17 @@ impl Steps {
     #[inline]
     pub fn add(&mut self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
         self.bytes += bytes;
-        let is_due = self.bytes >= STEP_BYTES;
+        let mut is_due = self.bytes >= STEP_BYTES;
         if is_due {
             self.bytes = 0;
         }
-        Pause { is_due }
+        poll_fn(move |context| {
+            if !std::mem::take(&mut is_due) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
     }
 
     /// Runs all steps of an export on this thread.
@@ -41,23 +50,3 @@ impl Steps {
         }
     }
 }
-
-struct Pause {
-    is_due: bool,
-}
-
-impl Future for Pause {
-    type Output = ();
-
-    #[inline]
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if !std::mem::take(&mut self.is_due) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    }
-}
-
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};

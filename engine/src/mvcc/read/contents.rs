@@ -3,7 +3,6 @@
 //! A get prefetches its record in a repacked extent. Without that, gets of compressed JSON take 7 % more CPU time.
 
 use std::fmt;
-use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -274,16 +273,6 @@ impl<'v> Contents<'v> {
             Value::Inline(bytes) => Ok(bytes),
             Value::Run(_) => self.bucket(schema::KEYS).value(value),
         }
-    }
-
-    /// The number of entries in a range that are not dead.
-    pub(crate) fn count_live(
-        &self,
-        bucket: Bucket,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-    ) -> Result<u64, Error> {
-        self.bucket(bucket).count(from, to)
     }
 
     /// Whether `at` means the current revision, at which dead entries can be skipped.

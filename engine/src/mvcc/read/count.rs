@@ -49,7 +49,7 @@ impl<'v> Contents<'v> {
         };
 
         let (from, to) = entries.bounds();
-        let now = self.count_live(schema::KEYS, from, to)?;
+        let now = self.bucket(schema::KEYS).count(from, to)?;
         if self.is_latest(at) {
             return Ok(now);
         }
