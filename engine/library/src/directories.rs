@@ -18,7 +18,7 @@ pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
     if path.as_os_str().is_empty() {
         return Err(Error::InvalidArgument { reason: "the path is empty".into() });
     }
-    std::path::absolute(path).map_err(|error| Error::io(path.to_owned(), &error))
+    std::path::absolute(path).map_err(|error| Error::io(path, &error))
 }
 
 /// Rejects a directory without a store if a new store there would lie within another, or take over its log.
@@ -47,7 +47,7 @@ pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
         && is_new()
     {
         // `has_wal` is also true if the directory cannot be listed.
-        fs::read_dir(wal_dir).map_err(|error| Error::io(wal_dir.to_owned(), &error))?;
+        fs::read_dir(wal_dir).map_err(|error| Error::io(wal_dir, &error))?;
         return unusable(format!(
             "it holds no store, but {} holds the log of one; give each store its own log directory",
             wal_dir.display()
@@ -110,7 +110,7 @@ fn own_id_file(dir: &Path) -> PathBuf {
 fn read_id(file: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(file) {
         Ok(id) => Ok(Some(id)),
-        Err(error) if Unavailable::of(&error).is_some() => Err(Error::io(file.to_owned(), &error)),
+        Err(error) if Unavailable::of(&error).is_some() => Err(Error::io(file, &error)),
         Err(_) => Ok(None),
     }
 }

@@ -202,21 +202,17 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Locked { path, timeout } => {
-                write!(
-                    f,
-                    "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
-                     view, iterator or watcher of this one",
-                    path = path.display()
-                )?;
+                write!(f, "data directory {} is in use by another process, or by a store, keyspace, loader, transaction, \
+                     view, iterator or watcher of this one", path.display())?;
                 if timeout.is_zero() {
                     f.write_str("; set Options::lock_timeout to wait for it")
                 } else {
                     write!(f, "; opening has waited for {timeout:?}, which Options::lock_timeout sets")
                 }
             }
-            Self::NotFound { path } => write!(f, "there is no store in {path}", path = path.display()),
+            Self::NotFound { path } => write!(f, "there is no store in {}", path.display()),
             Self::ReadOnly { path } => {
-                write!(f, "the store in {path} was opened read-only", path = path.display())
+                write!(f, "the store in {} was opened read-only", path.display())
             }
             Self::InCluster { path, members } => write!(
                 f,
@@ -226,22 +222,18 @@ impl fmt::Display for Error {
                 path = path.display()
             ),
             Self::Unusable { path, reason } => {
-                write!(f, "cannot open {path}: {reason}", path = path.display())
+                write!(f, "cannot open {}: {reason}", path.display())
             }
             Self::Corrupt { path, reason } | Self::Io { path, reason, .. } => {
                 f.write_str(&with_path(path, reason))
             }
             Self::NoSpace { path } => {
-                write!(f, "no space left for {path}: its disk is too full; {FREE_SPACE}", path = path.display())
+                write!(f, "no space left for {}: its disk is too full; {FREE_SPACE}", path.display())
             }
-            Self::OutOfMemory { path, limit } => write!(
-                f,
-                "cannot open {path} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
-                 for writing",
-                path = path.display()
-            ),
+            Self::OutOfMemory { path, limit } => write!(f, "cannot open {} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
+                 for writing", path.display()),
             Self::Unavailable { path, reason, .. } => {
-                write!(f, "cannot open a file in {path}: {reason}", path = path.display())
+                write!(f, "cannot open a file in {}: {reason}", path.display())
             }
             Self::EmptyKey => f.write_str("the key is empty"),
             Self::TooLarge { bytes, limit } => {
@@ -273,17 +265,9 @@ impl fmt::Display for Error {
             }
             Self::Rejected { reason } => write!(f, "the write was rejected: {reason}"),
             Self::Closed => f.write_str("the store is closed"),
-            Self::Forked { path } => write!(
-                f,
-                "the store in {path} was opened before this process was forked; use it only in the parent, or close it before \
-                 the fork",
-                path = path.display()
-            ),
-            Self::WrongStore { keyspace, path } => write!(
-                f,
-                "the keyspace {keyspace:?} belongs to another store, in {path}; get it from this store with Store::keyspace",
-                path = path.display()
-            ),
+            Self::Forked { path } => write!(f, "the store in {} was opened before this process was forked; use it only in the parent, or close it before \
+                 the fork", path.display()),
+            Self::WrongStore { keyspace, path } => write!(f, "the keyspace {keyspace:?} belongs to another store, in {}; get it from this store with Store::keyspace", path.display()),
         }
     }
 }
@@ -345,10 +329,10 @@ impl Error {
         Error::Rejected { reason: reason.to_owned() }
     }
 
-    pub(crate) fn io(path: PathBuf, cause: &(dyn std::error::Error + 'static)) -> Error {
+    pub(crate) fn io(path: impl Into<PathBuf>, cause: &(dyn std::error::Error + 'static)) -> Error {
         let mut causes = std::iter::successors(Some(cause), |cause| cause.source());
         let kind = causes.find_map(|cause| cause.downcast_ref().map(io::Error::kind));
-        Error::Io { path, kind: kind.unwrap_or(io::ErrorKind::Other), reason: cause.to_string() }
+        Error::Io { path: path.into(), kind: kind.unwrap_or(io::ErrorKind::Other), reason: cause.to_string() }
     }
 }
 

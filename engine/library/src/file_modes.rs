@@ -72,7 +72,7 @@ impl FileModes {
 
 /// Sets the mode of the store's own regular files in `dir`.
 fn set_file_modes(dir: &Path, mode: u32, is_own: impl Fn(&fs::DirEntry) -> bool) -> Result<()> {
-    let entries = fs::read_dir(dir).map_err(|error| Error::io(dir.to_owned(), &error))?;
+    let entries = fs::read_dir(dir).map_err(|error| Error::io(dir, &error))?;
     for entry in entries.flatten() {
         if is_own(&entry) && entry.file_type().is_ok_and(|found| found.is_file()) {
             set_mode(&entry.path(), mode)?;

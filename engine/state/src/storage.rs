@@ -47,31 +47,31 @@ pub enum StorageError {
 impl fmt::Display for StorageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Io { action, path, .. } => write!(f, "cannot {action} {path}", path = path.display()),
-            Self::Database { path, .. } => write!(f, "cannot open {path}", path = path.display()),
+            Self::Io { action, path, .. } => write!(f, "cannot {action} {}", path.display()),
+            Self::Database { path, .. } => write!(f, "cannot open {}", path.display()),
             Self::Log(error) => fmt::Display::fmt(error, f),
             Self::Mismatch { database, log, .. } => {
-                write!(f, "{database} and {log}", database = database.display(), log = log.display())
+                write!(f, "{} and {}", database.display(), log.display())
             }
             Self::DataDir(error) => fmt::Display::fmt(error, f),
             Self::DataLost { database, revision, restored } => write!(
                 f,
-                "{database} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is \
+                "{} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is \
                  not in its log: restore it again, or put the database back",
-                database = database.display()
+                database.display()
             ),
             Self::LogBeforeRestore { database, log } => write!(
                 f,
-                "{database} was restored, but the log in {log} is from before: they do not belong together; move that log away, \
+                "{} was restored, but the log in {} is from before: they do not belong together; move that log away, \
                  and restore again with the member's --wal-dir",
-                database = database.display(),
-                log = log.display()
+                database.display(),
+                log.display()
             ),
             Self::ForeignDatabase { database, member_id, log } => write!(
                 f,
-                "{database} does not know member {member_id:x}, whose log is in {log}: they do not belong together",
-                database = database.display(),
-                log = log.display()
+                "{} does not know member {member_id:x}, whose log is in {}: they do not belong together",
+                database.display(),
+                log.display()
             ),
         }
     }

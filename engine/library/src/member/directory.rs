@@ -9,7 +9,7 @@ use engine::LockQueue;
 use entries::MarkerFile;
 use state::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
 
-use super::failures::{Paths, io_error};
+use super::failures::{Paths, corrupt, io_error, unusable};
 use super::{Error, Settings, check_platform, membership};
 
 /// The entries of `member/` that exist while the server moves files.
@@ -98,7 +98,7 @@ fn reject_log_of_other_store(paths: &Paths) -> Result<(), Error> {
     }
     let log = paths.log.display();
     let reason = format!("{log} holds the log of another store; give each store its own log directory");
-    Err(unusable(paths.dir.clone(), &reason))
+    Err(unusable(&paths.dir, reason))
 }
 
 /// Only the lock on `member/` keeps out a second sharing writer. NFS and others grant the lock on a directory without
@@ -110,7 +110,7 @@ fn check_local(member: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let reason = "a store can be shared only on ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs or overlayfs";
-    Err(unusable(nearest.to_owned(), reason))
+    Err(unusable(nearest, reason))
 }
 
 /// A member exists once it has a log. Also true for what locking rejects with a better reason, such as etcd's data.
@@ -133,15 +133,13 @@ pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
         DataDirError::NotADirectory { path } => unusable(path, "it is not a directory"),
         DataDirError::Foreign { path, found, owner } => {
             let remedy = "convert it by starting graven once with --adopt-etcd-data";
-            unusable(path.join(found), &format!("the directory belongs to {owner}; {remedy}"))
+            unusable(path.join(found), format!("the directory belongs to {owner}; {remedy}"))
         }
-        DataDirError::DamagedMarker { ref file, .. } => {
-            Error::Corrupt { path: file.clone(), reason: error.to_string() }
-        }
-        DataDirError::Newer { ref path, .. } => unusable(files::marker(path), &error.to_string()),
+        DataDirError::DamagedMarker { ref file, .. } => corrupt(file, &error),
+        DataDirError::Newer { ref path, .. } => unusable(files::marker(path), &error),
         DataDirError::NoLog { .. } => no_log(paths),
         DataDirError::Io { path, source, .. } if source.kind() == std::io::ErrorKind::InvalidData => {
-            unusable(path, &source.to_string())
+            unusable(path, source)
         }
         DataDirError::Io { ref path, .. } => Error::io(path.clone(), &error),
     }
@@ -169,11 +167,7 @@ fn no_log(paths: &Paths) -> Error {
         "{} holds no log, so the state is incomplete; name the log's directory if it is elsewhere, or restore the log",
         paths.log.display()
     );
-    unusable(paths.database.clone(), &reason)
-}
-
-fn unusable(path: PathBuf, reason: &str) -> Error {
-    Error::Unusable { path, reason: reason.to_owned() }
+    unusable(&paths.database, reason)
 }
 
 fn exists(path: &Path) -> bool {

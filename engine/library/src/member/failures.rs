@@ -1,5 +1,6 @@
 //! Sorts the errors of the log and the database into the variants of [`Error`], with the file that they concern.
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,7 @@ impl Paths {
     }
 
     pub(super) fn of_engine(&self, error: engine::Error) -> Error {
-        self.of_engine_cause(&error).with(&error)
+        self.of_engine_ref(&error)
     }
 
     /// Replaces the error that only says that the database has stopped by the failure that has stopped it. A writer can
@@ -32,17 +33,33 @@ impl Paths {
         if error == self.of_engine(engine::Error::Poisoned)
             && let Some(first) = reader.write_failure()
         {
-            return self.of_engine_cause(&first).with(&*first);
+            return self.of_engine_ref(&first);
         }
         error
     }
 
     pub(super) fn of_log(&self, error: entries::Error) -> Error {
-        self.of_log_cause(&error).with(&error)
+        match error {
+            entries::Error::Wal(error) => self.of_wal(error),
+            entries::Error::Wiped { .. } | entries::Error::NotMember { .. } => unusable(&self.log, error),
+            entries::Error::StateBehindLog { .. } => corrupt(&self.database, error),
+            entries::Error::Config(_) => Error::io(&self.dir, &error),
+            _ => corrupt(&self.log, error),
+        }
     }
 
     pub(super) fn of_wal(&self, error: wal::Error) -> Error {
-        self.of_log(error.into())
+        match &error {
+            wal::Error::Io { path, .. }
+            | wal::Error::Poisoned { path, .. }
+            | wal::Error::NoSegment { path, .. } => Error::io(path, &error),
+            wal::Error::Damaged(corruption) => corrupt(&corruption.path, &error),
+            wal::Error::MissingSegment { path, .. }
+            | wal::Error::Misplaced { path, .. }
+            | wal::Error::Foreign { path, .. } => corrupt(path, &error),
+            wal::Error::NewerVersion { path, .. } => unusable(path, &error),
+            _ => Error::io(&self.log, &error),
+        }
     }
 
     pub(super) fn of_storage(&self, error: StorageError) -> Error {
@@ -51,79 +68,39 @@ impl Paths {
             StorageError::Database { source, .. } => self.of_engine(source),
             StorageError::Log(source) | StorageError::Mismatch { source, .. } => self.of_log(source),
             StorageError::DataDir(error) => directory::error(self, error),
-            StorageError::DataLost { .. } => Kind::Corrupt(self.database.clone()).with(&error),
+            StorageError::DataLost { .. } => corrupt(&self.database, error),
             StorageError::LogBeforeRestore { .. } | StorageError::ForeignDatabase { .. } => {
-                Kind::Unusable(self.dir.clone()).with(&error)
+                unusable(&self.dir, error)
             }
         }
     }
 
-    fn of_engine_cause(&self, error: &engine::Error) -> Kind {
-        let path = self.database.clone();
+    fn of_engine_ref(&self, error: &engine::Error) -> Error {
+        use engine::Error as Engine;
+        let path = &self.database;
         match error {
-            engine::Error::Damaged { .. }
-            | engine::Error::Inconsistent { .. }
-            | engine::Error::Foreign(_) => Kind::Corrupt(path),
-            engine::Error::NewerFormat { .. } | engine::Error::OlderFormat { .. } => Kind::Unusable(path),
-            engine::Error::NoSpace { .. } => Kind::NoSpace(path),
-            engine::Error::OutOfMemory { limit_bytes } => Kind::OutOfMemory(self.dir.clone(), *limit_bytes),
-            engine::Error::Io { .. } | engine::Error::Poisoned | engine::Error::Limit { .. } => {
-                Kind::Io(path)
+            Engine::Damaged { .. } | Engine::Inconsistent { .. } | Engine::Foreign(_) => corrupt(path, error),
+            Engine::NewerFormat { .. } | Engine::OlderFormat { .. } => unusable(path, error),
+            Engine::NoSpace { .. } => Error::NoSpace { path: path.clone() },
+            &Engine::OutOfMemory { limit_bytes: limit } => {
+                Error::OutOfMemory { path: self.dir.clone(), limit }
             }
-        }
-    }
-
-    fn of_log_cause(&self, error: &entries::Error) -> Kind {
-        match error {
-            entries::Error::Wal(error) => self.of_wal_cause(error),
-            entries::Error::Wiped { .. } | entries::Error::NotMember { .. } => {
-                Kind::Unusable(self.log.clone())
-            }
-            entries::Error::StateBehindLog { .. } => Kind::Corrupt(self.database.clone()),
-            entries::Error::Config(_) => Kind::Io(self.dir.clone()),
-            _ => Kind::Corrupt(self.log.clone()),
-        }
-    }
-
-    fn of_wal_cause(&self, error: &wal::Error) -> Kind {
-        match error {
-            wal::Error::Io { path, .. }
-            | wal::Error::Poisoned(wal::Poison { path, .. })
-            | wal::Error::NoSegment { path, .. } => Kind::Io(path.clone()),
-            wal::Error::Damaged(corruption) => Kind::Corrupt(corruption.path.clone()),
-            wal::Error::MissingSegment { path, .. }
-            | wal::Error::Misplaced { path, .. }
-            | wal::Error::Foreign { path, .. } => Kind::Corrupt(path.clone()),
-            wal::Error::NewerVersion { path, .. } => Kind::Unusable(path.clone()),
-            _ => Kind::Io(self.log.clone()),
+            Engine::Io { .. } | Engine::Poisoned | Engine::Limit { .. } => Error::io(path, error),
         }
     }
 }
 
-/// The variant and the path of an error.
-enum Kind {
-    Unusable(PathBuf),
-    Corrupt(PathBuf),
-    Io(PathBuf),
-    NoSpace(PathBuf),
-    OutOfMemory(PathBuf, usize),
+pub(super) fn unusable(path: impl Into<PathBuf>, reason: impl Display) -> Error {
+    Error::Unusable { path: path.into(), reason: reason.to_string() }
 }
 
-impl Kind {
-    fn with(self, cause: &(dyn std::error::Error + 'static)) -> Error {
-        match self {
-            Kind::Unusable(path) => Error::Unusable { path, reason: cause.to_string() },
-            Kind::Corrupt(path) => Error::Corrupt { path, reason: cause.to_string() },
-            Kind::Io(path) => Error::io(path, cause),
-            Kind::NoSpace(path) => Error::NoSpace { path },
-            Kind::OutOfMemory(path, limit) => Error::OutOfMemory { path, limit },
-        }
-    }
+pub(super) fn corrupt(path: &Path, reason: impl Display) -> Error {
+    Error::Corrupt { path: path.to_owned(), reason: reason.to_string() }
 }
 
 /// For `map_err`.
 pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> Error {
-    move |error| Error::io(path.to_owned(), &error)
+    move |error| Error::io(path, &error)
 }
 
 /// The error for a file that the process cannot open now.

@@ -16,12 +16,11 @@ use std::time::Duration;
 
 use engine::{OsFile, PinnedFile, ReaderLocks, Store};
 use entries::Identity;
-use state::cluster::Membership;
 use state::data_dir::DataDir;
 use state::lease::Lessor;
 use state::storage::StorageError;
 
-use super::failures::{Paths, io_error};
+use super::failures::{Paths, io_error, unusable};
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::{Error, MaintenanceStatus, Member, Settings, directory, membership, on_own_stack};
@@ -127,12 +126,7 @@ impl Replica {
         let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };
         replica.apply(entries, source)?;
 
-        // A crash right after the log was created has left no entry, and no member.
-        let store = replica.store();
-        if store.applied().index > 0 {
-            let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
-            membership::check_sole(paths, members, &[], identity.member_id)?;
-        }
+        membership::check_replayed(paths, replica.store(), identity.member_id)?;
         Ok(replica)
     }
 
@@ -194,10 +188,8 @@ impl Source {
     fn pin_newest(&self) -> Result<PinnedFile, Error> {
         let paths = &self.paths;
         let file = open_database(paths, &self.data_dir)?;
-        match PinnedFile::pin_newest(file).map_err(|error| paths.of_engine(error))? {
-            Some(pinned) => Ok(pinned),
-            None => Err(Error::Unusable { path: paths.database.clone(), reason: UNFINISHED.to_owned() }),
-        }
+        let pinned = PinnedFile::pin_newest(file).map_err(|error| paths.of_engine(error))?;
+        pinned.ok_or_else(|| unusable(&paths.database, UNFINISHED))
     }
 }
 

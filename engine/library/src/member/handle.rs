@@ -228,10 +228,7 @@ impl Member {
             }
         }
         self.shared.end_watches();
-        match self.shared.failure() {
-            Some(error) => Err(error.clone()),
-            None => Ok(()),
-        }
+        self.shared.failure().cloned().map_or(Ok(()), Err)
     }
 }
 

@@ -17,7 +17,7 @@ use state::lease::Lessor;
 use state::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
 use state::memory::MemoryFollower;
 
-use super::failures::io_error;
+use super::failures::{io_error, unusable};
 use super::member_state::MemberState;
 use super::progress::Progress;
 use super::{Error, Response, Settings, directory};
@@ -104,12 +104,9 @@ impl Machine {
             return Ok(Ok(Response { revision, ..Response::default() }));
         }
 
-        let unusable = |unknown: apply::ApplyError| Error::Unusable {
-            path: paths.log.clone(),
-            reason: unknown.to_string(),
-        };
         let mut response = Response::default();
-        let (_, result) = self.state.apply(at, entry.clone(), caller, &mut response).map_err(unusable)?;
+        let applied = self.state.apply(at, entry.clone(), caller, &mut response);
+        let (_, result) = applied.map_err(|unknown| unusable(&paths.log, unknown))?;
         match result {
             Ok(_) => Ok(Ok(Response { revision: self.state.store().revision(), ..response })),
             Err(Failure::Rejected(why)) => Ok(Err(why)),

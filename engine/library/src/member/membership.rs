@@ -25,6 +25,16 @@ pub(super) fn check_sole(
     if is_sole(&membership, id) { Ok(()) } else { Err(in_cluster(&paths.dir, &membership.members)) }
 }
 
+/// Like [`check_sole`], for a store that has applied the whole log.
+pub(super) fn check_replayed(paths: &Paths, store: &engine::Store, id: u64) -> Result<(), Error> {
+    // A crash right after the log was created has left no entry, and no member.
+    if store.applied().index == 0 {
+        return Ok(());
+    }
+    let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+    check_sole(paths, members, &[], id)
+}
+
 /// The membership that `id` reaches from its own log, without a peer.
 fn after_changes(mut membership: Membership, changes: &[LoggedChange], id: u64) -> Membership {
     for logged in changes {

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use engine::{File, Map, OsFile};
 use entries::{Apply as _, LogOpener, Position};
 use state::apply::Caller;
-use state::cluster::Membership;
 use state::data_dir::DataDir;
 use state::storage::{StorageError, unsynced};
 
-use super::failures::{Paths, io_error};
+use super::failures::{Paths, io_error, unusable};
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::{Error, Settings, directory, membership};
@@ -78,9 +77,7 @@ pub(super) fn database(
     }
     let locked = data_dir.locked(&paths.database).map_err(|error| directory::error(paths, error))?;
     let file = OsFile::open_read_only(&locked).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            Error::Unusable { path: paths.database.clone(), reason: UNFINISHED.to_owned() }
-        }
+        io::ErrorKind::NotFound => unusable(&paths.database, UNFINISHED),
         _ => io_error(&paths.database)(error),
     })?;
     let file = super::open::configure_file(file).named(&paths.database);
@@ -102,12 +99,7 @@ pub(super) fn replay(
     let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
     let from_unsynced_file = apply_unsynced(machine, paths, data_dir)?;
 
-    let store = machine.state().store();
-    // A crash right after the log was created has left no entry, and no member.
-    if store.applied().index > 0 {
-        let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
-        membership::check_sole(paths, members, &[], id)?;
-    }
+    membership::check_replayed(paths, machine.state().store(), id)?;
     Ok(from_log + from_unsynced_file)
 }
 

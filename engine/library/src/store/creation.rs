@@ -29,8 +29,7 @@ impl Options {
         }
         check_platform(&dir, settings.is_read_only)?;
 
-        let file =
-            base::files::open_to_read(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
+        let file = base::files::open_to_read(snapshot).map_err(|error| Error::io(snapshot, &error))?;
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }
@@ -78,9 +77,9 @@ fn failure(error: snapshot::Error, snapshot: &Path, dir: &Path) -> Error {
     let mut causes = std::iter::successors(Some(first), |cause| cause.source());
     let is_io = causes.any(|cause| cause.is::<io::Error>());
     match error {
-        snapshot::Error::File(_) if is_io => Error::io(snapshot.to_owned(), &error),
-        snapshot::Error::Write(error) => Error::io(dir.to_owned(), &error),
-        _ if is_io => Error::io(dir.to_owned(), &error),
+        snapshot::Error::File(_) if is_io => Error::io(snapshot, &error),
+        snapshot::Error::Write(error) => Error::io(dir, &error),
+        _ if is_io => Error::io(dir, &error),
         snapshot::Error::Target(reason) => {
             Error::Unusable { path: dir.to_owned(), reason: without_flags(&reason) }
         }

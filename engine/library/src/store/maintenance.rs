@@ -95,7 +95,7 @@ fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
     let file = base::files::open_above_stdio(|| {
         File::options().write(true).create_new(true).mode(0o600).open(&temporary)
     });
-    let file = file.map_err(|error| Error::io(path.to_owned(), &error))?;
+    let file = file.map_err(|error| Error::io(path, &error))?;
 
     let saved = write_and_rename(member, file, &temporary, path);
     saved.map_err(|error| {
@@ -103,8 +103,8 @@ fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
         let _ = fs::remove_file(&temporary);
         match error {
             snapshot::Error::Store(error) => member.read_failed(error),
-            snapshot::Error::Write(error) => Error::io(path.to_owned(), &error),
-            error => Error::io(path.to_owned(), &error),
+            snapshot::Error::Write(error) => Error::io(path, &error),
+            error => Error::io(path, &error),
         }
     })
 }

@@ -65,13 +65,13 @@ impl fmt::Display for DataDirError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotADirectory { path } => {
-                write!(f, "data directory {path} is not a directory", path = path.display())
+                write!(f, "data directory {} is not a directory", path.display())
             }
             Self::Locked { path, file } => write!(
                 f,
-                "data directory {path} is in use by another process (lock on {file} is held)",
-                path = path.display(),
-                file = file.display()
+                "data directory {} is in use by another process (lock on {} is held)",
+                path.display(),
+                file.display()
             ),
             Self::Foreign { path, found, owner } => write!(
                 f,
@@ -81,21 +81,21 @@ impl fmt::Display for DataDirError {
                 path = path.display()
             ),
             Self::DamagedMarker { file, reason } => {
-                write!(f, "{file} is corrupt: {reason}", file = file.display())
+                write!(f, "{} is corrupt: {reason}", file.display())
             }
             Self::Newer { path, found } => write!(
                 f,
-                "data directory {path} has format {found}; this version reads up to format {MAX_FORMAT}",
-                path = path.display()
+                "data directory {} has format {found}; this version reads up to format {MAX_FORMAT}",
+                path.display()
             ),
             Self::NoLog { engine, wal } => write!(
                 f,
-                "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
-                engine = engine.display(),
-                wal = wal.display()
+                "{} is there, but {} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
+                engine.display(),
+                wal.display()
             ),
             Self::Io { action, path, source } => {
-                write!(f, "cannot {action} {path}: {source}", path = path.display())
+                write!(f, "cannot {action} {}: {source}", path.display())
             }
         }
     }
