@@ -1,9 +1,10 @@
 //! Passes the applied changes to the watchers of their keys.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::task::Waker;
 
+use base::threads::lock;
 use bytes::Bytes;
 use engine::{Change, ChangeKind, KeyRange};
 use state::watch_index::{Index, Registration};
@@ -72,11 +73,11 @@ pub(crate) enum Next {
 impl Hub {
     /// Call it after the replay of the log.
     pub(crate) fn opened(&self, revision: Revision) {
-        self.lock().revision = revision;
+        lock(&self.0).revision = revision;
     }
 
     pub(crate) fn has_watchers(&self) -> bool {
-        !self.lock().index.is_empty()
+        !lock(&self.0).index.is_empty()
     }
 
     /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the
@@ -87,7 +88,7 @@ impl Hub {
         after: Option<Revision>,
         visible: Revision,
     ) -> (WatchId, Option<Unread>) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let after = after.unwrap_or(state.revision.max(visible));
         let id = state.vacant.pop().unwrap_or_else(|| {
             state.watchers.push(WatcherState::default());
@@ -103,7 +104,7 @@ impl Hub {
     }
 
     pub(crate) fn unregister(&self, range: &KeyRange, id: WatchId) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         state.vacant.push(id);
         let watcher = std::mem::take(&mut state.watchers[id.0]);
         state.index.unregister(range, watcher.registration);
@@ -113,7 +114,7 @@ impl Hub {
 
     /// After [`Next::Wait`], `waker` is woken when there is something to do.
     pub(crate) fn next(&self, id: WatchId, mut waker: Option<Waker>) -> Next {
-        let state = &mut *self.lock();
+        let state = &mut *lock(&self.0);
         let watcher = &mut state.watchers[id.0];
 
         // A poisoned store ends the watch at once. A closed store first delivers the remaining changes.
@@ -140,7 +141,7 @@ impl Hub {
 
     /// Records that the watcher has read the history up to `revision`.
     pub(crate) fn advance(&self, id: WatchId, revision: Revision) {
-        let watcher = &mut self.lock().watchers[id.0];
+        let watcher = &mut lock(&self.0).watchers[id.0];
         watcher.unread = match watcher.unread {
             Some(Unread { last, .. }) if revision < last => Some(Unread { first: revision + 1, last }),
             _ => None,
@@ -149,7 +150,7 @@ impl Hub {
 
     /// The newest revision up to which the hub has nothing more for the watcher.
     pub(crate) fn delivered(&self, id: WatchId) -> Revision {
-        let state = self.lock();
+        let state = lock(&self.0);
         let watcher = &state.watchers[id.0];
         if let Some(change) = watcher.queue.front() {
             change.revision - 1
@@ -173,7 +174,7 @@ impl Hub {
                 keys.push(change.key);
             }
 
-            let mut state = self.lock();
+            let mut state = lock(&self.0);
             let HubState { index, watchers, vacant, .. } = &mut *state;
             for key in &keys {
                 index.stab(key, |id| watchers[id.0].add_unread(revision));
@@ -185,10 +186,6 @@ impl Hub {
             }
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The calls of the thread that applies.
@@ -196,7 +193,7 @@ impl Hub {
     /// Takes all changes of a batch, in revision order. Readers see them, and their writers have no response yet.
     pub(crate) fn publish(&self, changes: &[Change]) {
         let mut wakers = Vec::new();
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let HubState { index, watchers, revision, .. } = &mut *state;
         if let Some(last) = changes.last() {
             *revision = last.revision.main;
@@ -219,7 +216,7 @@ impl Hub {
 
     /// Moves on to `revision` if there is no watcher, and returns whether it has. The changes are then not needed.
     pub(crate) fn skip(&self, revision: Revision) -> bool {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let has_no_watchers = state.index.is_empty();
         if has_no_watchers {
             state.revision = revision;
@@ -232,14 +229,14 @@ impl Hub {
         if self.skip(revision) {
             return;
         }
-        self.lock().in_history = revision;
+        lock(&self.0).in_history = revision;
         // In a reader beside another process, the revision may be compacted already. Its keys are then unknown.
         let view = reader.view();
         let has_found_all =
             revision >= view.compact_revision() && self.find_watchers(&view, revision).is_ok();
         drop(view);
 
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         state.revision = revision;
         let mut wakers = Vec::new();
         for watcher in &mut state.watchers {
@@ -259,12 +256,12 @@ impl Hub {
 
     #[cfg(test)]
     pub(crate) fn last_in_history(&self) -> Revision {
-        self.lock().in_history
+        lock(&self.0).in_history
     }
 
     /// Only the first call counts. Only after a failed read may a batch that was in flight still follow.
     pub(crate) fn end(&self, error: &Error) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         state.end.get_or_insert_with(|| error.clone());
         let wakers: Vec<_> = state.watchers.iter_mut().filter_map(|watcher| watcher.waker.take()).collect();
         drop(state);

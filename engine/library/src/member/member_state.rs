@@ -1,10 +1,11 @@
 //! What the callers share with the state machine: whether the member is usable, and the progress of maintenance.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::Rejection;
+use base::threads::lock;
 use engine::{ForkDetector, VERIFICATION_LIFETIME};
 use entries::SpaceEffect;
 use rustix::time::{ClockId, clock_gettime};
@@ -222,14 +223,14 @@ impl MemberState {
 
     fn notify_end(&self) {
         // A waiter checks for the end under this lock. So it has either seen the end, or now waits and is notified.
-        drop(self.published());
+        drop(lock(&self.published));
         self.changed.notify_all();
         self.timer.set_now();
     }
 
     /// Sleeps, but fails as soon as the member is poisoned or closed.
     pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
-        let waited = self.changed.wait_timeout_while(self.published(), time, |_| self.check().is_ok());
+        let waited = self.changed.wait_timeout_while(lock(&self.published), time, |_| self.check().is_ok());
         drop(waited);
         self.check()
     }
@@ -238,7 +239,7 @@ impl MemberState {
     /// they find no space, because their backoff may take a minute.
     pub(super) fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
         self.check()?;
-        let mut published = self.published();
+        let mut published = lock(&self.published);
         // The step that is running may have begun too early to see the caller's request, or new space.
         let stale_steps = published.status.steps + 1;
         while !is_done(&published.status) {
@@ -256,39 +257,35 @@ impl MemberState {
     }
 
     pub(super) fn status(&self) -> MaintenanceStatus {
-        self.published().status
+        lock(&self.published).status
     }
 
     pub(super) fn set_status(&self, status: MaintenanceStatus) {
-        let mut published = self.published();
+        let mut published = lock(&self.published);
         published.status = status;
         if published.waiters > 0 {
             self.changed.notify_all();
         }
     }
 
-    fn published(&self) -> MutexGuard<'_, Published> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn add_expired(&self, revision: i64) {
-        self.expired.lock().unwrap_or_else(PoisonError::into_inner).push(revision);
+        lock(&self.expired).push(revision);
         self.timer.set_now();
     }
 
     /// A lease without keys has no revision of its own, and repeats the one before.
     pub(super) fn take_expired(&self) -> Vec<i64> {
-        let mut revisions = std::mem::take(&mut *self.expired.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut revisions = std::mem::take(&mut *lock(&self.expired));
         revisions.dedup();
         revisions
     }
 
     pub(super) fn log_stats(&self) -> Option<wal::Stats> {
-        self.log_stats.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.log_stats).clone()
     }
 
     pub(super) fn set_log_stats(&self, stats: wal::Stats) {
-        *self.log_stats.lock().unwrap_or_else(PoisonError::into_inner) = Some(stats);
+        *lock(&self.log_stats) = Some(stats);
     }
 
     /// Only changes count, not the pages that views hold: a thread with a view would wait for itself.

@@ -1,8 +1,10 @@
 //! Like `thread::park` and `Thread::unpark`, without `thread::current`, which panics in the last destructors of a thread.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::Wake;
 use std::time::Duration;
+
+use base::threads::lock;
 
 /// One thread parks on it, and any thread unparks that one.
 #[derive(Debug, Default)]
@@ -22,7 +24,7 @@ enum State {
 impl Parker {
     /// Waits for [`Parker::unpark`], unless that was called since this last returned. It may return early.
     pub(crate) fn park(&self, timeout: Option<Duration>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if *state != State::Unparked {
             *state = State::Parked;
             state = match timeout {
@@ -37,14 +39,10 @@ impl Parker {
 
     /// Makes a system call only if the thread is parked.
     pub(crate) fn unpark(&self) {
-        let before = std::mem::replace(&mut *self.state(), State::Unparked);
+        let before = std::mem::replace(&mut *lock(&self.state), State::Unparked);
         if before == State::Parked {
             self.unparked.notify_one();
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,8 +12,10 @@ mod hold_back;
 use std::collections::VecDeque;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
+
+use base::threads::lock;
 
 use super::Error;
 use super::commit::Committer;
@@ -93,7 +95,7 @@ impl Queue {
 
     /// Fails without completing the ticket if the member is poisoned or closed.
     pub(super) fn push(&self, request: Queued, origin: Origin) -> Result<(), Error> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         // Under the lock, so that no request follows the last round.
         match self.shared.check() {
             Err(Error::Closed) if origin == Origin::Close => {}
@@ -118,7 +120,7 @@ impl Queue {
             if let Some(outcome) = result.poll() {
                 return outcome;
             }
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             if state.committer.is_some() {
                 self.begin_first_if_exclusive(&mut state);
             }
@@ -141,7 +143,7 @@ impl Queue {
 
     /// For `graven-store`: runs a round, or makes sure that one follows the current one.
     pub(super) fn step(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         // Steps may follow each other without a pause, and the owner of a transaction would then wait for all of them.
         let may_run_round = !state.is_owner_waiting || !self.holds_back_requests(&state);
         match state.committer.take_if(|_| may_run_round) {
@@ -153,7 +155,7 @@ impl Queue {
     /// Completes the queued requests, and returns the committer. No other thread may push any more.
     pub(super) fn close(&self) -> Box<Committer> {
         loop {
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             match state.committer.take() {
                 Some(committer) if state.requests.is_empty() => return committer,
                 Some(committer) => self.run_round(state, committer, Duration::ZERO),
@@ -200,7 +202,7 @@ impl Queue {
 
     /// `rest` did not fit into the group, and precedes the requests that have arrived meanwhile.
     fn end_round(&self, mut committer: Box<Committer>, mut rest: VecDeque<Queued>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if !rest.is_empty() {
             rest.append(&mut state.requests);
             mem::swap(&mut rest, &mut state.requests);
@@ -246,11 +248,7 @@ impl Queue {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn len(&self) -> usize {
-        self.state().requests.len()
+        lock(&self.state).requests.len()
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! A poisoned member drops its tickets. A dropped ticket completes itself, so that no caller waits forever.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use api::Rejection;
+use base::threads::lock;
 
 use super::{Error, Parker, Response};
 
@@ -59,7 +60,7 @@ impl Ticket {
     /// The cell of this ticket, if a thread waits for it.
     pub(super) fn waiter(&self) -> Option<Arc<ResultCell>> {
         match &self.0 {
-            Some(Recipient::Thread(result)) if result.state().is_awaited => Some(Arc::clone(result)),
+            Some(Recipient::Thread(result)) if lock(&result.state).is_awaited => Some(Arc::clone(result)),
             _ => None,
         }
     }
@@ -76,7 +77,7 @@ impl Ticket {
     fn deliver(&mut self, outcome: Outcome) {
         match self.0.take() {
             Some(Recipient::Thread(result)) => {
-                result.state().outcome = Some(outcome);
+                lock(&result.state).outcome = Some(outcome);
                 result.parker.unpark();
             }
             Some(Recipient::Callback(done)) => done(outcome),
@@ -94,12 +95,8 @@ impl Drop for Ticket {
 impl ResultCell {
     /// Takes the outcome. If there is none yet, the thread may park: it is unparked when the outcome arrives.
     pub(super) fn poll(&self) -> Option<Outcome> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.is_awaited = true;
         state.outcome.take()
-    }
-
-    fn state(&self) -> MutexGuard<'_, ResultState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,9 @@
 //! The time at which the thread `graven-store` next runs a step. It is real time, whatever the member's clock says.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use base::threads::lock;
 
 #[derive(Default)]
 pub(super) struct Timer {
@@ -15,7 +17,7 @@ impl Timer {
     /// Asks for a step after `delay` at the latest.
     pub(super) fn set_within(&self, delay: Duration) {
         let Some(at) = Instant::now().checked_add(delay) else { return };
-        let mut due = self.due();
+        let mut due = lock(&self.due);
         if due.is_none_or(|due| at < due) {
             *due = Some(at);
             drop(due);
@@ -30,7 +32,7 @@ impl Timer {
     /// Sleeps until a step is due, or for `limit`. Returns whether a step is due, and then clears that request.
     pub(super) fn wait(&self, limit: Option<Duration>) -> bool {
         let end = limit.and_then(|limit| Instant::now().checked_add(limit));
-        let mut due = self.due();
+        let mut due = lock(&self.due);
         loop {
             let now = Instant::now();
             if due.take_if(|due| *due <= now).is_some() {
@@ -55,10 +57,6 @@ impl Timer {
     /// Whether the thread waits, and has no reason to wake up within an hour.
     #[cfg(test)]
     pub(super) fn is_asleep(&self) -> bool {
-        self.due().is_none() && self.has_sleeper.load(std::sync::atomic::Ordering::SeqCst)
-    }
-
-    fn due(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.due.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.due).is_none() && self.has_sleeper.load(std::sync::atomic::Ordering::SeqCst)
     }
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use api::etcdserverpb;
 use api::graven::MemberRecord;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use base::threads::lock;
 use engine::{Contents, Store, SystemBucket};
 use entries::witness::is_witness;
 use prost::Message;
@@ -174,14 +175,14 @@ impl Members {
         observer: impl Fn(&Membership, Option<&Witness>) + Send + Sync + 'static,
     ) {
         // `set` holds the same lock, so no change falls between the first call and the registration.
-        let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut observers = lock(&self.0.observers);
         observer(&self.get(), self.witness().as_deref());
         observers.push(Box::new(observer));
     }
 
     /// Records what a peer runs; `None` is Graven. Logs an error when an outdated etcd appears.
     pub fn set_release(&self, id: u64, release: Option<EtcdRelease>) {
-        let mut peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = lock(&self.0.etcd_peers);
         let is_new = peers.insert(id, release) != Some(release);
         drop(peers);
 
@@ -197,13 +198,13 @@ impl Members {
 
     /// Whether a current member is known to be an etcd of such a release.
     pub fn has_etcd(&self, is_match: impl Fn(EtcdRelease) -> bool) -> bool {
-        let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = lock(&self.0.etcd_peers);
         peers.iter().any(|(id, release)| release.is_some_and(&is_match) && self.get().member(*id).is_some())
     }
 
     /// Whether a member other than `own_id` is not known to be Graven.
     pub fn may_have_etcd(&self, own_id: u64) -> bool {
-        let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = lock(&self.0.etcd_peers);
         let is_graven = |id| matches!(peers.get(&id), Some(None));
         self.get().others(own_id).any(|member| !is_graven(member.id))
     }
@@ -221,7 +222,7 @@ impl Members {
 
     /// Publishes the membership.
     pub fn set(&self, membership: Membership) {
-        let observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
+        let observers = lock(&self.0.observers);
         self.0.newest.store(Arc::new(membership));
         for observer in observers.iter() {
             observer(&self.get(), self.witness().as_deref());

@@ -1,8 +1,9 @@
 //! `HashKV`, which compares members with each other and with etcd.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use api::Rejection;
+use base::threads::lock;
 use engine::{HashKv, HashProgress, HashWalk, KeyRange, Reader, RevisionError, View};
 
 use super::Failure;
@@ -56,12 +57,8 @@ struct Compaction {
 }
 
 impl CompactionHashes {
-    fn kept(&self) -> MutexGuard<'_, Vec<Compaction>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn find(&self, revision: i64) -> Option<Compaction> {
-        self.kept().iter().find(|kept| kept.changes.revision == revision).copied()
+        lock(&self.kept).iter().find(|kept| kept.changes.revision == revision).copied()
     }
 
     /// The hash of a member that has not yet applied the compaction at `revision`, if it may differ from the cached
@@ -96,7 +93,7 @@ impl CompactionHashes {
             complete = finish(&mut walk, &mut view, reader, i64::MAX)?;
         }
 
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         // A snapshot is published before `forget` is called, so this check under the lock is enough.
         if reader.view_after(&view).is_none() {
             return Ok(());
@@ -122,7 +119,7 @@ impl CompactionHashes {
             return Ok(self.at(revision));
         };
 
-        let _completing = self.completing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _completing = lock(&self.completing);
         let mut view = reader.view();
         // Another request may have completed the hash while this one waited for the lock.
         let cached = self.at(revision);
@@ -132,7 +129,7 @@ impl CompactionHashes {
 
         let mut walk = view.contents().hash_begin_before_changes(changes, changed_bytes)?;
         let Some(hash) = finish(&mut walk, &mut view, reader, revision)? else { return Ok(None) };
-        if let Some(kept) = self.kept().iter_mut().find(|kept| kept.changes == changes) {
+        if let Some(kept) = lock(&self.kept).iter_mut().find(|kept| kept.changes == changes) {
             crate::events::storage::compaction_hashed(hash);
             kept.complete = Some(hash);
         }
@@ -141,12 +138,12 @@ impl CompactionHashes {
 
     /// Clears the hashes after a snapshot replaced the store.
     pub fn forget(&self) {
-        self.kept().clear();
+        lock(&self.kept).clear();
     }
 
     /// The complete hashes of compactions after `revision`, newest first.
     pub fn after(&self, revision: i64) -> Vec<HashKv> {
-        self.kept()
+        lock(&self.kept)
             .iter()
             .rev()
             .filter_map(|kept| kept.complete)
@@ -168,7 +165,7 @@ impl CompactionHashes {
 
     /// The hash of the changes and [`CompactionHashes::checksum_at`] of each compaction after `revision`, newest first.
     pub fn checksums_after(&self, revision: i64) -> Vec<(HashKv, u64)> {
-        let kept = self.kept();
+        let kept = lock(&self.kept);
         let all = kept.iter().rev().map(|kept| (kept.changes, kept.checksum));
         all.filter(|(changes, _)| changes.revision > revision).collect()
     }

@@ -4,12 +4,13 @@ mod library;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
+use base::threads::lock;
 use library::FirstDeadline;
 
 use super::CheckpointMode;
@@ -84,10 +85,6 @@ impl Lessor {
         super::min_ttl_seconds(self.election_timeout)
     }
 
-    fn state(&self) -> MutexGuard<'_, ExpiryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn deadlines(&self) -> RwLockReadGuard<'_, Deadlines> {
         self.deadlines.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -112,7 +109,7 @@ impl Lessor {
 
     /// Forgets a lease.
     pub fn revoked(&self, id: i64) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let mut deadlines = self.deadlines_mut();
         // Readers have its keys until the revocation is published.
         deadlines.list_expired(|| self.now());
@@ -148,12 +145,12 @@ impl Lessor {
 
     /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.
     pub fn batch_started(&self, now: Instant) {
-        self.state().pause_at = Some(now + self.election_timeout);
+        lock(&self.state).pause_at = Some(now + self.election_timeout);
     }
 
     /// The batch that apply was working on is complete.
     pub fn batch_ended(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let Some(paused) = state.pause_at.take() else { return };
         if let Some(pause) = (self.clock)().checked_duration_since(paused) {
             self.deadlines_mut().postpone(paused, pause);
@@ -232,7 +229,7 @@ impl Lessor {
     /// lease that still exists after three seconds is returned again.
     pub fn next_expired(&self) -> Option<ExpiredLease> {
         let now = (self.clock)();
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         // The leases stop aging during a long batch.
         let now = state.pause_at.map_or(now, |paused| paused.min(now));
 
@@ -252,25 +249,25 @@ impl Lessor {
 
     /// The number of proposed revocations without a result.
     pub fn revocations_in_flight(&self) -> usize {
-        self.state().in_flight
+        lock(&self.state).in_flight
     }
 
     /// One proposed revocation was applied or rejected. The error is for the log.
     pub fn revocation_ended(&self, outcome: Result<(), String>) {
-        let Some((leases, error)) = self.state().end_revocation(outcome) else { return };
+        let Some((leases, error)) = lock(&self.state).end_revocation(outcome) else { return };
         events::storage::revocations_failed(leases, &error);
     }
 
     /// Sleeps for `limit`. Returns false after `close`, at once.
     pub fn wait(&self, limit: Duration) -> bool {
-        let waited = self.wakeup.wait_timeout_while(self.state(), limit, |state| !state.closed);
+        let waited = self.wakeup.wait_timeout_while(lock(&self.state), limit, |state| !state.closed);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         !state.closed
     }
 
     /// Makes `wait` return false.
     pub fn close(&self) {
-        self.state().closed = true;
+        lock(&self.state).closed = true;
         self.wakeup.notify_all();
     }
 }
@@ -363,7 +360,7 @@ mod tests {
         (1..=3).for_each(|id| lessor.granted(id, 2));
         *clock.lock().unwrap() += Duration::from_secs(2);
         assert_eq!(lessor.scan().len(), 3);
-        let end = |outcome| lessor.state().end_revocation(outcome);
+        let end = |outcome| lock(&lessor.state).end_revocation(outcome);
         // The newest proposal is rejected before the older ones are applied.
         assert_eq!(end(Err("no space".to_owned())), None);
         lessor.revoked(1);
@@ -412,7 +409,7 @@ mod tests {
         pass(6);
         let (sender, result) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
-            let _others = (lessor.state(), lessor.deadlines());
+            let _others = (lock(&lessor.state), lessor.deadlines());
             scope.spawn(|| sender.send(lessor.renew(7)));
             assert_eq!(result.recv_timeout(Duration::from_secs(60)), Ok(Renewal::Renewed(10)));
         });

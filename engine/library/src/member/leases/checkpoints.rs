@@ -4,10 +4,10 @@
 //! before that gives it its full TTL again. A key lease gets it with its grant instead. So does every lease, and
 //! again with each renewal, if leases age while the member is closed, or if other processes read it.
 
-use std::sync::MutexGuard;
 use std::time::Instant;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
+use base::threads::lock;
 use entries::SpaceEffect;
 use prost::Message as _;
 use state::kv::Operation;
@@ -65,7 +65,7 @@ impl Leases {
 
     /// Stores the deadline of a lease that was just renewed.
     pub(super) fn store_renewal(&self, id: i64) -> Result<(), Error> {
-        let checkpointing = self.checkpointing();
+        let checkpointing = lock(&self.checkpointing);
         let checkpoints = self.lessor.begin_exact_checkpoints(&[id]);
         let pending = self.submit_exact(&checkpoints, SpaceEffect::Frees, Origin::Task);
         // The entry has its place in the log, so the next renewals may share its sync.
@@ -78,7 +78,7 @@ impl Leases {
 
     /// Removes the remaining TTL and the deadline of a lease that was just renewed.
     pub(super) fn clear_checkpoint(&self, id: i64) -> Result<(), Error> {
-        let _checkpointing = self.checkpointing();
+        let _checkpointing = lock(&self.checkpointing);
         let checkpoints = vec![LeaseCheckpoint { id, remaining_ttl: 0 }];
         let body = LeaseCheckpointRequest { checkpoints }.encode_to_vec();
         let request = Request::encoded(Operation::LeaseCheckpoint, &body).with_origin(Origin::Task);
@@ -105,15 +105,11 @@ impl Leases {
     }
 
     fn store_in_one_entry(&self, ids: &[i64], origin: Origin) -> Result<(), Error> {
-        let _checkpointing = self.checkpointing();
+        let _checkpointing = lock(&self.checkpointing);
         let checkpoints = self.lessor.begin_exact_checkpoints(ids);
         let stored = self.submit_exact(&checkpoints, SpaceEffect::Needs, origin).and_then(Pending::wait);
         self.lessor.end_checkpoints(ids);
         stored.map(drop)
-    }
-
-    fn checkpointing(&self) -> MutexGuard<'_, ()> {
-        base::threads::lock(&self.checkpointing)
     }
 }
 

@@ -11,6 +11,8 @@ use std::mem;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
+
 use super::{Queue, QueueState, Queued};
 use crate::member::commit::Committer;
 use crate::member::request::Origin;
@@ -43,14 +45,14 @@ impl Queue {
 
     /// Lets the waiting requests proceed.
     pub(in crate::member) fn end_exclusive(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.is_exclusive = false;
         self.wake_next(state);
     }
 
     /// Ends the transaction, and queues `request` before all others. The caller must wait for it, which wakes those.
     pub(in crate::member) fn end_exclusive_with(&self, request: Queued) -> Result<(), Error> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         // Under the lock, so that no request follows the last round.
         self.shared.check()?;
         self.shared.add_queued(request.size_bytes());
@@ -73,7 +75,7 @@ impl Queue {
     }
 
     fn wait_for_committer(&self) -> Result<Box<Committer>, Error> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         loop {
             self.shared.check()?;
             if let Some(committer) = state.committer.take() {
@@ -92,7 +94,7 @@ impl Drop for BorrowedCommitter<'_> {
         if !self.has_returned {
             queue.shared.poison_after_panic();
         }
-        let mut state = queue.state();
+        let mut state = lock(&queue.state);
         state.committer = self.committer.take();
         // Otherwise the end of the transaction wakes the next thread.
         if !queue.holds_back_requests(&state) {
@@ -160,7 +162,7 @@ impl Queue {
 
     /// Call it once the member is closing. `graven-store` may be among the threads that wait for a transaction.
     pub(in crate::member) fn stop_waiting_for_exclusive(&self) {
-        let state = self.state();
+        let state = lock(&self.state);
         if state.is_exclusive {
             self.wake_next(state);
         }

@@ -3,7 +3,9 @@
 //! Any number of writes of one kind run together. When the other kind waits, no further ones start. All that wait then
 //! start together, so they share a sync, and no write waits for more than two phases.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex};
+
+use base::threads::lock;
 
 /// The kind of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +43,7 @@ impl Phase {
 
 impl Phases {
     pub(super) fn enter(&self, phase: Phase) -> InFlight<'_> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let may_join = state.current == phase && state.waiting[phase.other() as usize] == 0;
         if state.running == 0 || may_join {
             state.current = phase;
@@ -58,7 +60,7 @@ impl Phases {
 
     /// Ends a write. [`InFlight`] calls it, unless that is forgotten.
     pub(super) fn leave(&self) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.running -= 1;
         let next = state.current.other();
         if state.running == 0 && state.waiting[next as usize] > 0 {
@@ -68,10 +70,6 @@ impl Phases {
             drop(state);
             self.began[next as usize].notify_all();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -96,14 +94,14 @@ mod tests {
             {
                 scope.spawn(move || {
                     let _write = phases.enter(phase);
-                    order.lock().unwrap().push(phase);
+                    lock(&order.state).unwrap().push(phase);
                 });
                 harness::test_support::wait_until("it waits", || {
-                    phases.lock().waiting.iter().sum::<usize>() > earlier
+                    lock(&phases.state).waiting.iter().sum::<usize>() > earlier
                 });
             }
             drop(running);
         });
-        assert_eq!(*order.lock().unwrap(), [Phase::Transactions, Phase::Transactions, Phase::Direct]);
+        assert_eq!(*lock(&order.state).unwrap(), [Phase::Transactions, Phase::Transactions, Phase::Direct]);
     }
 }

@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use base::threads::lock;
 
 use crate::member::Parker;
 
@@ -15,7 +17,7 @@ const MAX_OVERTAKES: u32 = 32;
 #[derive(Default)]
 pub(super) struct Turns<T> {
     queue: Mutex<Queue>,
-    /// Only the thread whose turn it is locks this.
+    /// Only the thread whose turn it is locks this. A closure that panics during its turn has not changed it.
     value: Mutex<T>,
 }
 
@@ -102,11 +104,6 @@ impl<T> DerefMut for Turn<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.value
     }
-}
-
-/// A closure that panics during its turn has not changed the value.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
