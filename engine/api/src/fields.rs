@@ -1,6 +1,6 @@
 //! Reads the fields of a message in the order in which encoders write them, without a copy or an allocation.
 
-use prost::encoding::{WireType, encoded_len_varint};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 use crate::varint;
 
@@ -91,4 +91,11 @@ pub fn type_of_key(key: u64) -> u64 {
 #[inline]
 pub fn bytes_len(contents: usize) -> usize {
     1 + encoded_len_varint(contents as u64) + contents
+}
+
+/// Appends the key and the length of a length-delimited field.
+#[inline]
+pub fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
+    encode_key(field, WireType::LengthDelimited, out);
+    encode_varint(length as u64, out);
 }

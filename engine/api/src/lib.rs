@@ -15,7 +15,7 @@ mod rejection;
 pub mod schema;
 pub mod varint;
 
-pub use fields::{Fields, bytes_len, field_of_key, fields, type_of_key};
+pub use fields::{Fields, begin_field, bytes_len, field_of_key, fields, type_of_key};
 pub use flat::DecodeFlat;
 pub use macros::name_field_in_error;
 pub use rejection::Rejection;

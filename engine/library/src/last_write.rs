@@ -8,53 +8,28 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
-use std::ops::Bound;
 
 use bytes::Bytes;
+use engine::{End, KeyRange};
+use state::space::write_cost::{key_range, merge_ranges};
 
-use crate::key_range::successor;
+use crate::key_range::{bounds, successor};
 use crate::operation::{NO_END, Operation, Operations};
 
 /// The rewrite multiplies the size by at most this. Each put may split a deleted range, which adds an operation with
 /// the put's key twice.
 pub(crate) const MAX_GROWTH: usize = 3;
 
-/// The keys from `start` up to, and not including, `end`.
-struct Interval {
-    start: Bytes,
-    end: Option<Bytes>,
-}
-
-impl Interval {
-    fn of(key: &[u8], range_end: &[u8]) -> Interval {
-        let end = match range_end {
-            b"" => Some(successor(key)),
-            NO_END => None,
-            _ => Some(Bytes::copy_from_slice(range_end)),
-        };
-        Interval { start: Bytes::copy_from_slice(key), end }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| *end <= self.start)
-    }
-
-    fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        (Bound::Included(&self.start), self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
-    }
-
-    fn push_delete(&self, out: &mut Operations) {
-        if self.is_empty() {
-            return;
-        }
-        let range_end = match &self.end {
-            // The interval has one key.
-            Some(end) if end.strip_suffix(b"\0") == Some(&self.start) => &b""[..],
-            Some(end) => end,
-            None => NO_END,
-        };
-        out.push(Operation::Delete { key: &self.start, range_end });
-    }
+/// Adds the deletion of a half-open range, unless that is empty.
+fn push_delete(KeyRange { start, end }: KeyRange, out: &mut Operations) {
+    let range_end = match &end {
+        End::Before(end) if *end <= start => return,
+        // The range has one key.
+        End::Before(end) if end.strip_suffix(b"\0") == Some(&start) => &b""[..],
+        End::Before(end) => end,
+        _ => NO_END,
+    };
+    out.push(Operation::Delete { key: &start, range_end });
 }
 
 /// `None` if no key that is put is written twice. It takes O(n log n). The result may be [`MAX_GROWTH`] times as long.
@@ -71,30 +46,33 @@ pub(crate) fn keep_last_writes(operations: &Operations) -> Option<Operations> {
         match operation {
             Operation::Put { key, .. } => has_dropped_put |= puts.insert(key, operation).is_some(),
             Operation::Delete { key, range_end } => {
-                let interval = Interval::of(key, range_end);
-                while let Some((&covered, _)) = puts.range::<[u8], _>(interval.bounds()).next() {
+                let mut range = key_range(key, range_end);
+                if range.end == End::Single {
+                    range.end = End::Before(successor(key));
+                }
+                while let Some((&covered, _)) = puts.range::<[u8], _>(bounds(&range)).next() {
                     puts.remove(covered);
                     has_dropped_put = true;
                 }
-                deletes.push(interval);
+                deletes.push(range);
             }
         }
     }
-    let deletes = union(deletes);
-    let has_puts = |interval: &Interval| puts.range::<[u8], _>(interval.bounds()).next().is_some();
+    merge_ranges(&mut deletes);
+    let has_puts = |range: &KeyRange| puts.range::<[u8], _>(bounds(range)).next().is_some();
     if !has_dropped_put && !deletes.iter().any(has_puts) {
         return None;
     }
 
     // Split the deleted ranges around the remaining puts.
     let mut out = Operations::default();
-    for interval in deletes {
-        let mut start = interval.start.clone();
-        for (key, _) in puts.range::<[u8], _>(interval.bounds()) {
-            Interval { start, end: Some(Bytes::copy_from_slice(key)) }.push_delete(&mut out);
+    for range in deletes {
+        let mut start = range.start.clone();
+        for (key, _) in puts.range::<[u8], _>(bounds(&range)) {
+            push_delete(KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) }, &mut out);
             start = successor(key);
         }
-        Interval { start, end: interval.end }.push_delete(&mut out);
+        push_delete(KeyRange { start, end: range.end }, &mut out);
     }
     puts.into_values().for_each(|put| out.push(put));
     Some(out)
@@ -113,22 +91,6 @@ fn has_distinct_keys(operations: &Operations) -> bool {
     }
     hashes.sort_unstable();
     hashes.is_sorted_by(|one, next| one != next)
-}
-
-/// Disjoint intervals with the same keys, in order.
-fn union(mut intervals: Vec<Interval>) -> Vec<Interval> {
-    intervals.sort_unstable_by(|one, other| one.start.cmp(&other.start));
-    intervals.dedup_by(|next, kept| {
-        let overlaps = kept.end.as_ref().is_none_or(|end| next.start < *end);
-        if overlaps {
-            kept.end = match (kept.end.take(), next.end.take()) {
-                (Some(one), Some(other)) => Some(one.max(other)),
-                _ => None,
-            };
-        }
-        overlaps
-    });
-    intervals
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 //! A [`Span`] finds an operation in a buffer again. So a batch keeps only keys and values, and the committer reads the
 //! operations of an entry without decoding it.
 
-use api::bytes_len;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use api::{begin_field, bytes_len};
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 // Fields of TxnRequest.
 pub(crate) const COMPARE: u32 = 1;
@@ -203,11 +203,6 @@ fn encode_field(field: u32, contents: &[u8], out: &mut Vec<u8>) {
         begin_field(field, contents.len(), out);
         out.extend_from_slice(contents);
     }
-}
-
-fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
-    encode_key(field, WireType::LengthDelimited, out);
-    encode_varint(length as u64, out);
 }
 
 #[cfg(test)]

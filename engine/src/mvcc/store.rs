@@ -37,7 +37,7 @@ pub struct OpenInfo<'s> {
 }
 
 /// How large the store is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
     /// Length of the file.
     pub file_bytes: u64,

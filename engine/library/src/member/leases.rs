@@ -23,7 +23,7 @@ pub(super) use ids::LeaseIds;
 use prost::Message;
 pub(crate) use snapshots::restore_deadlines;
 use state::kv::Operation;
-use state::lease::{ExactCheckpoint, Grant, Lessor, Renewal, RevocationPacer};
+use state::lease::{ExactCheckpoint, Grant, Lessor, Remaining, Renewal, RevocationPacer, lease_exists};
 use stored_deadlines::StoredClock;
 
 use super::propose::Proposals;
@@ -40,14 +40,6 @@ const REVOCATIONS_PER_SYNC: usize = 1000;
 
 /// A lease needs neither a revocation nor a checkpoint this soon after its grant or renewal.
 pub(super) const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
-
-/// The TTL of a lease, in whole seconds.
-pub(crate) struct LeaseTime {
-    /// The TTL after a renewal.
-    granted_seconds: i64,
-    /// The time until it expires, rounded toward zero. It is negative if the revocation is overdue.
-    pub(crate) remaining_seconds: i64,
-}
 
 pub(crate) struct Leases {
     pub(super) lessor: Arc<Lessor>,
@@ -114,8 +106,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Returns the id and the TTL of the new lease.
-    pub(crate) fn grant(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
+    /// Returns the id of the new lease.
+    pub(crate) fn grant(&self, ttl_seconds: i64) -> Result<i64, Error> {
         let id = self.ids.next();
         let ttl = ttl_seconds.max(self.lessor.min_ttl());
         let body = Grant { ttl, id, is_final: true }.encode_to_vec();
@@ -137,7 +129,7 @@ impl Leases {
             let _ = checkpoint.wait();
         }
         self.wake_tasks();
-        granted.map(|_| (id, ttl))
+        granted.map(|_| id)
     }
 
     /// The thread of the tasks may be asleep for longer than a lease can wait.
@@ -160,7 +152,7 @@ impl Leases {
             match self.lessor.renew(id) {
                 Renewal::Renewed(_) | Renewal::Checkpointed { .. } if self.stores_deadlines => {
                     self.store_renewal(id)?;
-                    return Ok(self.time(id)?.granted_seconds);
+                    return Ok(self.time(id)?.ttl);
                 }
                 Renewal::Renewed(ttl) => return Ok(ttl),
                 // The stored remaining TTL is cleared first, or a reopened member would continue from it.
@@ -179,12 +171,12 @@ impl Leases {
         }
     }
 
-    pub(crate) fn time(&self, id: i64) -> Result<LeaseTime, Error> {
+    pub(crate) fn time(&self, id: i64) -> Result<Remaining, Error> {
         self.proposals.shared.check()?;
         match self.lessor.remaining(id) {
             Some(remaining) => {
-                let remaining_seconds = self.stored_seconds_left(id)?.unwrap_or(remaining.seconds);
-                Ok(LeaseTime { granted_seconds: remaining.ttl, remaining_seconds })
+                let seconds = self.stored_seconds_left(id)?.unwrap_or(remaining.seconds);
+                Ok(Remaining { seconds, ..remaining })
             }
             // As in `keep_alive`, the keys must be gone before the caller learns of the end.
             None if self.is_stored(id)? => {
@@ -206,9 +198,7 @@ impl Leases {
     /// Whether readers still see the lease.
     fn is_stored(&self, id: i64) -> Result<bool, Error> {
         let shared = &self.proposals.shared;
-        let view = shared.reader.view();
-        let found = view.system_get(engine::SystemBucket::Lease, &id.to_be_bytes());
-        found.map(|record| record.is_some()).map_err(|error| shared.read_failed(error))
+        lease_exists(shared.reader.view().contents(), id).map_err(|error| shared.read_failed(error))
     }
 
     /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.

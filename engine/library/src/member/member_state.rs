@@ -22,7 +22,7 @@ use crate::hub::Hub;
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// The state of maintenance, as of its last step.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct MaintenanceStatus {
     /// The sizes of the database file.
     pub sizes: engine::Sizes,
@@ -104,18 +104,8 @@ impl MemberState {
     pub(super) fn new(paths: Paths, data_dir: &Arc<DataDir>, store: &engine::Store) -> MemberState {
         let status = MaintenanceStatus {
             sizes: store.sizes(),
-            checkpoints: 0,
-            compacted_revision: 0,
-            is_defragmenting: false,
             is_compressing: store.has_compression_backlog(),
-            changed_bytes: 0,
-            is_disk_full: false,
-            is_out_of_space: false,
-            served_checkpoints: 0,
-            served_shrinks: 0,
-            served_defragmentations: 0,
-            is_erasure_incomplete: false,
-            steps: 0,
+            ..MaintenanceStatus::default()
         };
         MemberState {
             paths,

@@ -5,19 +5,19 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use api::graven::MemberRecord;
 use base::files::OptionalCall;
 use base::text::since_epoch;
 use base::threads;
 use engine::{OsFile, ReaderLocks, Store};
-use entries::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
+use entries::{Bootstrap, Identity, Leadership, Limits, LogOpener, SoleLog};
 use state::apply::Overflow;
 use state::auth::{AuthPolicy, ROOT};
-use state::cluster::{self, ClusterOptions, Membership};
+use state::cluster::{ClusterOptions, Membership};
 use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::kv::{Header, RequestIds, entry_filter};
 use state::lease::Lessor;
+use state::snapshot::{default_identity, default_member};
 use state::storage::unsynced::UnsyncedFile;
 use state::storage::{self, DatabaseFile, StorageError, Stored};
 use state::wal_method;
@@ -34,11 +34,6 @@ use super::queue::Queue;
 use super::settings::WriteMode;
 use super::tasks::Tasks;
 use super::{Error, Member, Settings, alarms, directory, membership, read_only};
-
-// The defaults of the server's flags.
-const NAME: &str = "default";
-const PEER_URL: &str = "http://localhost:2380";
-const CLUSTER_TOKEN: &str = "etcd-cluster";
 
 /// The memory of a process as a multiple of [`Settings::max_changed_bytes`], for the limits of a replay.
 const MEMORY_PER_CHANGED_BYTE: u64 = 8;
@@ -344,12 +339,6 @@ pub(super) fn configure_file(mut file: OsFile) -> OsFile {
     file.with_buffered_writes().without_signal_handler().with_one_descriptor()
 }
 
-/// The ids of a server with the default flags.
-fn default_identity() -> Identity {
-    let member_id = cluster::member_id(&[PEER_URL.to_owned()], CLUSTER_TOKEN, None);
-    Identity { cluster_id: cluster::cluster_id(&[member_id]), member_id }
-}
-
 /// The settings with which the log is opened, or created with this member as the only one.
 pub(super) fn log_config(
     paths: &Paths,
@@ -357,10 +346,7 @@ pub(super) fn log_config(
     options: &Settings,
     identity: Identity,
 ) -> entries::Config {
-    let peer_urls = vec![PEER_URL.to_owned()];
-    let own =
-        MemberRecord { id: identity.member_id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
-    let bootstrap = Bootstrap::New(vec![InitialMember { id: own.id, context: cluster::encode_member(&own) }]);
+    let bootstrap = Bootstrap::New(vec![default_member(identity.member_id)]);
     let seed = since_epoch().as_nanos() as u64;
     let mut config = entries::Config::new(identity, bootstrap, paths.log.clone(), seed, Arc::new(|_| {}));
 

@@ -1,10 +1,12 @@
 //! The store's methods for leases.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Store;
 use crate::lease::ttl_seconds;
 use crate::operation::Operation;
+use crate::type_record::TypeRecord;
 use crate::{Batch, Condition, Error, LeaseId, Result, Revision, View};
 
 /// # Leases
@@ -38,11 +40,21 @@ impl Store {
     /// Like [`Store::put`], but the key stays attached to its lease, and so expires when it would have. A key that does
     /// not exist is created without a lease.
     pub fn put_keeping_lease(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
-        let key = key.as_ref();
+        self.write_keeping_lease(key.as_ref(), value.as_ref(), None)
+    }
+
+    /// For a key of a checked table, `table` is its record.
+    pub(super) fn write_keeping_lease(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        table: Option<&Arc<TypeRecord>>,
+    ) -> Result<Revision> {
         loop {
             let lease = self.view()?.head(key)?.and_then(|head| LeaseId::new(head.lease));
             let mut batch = Batch::new();
-            batch.push(Operation::Put { key, value: value.as_ref(), lease: lease.map_or(0, LeaseId::get) });
+            batch.records.add(table);
+            batch.push(Operation::Put { key, value, lease: lease.map_or(0, LeaseId::get) });
             if let Some(revision) = self.write_if([Condition::lease_or_none(key, lease)], &batch)? {
                 return Ok(revision);
             }
@@ -71,7 +83,7 @@ impl Store {
         let seconds = ttl_seconds(ttl)?;
         self.check_may_wait()?;
         self.member.check()?;
-        let (id, _) = self.member.leases.grant(seconds)?;
+        let id = self.member.leases.grant(seconds)?;
         Ok(LeaseId::new(id).expect("the state machine grants no lease with the id 0"))
     }
 
@@ -106,7 +118,7 @@ impl Store {
     pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
         self.view_with(lease)?;
         let time = self.member.leases.time(lease.get())?;
-        Ok(from_seconds(time.remaining_seconds))
+        Ok(from_seconds(time.seconds))
     }
 
     /// The keys that are attached to a lease, in order.

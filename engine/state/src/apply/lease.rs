@@ -7,12 +7,12 @@ use engine::{SortedLeaseKeys, Store, SystemBucket};
 use prost::Message;
 
 use super::errors::decode;
-use super::put::lease_exists;
 use super::spills::Spiller;
 use super::{ApplyResult, Host};
 use crate::kv::Failure;
 use crate::lease::{
-    CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS, seconds_rounded_up,
+    CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS, lease_exists,
+    seconds_rounded_up,
 };
 use crate::metrics::Operations;
 

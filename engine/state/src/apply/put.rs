@@ -2,10 +2,11 @@
 
 use api::Rejection;
 use api::etcdserverpb::PutRequest;
-use engine::{Contents, SystemBucket, Write};
+use engine::{Contents, Write};
 
 use super::Reporter;
 use crate::kv::Failure;
+use crate::lease::lease_exists;
 use crate::metrics::Operations;
 
 /// Validates a put before any write: the lease must exist, and so must the key if its value or lease is to be kept.
@@ -34,10 +35,6 @@ pub(super) fn keeps_previous(request: &PutRequest) -> bool {
 /// Whether the put reads the record that it replaces.
 pub(super) fn needs_previous(request: &PutRequest) -> bool {
     keeps_previous(request) || request.prev_kv
-}
-
-pub(super) fn lease_exists(contents: Contents<'_>, id: i64) -> Result<bool, engine::Error> {
-    Ok(contents.system_get(SystemBucket::Lease, &id.to_be_bytes())?.is_some())
 }
 
 /// Writes, and reports that. `check` has passed.

@@ -8,9 +8,9 @@ use base::mutants::fault;
 use engine::{Error, FoundKey, Reader, Store, Write, WriteHints};
 
 use super::Host;
-use super::put::lease_exists;
 use super::spills::Spiller;
 use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite};
+use crate::lease::lease_exists;
 use crate::metrics::{Executed, Operations};
 
 /// Looks up the keys of the simple writes among `entries`, for [`super::StateMachine::offer_hints`]. It runs on any

@@ -6,9 +6,10 @@
 
 use std::borrow::Cow;
 
+use api::begin_field;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len, message};
+use prost::encoding::{encoded_len_varint, key_len, message};
 
 use super::flat_txn::{COMPARE, DELETE_RANGE, FAILURE, Op, PUT, Part, RANGE, SUCCESS, TXN, Txn};
 
@@ -88,11 +89,6 @@ fn branches(part: &Part) -> impl Iterator<Item = (u32, &Op)> {
     let success = part.success.iter().map(|op| (SUCCESS, op));
     let failure = part.failure.iter().map(|op| (FAILURE, op));
     success.chain(failure)
-}
-
-fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
-    encode_key(field, WireType::LengthDelimited, out);
-    encode_varint(length as u64, out);
 }
 
 /// `lengths` is the result of [`part_lengths`].

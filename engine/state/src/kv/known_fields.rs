@@ -109,8 +109,7 @@ fn valid_text(bytes: &[u8]) -> String {
 }
 
 fn append_delimited(field: u32, contents: &[u8], out: &mut Vec<u8>) {
-    encode_key(field, WireType::LengthDelimited, out);
-    encode_varint(contents.len() as u64, out);
+    api::begin_field(field, contents.len(), out);
     out.extend_from_slice(contents);
 }
 

@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
-pub use deadlines::{ExactCheckpoint, Renewal};
+pub use deadlines::{ExactCheckpoint, Remaining, Renewal};
 pub use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
 pub use expired_list::ExpiredList;
 pub use lessor::{Clock, ExpiredLease, Lessor};
@@ -32,6 +32,12 @@ pub use pacer::RevocationPacer;
 
 /// The maximum TTL in seconds: 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
+
+/// Whether the lease is stored. It may have expired.
+#[inline]
+pub fn lease_exists(contents: engine::Contents<'_>, id: i64) -> Result<bool, engine::Error> {
+    Ok(contents.system_get(engine::SystemBucket::Lease, &id.to_be_bytes())?.is_some())
+}
 
 pub fn seconds_rounded_up(duration: Duration) -> i64 {
     let whole_seconds = duration.as_secs().cast_signed();

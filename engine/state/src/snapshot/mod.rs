@@ -38,7 +38,7 @@ pub use restore::{Compacted, compact, restore, restore_stream};
 pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
 pub use save::SnapshotWriter;
 pub use secrets::is_secret_record;
-pub use sole_member::restore_sole_member;
+pub use sole_member::{default_identity, default_member, restore_sole_member};
 pub use stored::restore_stored;
 
 use crate::bolt;

@@ -24,6 +24,19 @@ const READ_BYTES: usize = 1 << 20;
 /// The length of a database is a multiple of this.
 const MIN_PAGE_BYTES: u64 = 512;
 
+/// The ids of a server with the default flags.
+pub fn default_identity() -> Identity {
+    let member_id = member_id(&[PEER_URL.to_owned()], CLUSTER_TOKEN, None);
+    Identity { cluster_id: cluster_id(&[member_id]), member_id }
+}
+
+/// A member with the name and the peer URL of the default flags.
+pub fn default_member(id: u64) -> InitialMember {
+    let peer_urls = vec![PEER_URL.to_owned()];
+    let member = MemberRecord { id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
+    InitialMember { id, context: encode_member(&member) }
+}
+
 /// Verifies the SHA-256 at the end of `file`, and creates a data directory from it. Returns the newest revision. After
 /// an error no member's files remain.
 ///
@@ -39,14 +52,9 @@ pub fn restore_sole_member(
     let reader = bolt::Reader::open(file)?;
     let mut new = NewMember::begin(data_dir, wal_dir)?;
     restore(&reader, new.store(), Compacted::AsSaved)?;
-    let peer_urls = vec![PEER_URL.to_owned()];
-    let id = member_id(&peer_urls, CLUSTER_TOKEN, None);
-    let member = MemberRecord { id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
-    let log = InitialLog {
-        identity: Identity { cluster_id: cluster_id(&[id]), member_id: id },
-        members: vec![InitialMember { id, context: encode_member(&member) }],
-        requests: Vec::new(),
-    };
+    let identity = default_identity();
+    let log =
+        InitialLog { identity, members: vec![default_member(identity.member_id)], requests: Vec::new() };
     new.complete_with(log, |store| store_deadlines(store, &saved_deadlines(&reader)?))
 }
 

@@ -225,7 +225,7 @@ pub fn key_range(key: &[u8], range_end: &[u8]) -> KeyRange {
 }
 
 /// Sorts the ranges, and merges those that overlap. None of them may be a single key.
-pub(crate) fn merge_ranges(ranges: &mut Vec<KeyRange>) {
+pub fn merge_ranges(ranges: &mut Vec<KeyRange>) {
     ranges.retain(|range| !range.is_empty());
     ranges.sort_unstable_by(|one, other| one.start.cmp(&other.start));
     ranges.dedup_by(|next, merged| {

@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use engine::{Contents, SystemBucket};
+use engine::Contents;
 use state::kv::Operation;
+use state::lease::lease_exists;
 use state::space::write_cost::{KeyChange, key_range};
 
 use super::Committer;
@@ -60,7 +61,7 @@ impl Committer {
         }
         for ids in self.read(|contents| expired.ids(contents))?.chunks(KEYS_PER_ENTRY) {
             for &id in ids {
-                if self.read(|contents| is_stored(contents, id))? {
+                if self.read(|contents| lease_exists(contents, id))? {
                     self.add_revocation(id, self.expiry_ticket())?;
                 }
             }
@@ -93,10 +94,6 @@ impl Committer {
             }
         })
     }
-}
-
-pub(super) fn is_stored(contents: Contents<'_>, lease: i64) -> Result<bool, engine::Error> {
-    Ok(contents.system_get(SystemBucket::Lease, &lease.to_be_bytes())?.is_some())
 }
 
 fn expired_puts(

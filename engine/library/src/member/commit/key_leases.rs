@@ -19,10 +19,9 @@ use engine::{Contents, SystemBucket};
 use entries::SpaceEffect;
 use prost::Message as _;
 use state::kv::{Header, Operation, RequestIds};
-use state::lease::{CLOCK_KEY, ClockReading, ExactCheckpoint, Grant, provisional_ttl};
+use state::lease::{CLOCK_KEY, ClockReading, ExactCheckpoint, Grant, lease_exists, provisional_ttl};
 
 use super::Committer;
-use super::expired_keys::is_stored;
 use crate::member::leases::{
     LeaseClock, LeaseIds, MAX_CHECKPOINTS, MAX_WAKE_DELAY, Resumed, encode_checkpoints,
 };
@@ -256,5 +255,5 @@ impl Committer {
 
 /// Whether the lease exists, and has no key.
 fn is_empty(contents: Contents<'_>, id: i64) -> Result<bool, engine::Error> {
-    Ok(is_stored(contents, id)? && contents.count_lease_keys(id)? == 0)
+    Ok(lease_exists(contents, id)? && contents.count_lease_keys(id)? == 0)
 }

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::Compare;
-use engine::{Contents, Error, KeyRange, SystemBucket};
+use engine::{Contents, Error, KeyRange};
 use state::kv::succeeds_among;
-use state::lease::{ExpiredList, KEY_LEASE_IDS, Lessor};
+use state::lease::{ExpiredList, KEY_LEASE_IDS, Lessor, lease_exists};
 
 use super::stored_deadlines::StoredDeadlines;
 use crate::member::Member;
@@ -102,7 +102,7 @@ impl Expired {
 
     /// Whether a lease exists for a caller: it is stored and has not expired, and a key lease also has a key.
     pub fn is_live(&self, contents: Contents<'_>, lease: i64) -> Result<bool, Error> {
-        Ok(contents.system_get(SystemBucket::Lease, &lease.to_be_bytes())?.is_some()
+        Ok(lease_exists(contents, lease)?
             && !self.contains(contents, lease)?
             && (!KEY_LEASE_IDS.contains(&lease) || contents.count_lease_keys(lease)? > 0))
     }

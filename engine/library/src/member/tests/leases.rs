@@ -24,7 +24,7 @@ fn only_leases_that_are_not_renewed_expire() {
     let (member, advance) = open_with_clock(dir.path());
     assert!(matches!(put_with_lease(&member, "key", b"", 1), Err(Error::LeaseNotFound)));
     let grant_with_key = |key| {
-        let (lease, _) = member.leases.grant(1).unwrap();
+        let lease = member.leases.grant(1).unwrap();
         put_with_lease(&member, key, b"", lease).unwrap();
         lease
     };
@@ -46,8 +46,8 @@ fn only_leases_that_are_not_renewed_expire() {
 fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let (member, advance) = open_with_clock(dir.path());
-    let renewed = member.leases.grant(100).unwrap().0;
-    let aging = member.leases.grant(100).unwrap().0;
+    let renewed = member.leases.grant(100).unwrap();
+    let aging = member.leases.grant(100).unwrap();
     advance(70);
     wait_until("the TTLs are stored", || {
         stored_remaining_ttl(&member, renewed) > 0 && stored_remaining_ttl(&member, aging) > 0
@@ -55,20 +55,20 @@ fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     member.leases.keep_alive(renewed).unwrap();
     kill(member);
     let (member, _) = open_with_clock(dir.path());
-    assert_eq!([renewed, aging].map(|id| member.leases.time(id).unwrap().remaining_seconds), [100, 30]);
+    assert_eq!([renewed, aging].map(|id| member.leases.time(id).unwrap().seconds), [100, 30]);
 }
 
 #[test]
 fn closing_stores_the_time_of_leases() {
     let dir = tempfile::tempdir().unwrap();
     let (member, _) = open_with_clock(dir.path());
-    let renewed = member.leases.grant(5).unwrap().0;
-    let aging = member.leases.grant(5).unwrap().0;
+    let renewed = member.leases.grant(5).unwrap();
+    let aging = member.leases.grant(5).unwrap();
     put_with_lease(&member, "key", b"", aging).unwrap();
     drop(member);
     for left in [5, 3] {
         let (member, advance) = open_with_clock(dir.path());
-        assert_eq!([renewed, aging].map(|id| member.leases.time(id).unwrap().remaining_seconds), [5, left]);
+        assert_eq!([renewed, aging].map(|id| member.leases.time(id).unwrap().seconds), [5, left]);
         advance(2);
         member.leases.keep_alive(renewed).unwrap();
     }
@@ -79,7 +79,7 @@ fn closing_stores_the_time_of_leases() {
 }
 
 fn seconds_left(member: &Member, id: i64) -> i64 {
-    member.leases.time(id).unwrap().remaining_seconds
+    member.leases.time(id).unwrap().seconds
 }
 
 fn put_with_ttl(member: &Member, key: &str, ttl_seconds: i64) {
@@ -96,7 +96,7 @@ fn wait_for_tasks(member: &Member) {
 fn a_reading_of_the_clock_ages_the_stored_leases_across_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let (member, advance) = open_with_clock(dir.path());
-    let lease = member.leases.grant(100).unwrap().0;
+    let lease = member.leases.grant(100).unwrap();
     advance(10);
     wait_until("the deadline is stored", || stored_remaining_ttl(&member, lease) == 90);
     let index = member.reader().view().applied().index;
@@ -116,7 +116,7 @@ fn leases_do_not_age_while_closed_after_another_program_has_written() {
         let _advance = manual_clock(&mut options);
         try_open(dir.path(), options).unwrap()
     };
-    let lease = open_at(1000).leases.grant(100).unwrap().0;
+    let lease = open_at(1000).leases.grant(100).unwrap();
     let member = open_at(1030);
     assert_eq!(seconds_left(&member, lease), 70);
     let term = member.reader().view().applied().term + 1;
@@ -150,7 +150,7 @@ fn the_attributes_that_a_server_publishes_replace_the_lease_clock_with_remaining
         let view = member.reader().view();
         view.system_get(engine::SystemBucket::Meta, CLOCK_KEY).unwrap().is_some()
     };
-    let lease = member.leases.grant(100).unwrap().0;
+    let lease = member.leases.grant(100).unwrap();
     advance(30);
     member.leases.grant(100).unwrap();
     assert!(has_clock());

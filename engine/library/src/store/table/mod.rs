@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use super::{Keyspace, Store};
 use crate::type_record::TypeRecord;
-use crate::{Batch, Condition, Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
+use crate::{Batch, Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 pub use batch::BatchTable;
 pub use batch::LoaderTable;
 use codec::Codec;
@@ -228,22 +228,7 @@ impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::put_keeping_lease`].
     pub fn put_keeping_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
         let (key, value) = self.codec.encode_pair(key, &value)?;
-        if self.record.is_none() {
-            return self.keyspace.put_keeping_lease(key, value);
-        }
-        let key = self.keyspace.key(&key);
-        let store = self.keyspace.store();
-        loop {
-            let lease = store.view()?.head(&key)?.and_then(|head| LeaseId::new(head.lease));
-            let mut batch = self.new_batch();
-            match lease {
-                Some(lease) => batch.put_with_lease(&key, &value, lease),
-                None => batch.put(&key, &value),
-            };
-            if let Some(revision) = store.write_if([Condition::lease_or_none(&key, lease)], &batch)? {
-                return Ok(revision);
-            }
-        }
+        self.keyspace.store().write_keeping_lease(&self.keyspace.key(&key), &value, self.record.as_ref())
     }
 
     /// See [`Store::delete`].
@@ -274,13 +259,9 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// Writes a batch that depends on the table's record. `add` must use the store's keys.
     fn write(&self, add: impl FnOnce(&mut Batch) -> &mut Batch) -> Result<Revision> {
-        self.keyspace.store().write(add(&mut self.new_batch()))
-    }
-
-    fn new_batch(&self) -> Batch {
         let mut batch = Batch::new();
         batch.records.add(self.record.as_ref());
-        batch
+        self.keyspace.store().write(add(&mut batch))
     }
 }
 

@@ -71,7 +71,7 @@ fn the_expiry_of_a_lease_waits() {
     let mut options = options_on(&Disk::new(Image::default()));
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
-    let (lease, _) = member.leases.grant(2).unwrap();
+    let lease = member.leases.grant(2).unwrap();
     put_with_lease(&member, "old", b"", lease).unwrap();
 
     let mut transaction = member.begin_exclusive().unwrap();
