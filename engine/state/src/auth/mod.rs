@@ -32,9 +32,7 @@ pub fn authorize(
     policy.authorize(principal, access, &|| contents)
 }
 
-/// The permission that a request needs.
-///
-/// What a request accesses.
+/// What a request accesses, which decides the permission that it needs.
 #[derive(Clone, Copy, Debug)]
 pub enum Access<'r> {
     /// Reads keys.

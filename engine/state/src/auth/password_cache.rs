@@ -80,9 +80,7 @@ impl PasswordState {
 /// Keeps the first 64 bits of an IPv6 address.
 const IPV6_NETWORK_MASK: u128 = u128::MAX << 64;
 
-/// A login, as the password cache and the rate limit see it.
-///
-/// A login's user, source address and password.
+/// A login's user, source address and password, as the password cache and the rate limit see them.
 #[derive(Clone, Debug)]
 pub struct LoginAttempt {
     /// The name that was given.

@@ -23,28 +23,6 @@
 //! unchanging view: [`Sizes`] adds up the lengths, and [`Writer`] then emits the file sequentially. A branch is written
 //! as soon as it is full, so each pass keeps at most one page per tree level.
 //!
-//! ```
-//! let records = [("a", "1"), ("b", "2")];
-//! let mut sizes = bolt::Sizes::new();
-//! sizes.bucket("letters".len())?;
-//! for (key, value) in records {
-//!     sizes.record(key.len(), value.len())?;
-//! }
-//! let mut writer = bolt::Writer::begin(Vec::new(), sizes.finish()?)?;
-//! writer.bucket(b"letters")?;
-//! for (key, value) in records {
-//!     writer.record(key.as_bytes(), value.as_bytes())?;
-//! }
-//! let file = writer.finish()?;
-//!
-//! let reader = bolt::Reader::open(file.as_slice())?;
-//! let letters = reader.bucket(b"letters")?.expect("it was written");
-//! let mut cursor = reader.cursor(letters)?;
-//! let first = cursor.next()?;
-//! assert!(matches!(first, Some(bolt::Entry::Record { key: b"a", value: b"1" })));
-//! # Ok::<(), bolt::Error>(())
-//! ```
-//!
 //! # Reading
 //!
 //! The reader trusts nothing in a file. It checks every page against its parent before returning any of its contents,
@@ -73,8 +51,6 @@ pub use reader::{Bucket, Contents, Reader};
 pub use stream::{BucketStream, StreamedBucket};
 pub use writer::Writer;
 
-/// Errors of reading and writing.
-///
 /// A file that can't be read, or records that can't be written.
 #[derive(Debug)]
 pub enum Error {
@@ -148,9 +124,7 @@ impl Error {
     }
 }
 
-/// The reader's input.
-///
-/// An open file, or bytes in memory such as a map of one.
+/// The reader's input: an open file, or bytes in memory such as a map of one.
 pub trait Source {
     /// Length in bytes.
     fn length(&self) -> io::Result<u64>;

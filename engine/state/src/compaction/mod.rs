@@ -31,7 +31,8 @@ pub enum AutoCompaction {
 #[derive(Debug)]
 enum Rule {
     Periodic(Periodic),
-    ByRevision(ByRevision),
+    /// Keeps this many revisions.
+    ByRevision(i64),
 }
 
 /// Checks periodically whether history should be compacted.
@@ -51,7 +52,7 @@ impl Compactor {
         let rule = match retention {
             AutoCompaction::Off => return None,
             AutoCompaction::Periodic(period) => Rule::Periodic(Periodic::new(period, now, revision)),
-            AutoCompaction::Revisions(retention) => Rule::ByRevision(ByRevision { retention }),
+            AutoCompaction::Revisions(retention) => Rule::ByRevision(retention),
         };
         let next_check = now + rule.check_interval();
         Some(Compactor { rule, next_check, in_flight: None, last_compacted: 0 })
@@ -87,7 +88,7 @@ impl Compactor {
             Ok(()) => {
                 self.last_compacted = at;
                 if let Rule::Periodic(periodic) = &mut self.rule {
-                    periodic.compacted(now);
+                    periodic.since = now;
                 }
                 self.log_end(at, now - since);
             }
@@ -151,7 +152,10 @@ impl Rule {
     fn check(&mut self, now: Instant, revision: i64, last_compacted: i64) -> Option<i64> {
         match self {
             Rule::Periodic(periodic) => periodic.check(now, last_compacted),
-            Rule::ByRevision(by_revision) => by_revision.check(revision, last_compacted),
+            Rule::ByRevision(retention) => {
+                let oldest_kept = revision - *retention;
+                (oldest_kept > 0 && oldest_kept != last_compacted).then_some(oldest_kept)
+            }
         }
     }
 
@@ -160,8 +164,8 @@ impl Rule {
             Rule::Periodic(periodic) => {
                 LogFields { name: "periodic", period: Some(go_duration(periodic.period)), retention: None }
             }
-            Rule::ByRevision(by_revision) => {
-                LogFields { name: "revision", period: None, retention: Some(by_revision.retention) }
+            Rule::ByRevision(retention) => {
+                LogFields { name: "revision", period: None, retention: Some(*retention) }
             }
         }
     }
@@ -169,7 +173,7 @@ impl Rule {
     fn check_interval(&self) -> Duration {
         match self {
             Rule::Periodic(periodic) => periodic.check_interval(),
-            Rule::ByRevision(_) => ByRevision::CHECK_INTERVAL,
+            Rule::ByRevision(_) => REVISION_CHECK_INTERVAL,
         }
     }
 }
@@ -182,6 +186,7 @@ fn go_duration(duration: Duration) -> String {
 const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 
 const CHECKS_PER_INTERVAL: u32 = 10;
+const REVISION_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Periodic mode: keeps the history of a time window.
 #[derive(Debug)]
@@ -227,29 +232,6 @@ impl Periodic {
         }
         self.wait = self.interval();
         Some(oldest)
-    }
-
-    fn compacted(&mut self, now: Instant) {
-        self.since = now;
-    }
-}
-
-/// Revision mode: keeps a fixed number of revisions.
-#[derive(Debug)]
-struct ByRevision {
-    retention: i64,
-}
-
-impl ByRevision {
-    const CHECK_INTERVAL: Duration = Duration::from_secs(300);
-
-    /// The revision to compact at, if a compaction is due.
-    fn check(&self, revision: i64, last_compacted: i64) -> Option<i64> {
-        let oldest_kept = revision - self.retention;
-        if oldest_kept <= 0 || oldest_kept == last_compacted {
-            return None;
-        }
-        Some(oldest_kept)
     }
 }
 

@@ -52,8 +52,6 @@ pub const CONF_STATE_KEY: &[u8] = b"confState";
 /// The key of the downgrade status, as JSON, in the same bucket.
 pub const DOWNGRADE_KEY: &[u8] = b"downgrade";
 
-/// Errors of saving and restoring.
-///
 /// A snapshot can't be saved or restored.
 #[derive(Debug)]
 pub enum Error {
