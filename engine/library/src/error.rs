@@ -202,8 +202,12 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Locked { path, timeout } => {
-                write!(f, "data directory {} is in use by another process, or by a store, keyspace, loader, transaction, \
-                     view, iterator or watcher of this one", path.display())?;
+                write!(
+                    f,
+                    "data directory {} is in use by another process, or by a store, keyspace, loader, transaction, \
+                     view, iterator or watcher of this one",
+                    path.display()
+                )?;
                 if timeout.is_zero() {
                     f.write_str("; set Options::lock_timeout to wait for it")
                 } else {
@@ -211,9 +215,7 @@ impl fmt::Display for Error {
                 }
             }
             Self::NotFound { path } => write!(f, "there is no store in {}", path.display()),
-            Self::ReadOnly { path } => {
-                write!(f, "the store in {} was opened read-only", path.display())
-            }
+            Self::ReadOnly { path } => write!(f, "the store in {} was opened read-only", path.display()),
             Self::InCluster { path, members } => write!(
                 f,
                 "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
@@ -221,20 +223,20 @@ impl fmt::Display for Error {
                 members.join(", "),
                 path = path.display()
             ),
-            Self::Unusable { path, reason } => {
-                write!(f, "cannot open {}: {reason}", path.display())
-            }
+            Self::Unusable { path, reason } => write!(f, "cannot open {}: {reason}", path.display()),
             Self::Corrupt { path, reason } | Self::Io { path, reason, .. } => {
                 f.write_str(&with_path(path, reason))
             }
             Self::NoSpace { path } => {
                 write!(f, "no space left for {}: its disk is too full; {FREE_SPACE}", path.display())
             }
-            Self::OutOfMemory { path, limit } => write!(f, "cannot open {} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
-                 for writing", path.display()),
-            Self::Unavailable { path, reason, .. } => {
-                write!(f, "cannot open a file in {}: {reason}", path.display())
-            }
+            Self::OutOfMemory { path, limit } => write!(
+                f,
+                "cannot open {} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
+                 for writing",
+                path.display()
+            ),
+            Self::Unavailable { path, reason, .. } => write!(f, "cannot open a file in {}: {reason}", path.display()),
             Self::EmptyKey => f.write_str("the key is empty"),
             Self::TooLarge { bytes, limit } => {
                 write!(f, "the write has {bytes} bytes, and the limit is {limit}; {ANY_SIZE}")
@@ -265,9 +267,17 @@ impl fmt::Display for Error {
             }
             Self::Rejected { reason } => write!(f, "the write was rejected: {reason}"),
             Self::Closed => f.write_str("the store is closed"),
-            Self::Forked { path } => write!(f, "the store in {} was opened before this process was forked; use it only in the parent, or close it before \
-                 the fork", path.display()),
-            Self::WrongStore { keyspace, path } => write!(f, "the keyspace {keyspace:?} belongs to another store, in {}; get it from this store with Store::keyspace", path.display()),
+            Self::Forked { path } => write!(
+                f,
+                "the store in {} was opened before this process was forked; use it only in the parent, or close it before \
+                 the fork",
+                path.display()
+            ),
+            Self::WrongStore { keyspace, path } => write!(
+                f,
+                "the keyspace {keyspace:?} belongs to another store, in {}; get it from this store with Store::keyspace",
+                path.display()
+            ),
         }
     }
 }

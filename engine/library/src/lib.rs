@@ -56,8 +56,6 @@ pub use member::Retention;
 #[doc(hidden)]
 pub use member::erase_log;
 pub use options::Options;
-pub use store::ReaderProcess;
-pub use store::TransactionKeys;
 #[cfg(feature = "serde")]
 pub use store::table::Json;
 pub use store::table::{
@@ -68,13 +66,12 @@ pub use store::table::{
 #[doc(hidden)]
 pub use store::table::{InspectedEntry, InspectedKeyspace};
 pub use store::{
-    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionEntry, TransactionIter,
-    TransactionKeyspace, ViewKeyspace,
+    BatchKeyspace, Keyspace, Loader, ReaderProcess, Store, Transaction, TransactionEntry, TransactionIter,
+    TransactionKeys, TransactionKeyspace, ViewKeyspace,
 };
 pub use view::View;
 pub use view::iter::Iter;
-pub use view::owned_iter::Keys;
-pub use view::owned_iter::{OwnedEntry, OwnedIter};
+pub use view::owned_iter::{Keys, OwnedEntry, OwnedIter};
 pub use watch::{Event, Watcher};
 
 /// A point in the store's history. A new store is at revision 1, and each write that changes a key adds 1. These are

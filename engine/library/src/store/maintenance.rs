@@ -97,7 +97,11 @@ fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
     });
     let file = file.map_err(|error| Error::io(path, &error))?;
 
-    let saved = write_and_rename(member, file, &temporary, path);
+    // The file is synced before it gets its name, so after a crash `path` has its old contents or the whole snapshot.
+    let saved = write(member, file).and_then(|revision| {
+        base::files::rename_synced(&temporary, path)?;
+        Ok(revision)
+    });
     saved.map_err(|error| {
         // The first error is the one to report.
         let _ = fs::remove_file(&temporary);
@@ -107,18 +111,6 @@ fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
             error => Error::io(path, &error),
         }
     })
-}
-
-/// The file is synced before it gets its name, so after a crash `path` has its old contents or the whole snapshot.
-fn write_and_rename(
-    member: &Member,
-    file: File,
-    temporary: &Path,
-    path: &Path,
-) -> Result<Revision, snapshot::Error> {
-    let revision = write(member, file)?;
-    base::files::rename_synced(temporary, path)?;
-    Ok(revision)
 }
 
 fn write(member: &Member, file: File) -> Result<Revision, snapshot::Error> {

@@ -167,6 +167,21 @@ impl Keyspace {
         self.store.put_with_lease(self.key(key), value, lease)
     }
 
+    /// See [`Store::put_with_ttl`](crate::Store::put_with_ttl).
+    pub fn put_with_ttl(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Revision> {
+        self.store.put_with_ttl(self.key(key), value, ttl)
+    }
+
+    /// See [`Store::put_keeping_lease`](crate::Store::put_keeping_lease).
+    pub fn put_keeping_lease(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
+        self.store.put_keeping_lease(self.key(key), value)
+    }
+
     /// See [`Store::delete`].
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         self.store.delete(self.key(key))
@@ -222,23 +237,6 @@ impl Keyspace {
 impl fmt::Debug for Keyspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyspace").field("name", &self.name()).finish_non_exhaustive()
-    }
-}
-
-impl Keyspace {
-    /// See [`Store::put_with_ttl`](crate::Store::put_with_ttl).
-    pub fn put_with_ttl(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        ttl: Duration,
-    ) -> Result<Revision> {
-        self.store.put_with_ttl(self.key(key), value, ttl)
-    }
-
-    /// See [`Store::put_keeping_lease`](crate::Store::put_keeping_lease).
-    pub fn put_keeping_lease(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
-        self.store.put_keeping_lease(self.key(key), value)
     }
 }
 

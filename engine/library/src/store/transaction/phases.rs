@@ -94,7 +94,7 @@ mod tests {
             {
                 scope.spawn(move || {
                     let _write = phases.enter(phase);
-                    lock(&order.state).unwrap().push(phase);
+                    order.lock().unwrap().push(phase);
                 });
                 harness::test_support::wait_until("it waits", || {
                     lock(&phases.state).waiting.iter().sum::<usize>() > earlier
@@ -102,6 +102,6 @@ mod tests {
             }
             drop(running);
         });
-        assert_eq!(*lock(&order.state).unwrap(), [Phase::Transactions, Phase::Transactions, Phase::Direct]);
+        assert_eq!(*order.lock().unwrap(), [Phase::Transactions, Phase::Transactions, Phase::Direct]);
     }
 }
