@@ -170,8 +170,6 @@ pub struct FrameReport {
     pub entries: Vec<Entry>,
     /// The hard state it sets.
     pub hard_state: Option<HardState>,
-    /// Whether it is a seal, which only confirms that earlier frames are durable.
-    pub seal: bool,
     /// Its checksum, the next frame's seed.
     pub checksum: u32,
 }
@@ -261,7 +259,6 @@ impl From<Frame> for FrameReport {
             before: frame.header.before,
             entries: frame.entries,
             hard_state: frame.hard_state,
-            seal: frame.header.is_seal,
             checksum: frame.checksum,
         }
     }
