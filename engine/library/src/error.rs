@@ -236,7 +236,9 @@ impl fmt::Display for Error {
                  for writing",
                 path.display()
             ),
-            Self::Unavailable { path, reason, .. } => write!(f, "cannot open a file in {}: {reason}", path.display()),
+            Self::Unavailable { path, reason, .. } => {
+                write!(f, "cannot open a file in {}: {reason}", path.display())
+            }
             Self::EmptyKey => f.write_str("the key is empty"),
             Self::TooLarge { bytes, limit } => {
                 write!(f, "the write has {bytes} bytes, and the limit is {limit}; {ANY_SIZE}")

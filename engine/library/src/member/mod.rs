@@ -38,7 +38,6 @@
 //! (`commit/maintenance.rs`). So the log always continues the database, and opening applies the entries that the
 //! database lacks (`open.rs`). A group is one atomic append, so the log has all of it or nothing.
 
-mod alarms;
 mod commit;
 mod directory;
 mod exclusive_handle;

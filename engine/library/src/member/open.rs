@@ -5,17 +5,21 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use base::files::OptionalCall;
 use base::text::since_epoch;
 use base::threads;
 use engine::{OsFile, ReaderLocks, Store};
 use entries::{Bootstrap, Identity, Leadership, Limits, LogOpener, SoleLog};
+use prost::Message as _;
+use state::alarm::ActiveAlarms;
 use state::apply::Overflow;
 use state::auth::{AuthPolicy, ROOT};
 use state::cluster::{ClusterOptions, Membership};
 use state::compression::Compression;
 use state::data_dir::DataDir;
-use state::kv::{Header, RequestIds, entry_filter};
+use state::kv::{Header, Operation, RequestIds, entry_filter};
 use state::lease::Lessor;
 use state::snapshot::{default_identity, default_member};
 use state::storage::unsynced::UnsyncedFile;
@@ -31,9 +35,10 @@ use super::machine::Machine;
 use super::member_state::MemberState;
 use super::propose::Proposals;
 use super::queue::Queue;
+use super::request::{Origin, Request};
 use super::settings::WriteMode;
 use super::tasks::Tasks;
-use super::{Error, Member, Settings, alarms, directory, membership, read_only};
+use super::{Error, Member, Settings, directory, membership, read_only};
 
 /// The memory of a process as a multiple of [`Settings::max_changed_bytes`], for the limits of a replay.
 const MEMORY_PER_CHANGED_BYTE: u64 = 8;
@@ -157,7 +162,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
 
     // The users and the alarms are known only after the replay.
     let proposals = Arc::new(Proposals { shared: Arc::clone(&shared), ids, queue, user: own_user(&shared)? });
-    alarms::reject_corrupt(&shared)?;
+    reject_corrupt(&shared)?;
     data_dir.check().map_err(io_error(dir))?;
     if options.is_shared {
         data_dir.admit_readers().map_err(|error| directory::error(&shared.paths, error))?;
@@ -172,7 +177,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     if has_exact_deadlines {
         member.leases.continue_clock()?;
     }
-    alarms::disarm_no_space(&member.proposals)?;
+    disarm_no_space(&member.proposals)?;
     let tasks = Tasks::new(&member, worker, options);
     Ok((member, Some(tasks)))
 }
@@ -212,7 +217,7 @@ fn open_follower(
     let mut shared = MemberState::new(paths, &data_dir, replica.store());
     shared.reader = shared.reader.detached();
     let shared = Arc::new(shared);
-    alarms::reject_corrupt(&shared)?;
+    reject_corrupt(&shared)?;
     let resumed = leases::resume(&lessor, &shared.reader.view(), 0, replica.identity.member_id, options);
     let resumed = resumed.map_err(|error| shared.read_failed(error))?;
     let proposals = Arc::new(Proposals {
@@ -398,7 +403,7 @@ fn replay(
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
     let changes = log.membership_changes(store.applied().index).map_err(failed)?;
     membership::check_sole(paths, members, &changes, id)?;
-    alarms::reject_corrupt(shared)?;
+    reject_corrupt(shared)?;
 
     // The rest of the replay may write a checkpoint.
     data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
@@ -418,4 +423,31 @@ fn own_user(shared: &MemberState) -> Result<Header<'static>, Error> {
         return Ok(Header::default());
     }
     Ok(Header { id: 0, username: ROOT, auth_revision: policy.revision })
+}
+
+/// The alarms of one type that a server has left. Only a server's clients could disarm them.
+fn active_alarms(shared: &MemberState, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
+    let active =
+        ActiveAlarms::load(shared.reader.view().contents()).map_err(|error| shared.read_failed(error))?;
+    Ok(active.all().iter().filter(|found| found.alarm == alarm as i32).copied().collect())
+}
+
+fn reject_corrupt(shared: &MemberState) -> Result<(), Error> {
+    let Some(alarm) = active_alarms(shared, AlarmType::Corrupt)?.pop() else { return Ok(()) };
+    let reason = format!(
+        "a corruption check has raised the alarm CORRUPT for member {:x}; restore a snapshot, or start graven on the \
+         directory and run `gravenctl alarm disarm`",
+        alarm.member_id
+    );
+    Err(Error::Corrupt { path: shared.paths.database.clone(), reason })
+}
+
+/// This member has no quota. A server raises the alarm again if the store exceeds its own.
+fn disarm_no_space(proposals: &Proposals) -> Result<(), Error> {
+    for AlarmMember { member_id, alarm } in active_alarms(&proposals.shared, AlarmType::Nospace)? {
+        let request =
+            AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm }.encode_to_vec();
+        proposals.propose(Request::encoded(Operation::Alarm, &request).with_origin(Origin::Task))?;
+    }
+    Ok(())
 }
