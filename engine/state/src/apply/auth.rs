@@ -61,7 +61,8 @@ impl AuthApplier {
                 self.host.invalidate_tokens(Some(&name));
             }
         }
-        self.policy = Arc::new(policy.after(&self.policy));
+        // The old policy may have granted more.
+        self.policy = Arc::new(AuthPolicy { revocations: self.policy.revocations + 1, ..policy });
         self.changed = true;
     }
 

@@ -144,11 +144,6 @@ impl AuthPolicy {
         Ok(policy)
     }
 
-    /// Marks this policy as the successor of `before`, which may have granted more.
-    pub fn after(self, before: &AuthPolicy) -> AuthPolicy {
-        AuthPolicy { revocations: before.revocations + 1, ..self }
-    }
-
     /// The names of all users, sorted.
     pub fn user_names(&self) -> Vec<String> {
         self.users.keys().map(|name| name.to_string()).collect()

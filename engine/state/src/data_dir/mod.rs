@@ -127,14 +127,15 @@ impl DataDir {
 
     /// Like [`DataDir::open`], on any disk.
     pub fn open_on(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
-        Self::open_with(disk, path, wal_dir, lock_markers)
+        let lock = |file: &Path| files::lock_existing(file).map_err(|error| not_locked(path, error));
+        Self::open_with(disk, path, wal_dir, lock)
     }
 
     fn open_with(
         disk: Arc<dyn Disk>,
         path: &Path,
         wal_dir: Option<&Path>,
-        lock_markers: impl FnOnce(&Path) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError>,
+        lock_marker: impl Fn(&Path) -> Result<File, DataDirError>,
     ) -> Result<Self, DataDirError> {
         let mode = match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
@@ -144,7 +145,7 @@ impl DataDir {
         };
 
         // Nothing is created before the contents are accepted, so a rejected directory stays unchanged.
-        let markers = lock_markers(path)?;
+        let markers = lock_markers(path, lock_marker)?;
         if let Some(mode) = mode {
             warn_if_open_to_others(path, mode);
         }
@@ -393,10 +394,13 @@ fn check_contents(
     Ok(deciding_marker.is_some())
 }
 
-fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError> {
+fn lock_markers(
+    path: &Path,
+    lock: impl Fn(&Path) -> Result<File, DataDirError>,
+) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError> {
     let mut markers = Vec::new();
     for file in files::markers(path) {
-        let marker = files::lock_existing(&file).map_err(|error| not_locked(path, error))?;
+        let marker = lock(&file)?;
         markers.push((file, HeldLock(marker)));
     }
     Ok(markers)

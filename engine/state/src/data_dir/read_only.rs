@@ -3,7 +3,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +13,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use wal::Directory;
 
-use super::{DataDir, DataDirError, HeldLock, check_contents, failed, log_path};
+use super::{DataDir, DataDirError, HeldLock, check_contents, failed, lock_markers, log_path};
 
 /// Which writers a read-only process keeps out.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,17 +34,13 @@ impl DataDir {
         let lock = |file: &Path| {
             let opened = files::open_to_read(file).map_err(failed("open", file))?;
             match opened.try_lock_shared() {
-                Ok(()) => Ok(HeldLock(opened)),
+                Ok(()) => Ok(opened),
                 Err(TryLockError::WouldBlock) => Err(locked(file)),
                 Err(TryLockError::Error(error)) => Err(failed("lock", file)(error)),
             }
         };
 
-        let mut markers = Vec::new();
-        for file in files::markers(path) {
-            let marker = lock(&file)?;
-            markers.push((file, marker));
-        }
+        let markers = lock_markers(path, lock)?;
         let is_marked = check_contents(path, wal_dir, &markers)?;
         // Such a reader locks only the markers, so nothing would keep out a writer that ignores it.
         if excluded == Writers::NotSharing && !is_marked {
@@ -67,7 +63,7 @@ impl DataDir {
         let mut outside_locks = Vec::new();
         for file in files::outside_locks(path, wal_dir) {
             if excluded == Writers::All && file.exists() {
-                outside_locks.push(lock(&file)?);
+                outside_locks.push(HeldLock(lock(&file)?));
             }
         }
         let wal = open(&log_path(path, wal_dir))?;
@@ -103,7 +99,7 @@ impl DataDir {
         path: &Path,
         wal_dir: Option<&Path>,
     ) -> Result<DataDir, DataDirError> {
-        let data_dir = DataDir::open_with(disk, path, wal_dir, share_markers)?;
+        let data_dir = DataDir::open_with(disk, path, wal_dir, |file| share_marker(path, file))?;
         // Other writers do without this lock if the file system lacks it.
         let member = &data_dir.member;
         flock(member.file(), FlockOperation::NonBlockingLockExclusive).map_err(|error| {
@@ -121,16 +117,12 @@ impl DataDir {
     }
 }
 
-/// Opens the markers for writing, because the format may have to be raised.
-fn share_markers(path: &Path) -> Result<Vec<(PathBuf, HeldLock)>, DataDirError> {
-    let mut markers = Vec::new();
-    for file in files::markers(path) {
-        let marker = files::open_above_stdio(|| File::options().read(true).write(true).open(&file))
-            .map_err(failed("open", &file))?;
-        lock_shared(path, &file, &marker)?;
-        markers.push((file, HeldLock(marker)));
-    }
-    Ok(markers)
+/// Opens the marker for writing, because the format may have to be raised.
+fn share_marker(path: &Path, file: &Path) -> Result<File, DataDirError> {
+    let opened = files::open_above_stdio(|| File::options().read(true).write(true).open(file));
+    let marker = opened.map_err(failed("open", file))?;
+    lock_shared(path, file, &marker)?;
+    Ok(marker)
 }
 
 /// Replaces an exclusive lock of the same descriptor.
