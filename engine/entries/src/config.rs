@@ -1,6 +1,5 @@
 //! The configuration of a log: its owner, how it is created, and the limits for memory.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -237,18 +236,5 @@ impl Config {
     /// Maximum bytes of entries in one append: half a segment.
     pub fn append_bytes(&self) -> usize {
         usize::try_from(self.wal.segment_bytes / 2).unwrap_or(usize::MAX)
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("identity", &self.identity)
-            .field("bootstrap", &self.bootstrap)
-            .field("wal_dir", &self.wal_dir)
-            .field("tick", &self.tick)
-            .field("election_ticks", &self.election_ticks)
-            .field("limits", &self.limits)
-            .finish_non_exhaustive()
     }
 }

@@ -350,12 +350,6 @@ impl std::fmt::Debug for Log {
     }
 }
 
-impl std::fmt::Debug for LogOpener {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LogOpener").field("identity", &self.identity).finish_non_exhaustive()
-    }
-}
-
 fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
     let dir = &config.wal_dir;
     let failed = |source| wal::Error::Io { operation: "list", path: dir.clone(), offset: 0, source };

@@ -4,7 +4,7 @@
 //! `commit/without_log.rs` the commit, which bypass the log. This file has the caller's handle.
 
 use std::sync::Arc;
-use std::{fmt, mem, thread};
+use std::{mem, thread};
 
 use engine::{KeyRange, View};
 use entries::SpaceEffect;
@@ -202,11 +202,5 @@ impl Drop for Exclusive {
         // This fails only if the member is poisoned, or if it is closing and aborts the write itself.
         let _ = self.abort();
         self.queue().end_exclusive();
-    }
-}
-
-impl fmt::Debug for Exclusive {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Exclusive").field("has_written", &self.has_written).finish_non_exhaustive()
     }
 }

@@ -291,12 +291,6 @@ impl ExpiryState {
     }
 }
 
-impl std::fmt::Debug for Lessor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Lessor").field("primary", &self.is_primary()).finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
