@@ -84,7 +84,7 @@ pub(crate) fn drive_with_login(
         stop.check()?;
         if let Some(login) = login.filter(|_| !rejected.is_empty() && idle.len() + rejected.len() == clients)
         {
-            let token = login.renew().map_err(|why| Error::Runtime(format!("cannot log in again: {why}")))?;
+            let token = login.renew().map_err(|why| Error::Wrong(format!("cannot log in again: {why}")))?;
             client.set_token(token.as_deref());
             for slot in rejected.drain(..) {
                 let (method, message) = &last_calls[slot];
@@ -121,7 +121,7 @@ pub(crate) fn drive_with_login(
         }
         client
             .poll(Until::Time(wake), &mut events)
-            .map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))?;
+            .map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
         for event in events.iter() {
             last_response_at = event.at;
             let response = match event.outcome {
@@ -142,7 +142,7 @@ pub(crate) fn drive_with_login(
             calls.done(CallResult { client: slot, sent: sent[slot], at: event.at, response })?;
         }
         if last_response_at.elapsed() > RESPONSE_TIMEOUT {
-            return Err(Error::Runtime(format!(
+            return Err(Error::Wrong(format!(
                 "the server has sent no response for {} s",
                 RESPONSE_TIMEOUT.as_secs()
             )));

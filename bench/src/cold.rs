@@ -89,7 +89,7 @@ fn accepted<'a>(done: &CallResult<'a>) -> Result<Option<&'a [u8]>> {
     match done.response {
         Ok(response) => Ok(Some(response)),
         Err(_) if done.is_backpressure() => Ok(None),
-        Err(failure) => Err(Error::Runtime(format!("a request failed: {failure}"))),
+        Err(failure) => Err(Error::Wrong(format!("a request failed: {failure}"))),
     }
 }
 
@@ -129,7 +129,7 @@ impl<'a> ColdCalls<'a> {
         let count =
             RangeRequest { key: key(0), range_end: key(wanted), count_only: true, ..Default::default() };
         let found = call_unary::<RangeResponse>(client, 0, Method::Range, &count)
-            .map_err(|why| Error::Runtime(format!("cannot count the keys: {why}")))?;
+            .map_err(|why| Error::Wrong(format!("cannot count the keys: {why}")))?;
         if found.count.unsigned_abs() < wanted {
             self.unwritten = (0..wanted).collect();
             self.unwritten.shuffle(&mut self.random);
@@ -208,7 +208,7 @@ impl CallSource for ColdCalls<'_> {
             (Some(message), Some((Load::List | Load::Get, _))) => {
                 let range = response::range(message).ok().filter(|range| key(number) == range.first);
                 self.keys +=
-                    range.ok_or_else(|| Error::Runtime(format!("a read did not return key {number}")))?.kvs;
+                    range.ok_or_else(|| Error::Wrong(format!("a read did not return key {number}")))?.kvs;
             }
             (Some(_), _) => self.keys += 1,
         }

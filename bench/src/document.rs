@@ -29,12 +29,12 @@ pub(crate) trait Document: serde::Serialize + DeserializeOwned {
 pub(crate) fn write_json(document: &impl serde::Serialize, path: &Path) -> Result<()> {
     let mut text = serde_json::to_string_pretty(document).expect("documents have only string keys");
     text.push('\n');
-    Ok(write_output(path, |out| out.write_all(text.as_bytes()))?)
+    write_output(path, |out| out.write_all(text.as_bytes()))
 }
 
 pub(crate) fn write_page(document: &impl Document, path: &Path) -> Result<()> {
     let page = document.page().html();
-    Ok(write_output(path, |out| out.write_all(page.as_bytes()))?)
+    write_output(path, |out| out.write_all(page.as_bytes()))
 }
 
 /// Writes the histogram log. Fails with [`Error::Usage`] if the document has no timelines.
@@ -43,5 +43,5 @@ pub(crate) fn write_log(document: &impl Document, path: &Path) -> Result<()> {
         let path = path.display();
         return Err(Error::Usage(format!("--hdr {path}: only loads have latencies over time; leave it out")));
     };
-    Ok(write_output(path, |mut out| hdr_log::write(&mut out, started, &timelines))?)
+    write_output(path, |mut out| hdr_log::write(&mut out, started, &timelines))
 }

@@ -1,13 +1,11 @@
-//! The errors of `graven-bench`. Each message is one line with the problem and a remedy.
+//! The errors of all measurements. Each message is one line with the problem and a remedy.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-
-use crate::measure;
 
 /// Why a measurement did not start or did not finish.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// The command line is invalid or cannot be executed. Nothing was measured.
     #[error("{0}")]
     Usage(String),
@@ -21,11 +19,15 @@ pub(crate) enum Error {
         /// Formatted for `--endpoints`.
         endpoints: String,
     },
-    #[error(transparent)]
-    Measure(#[from] measure::Error),
+    /// Ctrl-C or another stop signal.
+    #[error("interrupted; all temporary files were removed")]
+    Interrupted,
     /// Ctrl-C, after the partial results were shown.
     #[error("interrupted; the results are partial")]
-    Interrupted,
+    Partial,
+    /// A file operation failed during the measurement.
+    #[error("cannot {what} {}: {source}", path.display())]
+    Io { what: &'static str, path: PathBuf, source: std::io::Error },
     #[error("the log failed: {0}")]
     Wal(#[from] wal::Error),
     #[error("the engine failed: {0}")]
@@ -34,7 +36,7 @@ pub(crate) enum Error {
     Member(#[from] graven::Error),
     /// The system under test misbehaved or a system call failed, so the results would be meaningless.
     #[error("{0}")]
-    Runtime(String),
+    Wrong(String),
     /// A server exited or became unreachable during the measurement. The partial results were shown.
     #[error("{0}")]
     ServerLost(String),
@@ -43,26 +45,25 @@ pub(crate) enum Error {
     CheckFailed,
 }
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     /// 2 for a usage error or a lost server, 130 after an interruption, 1 otherwise.
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Error::Usage(_) | Error::HasKeys { .. } | Error::ServerLost(_) => ExitCode::from(2),
-            Error::Interrupted => ExitCode::from(130),
-            Error::Measure(error) => ExitCode::from(error.exit_code()),
+            Error::Interrupted | Error::Partial => ExitCode::from(130),
             _ => ExitCode::from(1),
         }
     }
 
     pub(crate) fn is_interruption(&self) -> bool {
-        matches!(self, Error::Interrupted | Error::Measure(measure::Error::Interrupted))
+        matches!(self, Error::Interrupted | Error::Partial)
     }
 
-    /// Builds an [`crate::measure::Error::Io`] in `map_err`.
-    pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
+    /// Builds an [`Error::Io`] in `map_err`.
+    pub fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.to_owned();
-        move |source| measure::Error::Io { what, path, source }.into()
+        move |source| Error::Io { what, path, source }
     }
 }

@@ -8,7 +8,6 @@ use clap::Parser;
 
 use crate::error::{Error, Result};
 use crate::load::{self, Ending, Kind, LoadArguments, Plan, Process};
-use crate::measure;
 use crate::measure::{Latencies, Progress, Stop};
 
 /// A closed loop of puts.
@@ -54,23 +53,19 @@ impl PutLoad {
     /// Runs the load for its whole duration.
     ///
     /// # Errors
-    /// [`crate::measure::Error::Interrupted`] after a stop signal. Any failure during the load is also an error, because
+    /// [`Error::Interrupted`] after a stop signal. Any failure during the load is also an error, because
     /// partial results are not comparable.
-    pub fn run(&self, stop: &Stop, progress: &mut Progress) -> measure::Result<PutFigures> {
-        let plan = self.plan().map_err(to_measure_error)?;
-        let document = load::measure(&plan, stop, progress).map_err(to_measure_error)?;
+    pub fn run(&self, stop: &Stop, progress: &mut Progress) -> Result<PutFigures> {
+        let plan = self.plan()?;
+        let document = load::measure(&plan, stop, progress)?;
         if document.ending == Ending::Interrupted {
-            return Err(measure::Error::Interrupted);
+            return Err(Error::Interrupted);
         }
         if let Some(error_text) = document.error_text() {
-            return Err(measure::Error::Wrong(error_text));
+            return Err(Error::Wrong(error_text));
         }
         if let Some(failure) = document.results.failures.first() {
-            return Err(measure::Error::Wrong(format!(
-                "{} puts failed: {}",
-                document.failed(),
-                failure.what
-            )));
+            return Err(Error::Wrong(format!("{} puts failed: {}", document.failed(), failure.what)));
         }
         let results = document.results;
         let by_second = results.kinds.iter().flat_map(|kind| kind.timeline.intervals());
@@ -99,14 +94,6 @@ impl PutLoad {
 pub(crate) fn plan(arguments: &[&str]) -> Result<Plan> {
     let line = CommandLine::try_parse_from([&["put"], arguments].concat());
     Plan::new(Kind::Put, &line.map_err(|error| Error::Usage(error.to_string()))?.load, false)
-}
-
-fn to_measure_error(error: Error) -> measure::Error {
-    match error {
-        Error::Measure(error) => error,
-        Error::Interrupted => measure::Error::Interrupted,
-        other => measure::Error::Wrong(other.to_string()),
-    }
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ fn read(path: &Path) -> Result<SavedReport> {
             path.display()
         )));
     }
-    Ok(Format { program: FORMAT, version: VERSION }.head(path, text)?)
+    Format { program: FORMAT, version: VERSION }.head(path, text)
 }
 
 fn show(document: &impl Document, arguments: &Arguments) -> Result<()> {

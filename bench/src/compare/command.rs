@@ -206,7 +206,7 @@ const KEY: &str = "key.pem";
 
 /// Writes the files to `dir` and returns the client's TLS settings. Keys use P-256, which servers sign with fastest.
 pub(super) fn make_certificates(dir: &Path) -> Result<TlsFiles> {
-    let failed = |error: rcgen::Error| Error::Runtime(format!("cannot generate certificates: {error}"));
+    let failed = |error: rcgen::Error| Error::Wrong(format!("cannot generate certificates: {error}"));
     let (ca, certificate, key) = pems().map_err(failed)?;
     let write = |name: &str, text: String| {
         let path = dir.join(name);

@@ -69,19 +69,19 @@ impl Disks {
 
     /// Creates the directory `name` on the disk of the member with index `member`.
     pub(super) fn scratch_dir(&self, member: usize, name: &str) -> Result<ScratchDir> {
-        Ok(ScratchDir::create(self.disks[member % self.disks.len()].path.join(name))?)
+        ScratchDir::create(self.disks[member % self.disks.len()].path.join(name))
     }
 
     /// Fails if a disk has too little space for another load.
     pub(super) fn check_space(&self) -> Result<()> {
         let remedy = "choose another --dir, or a shorter --duration";
-        Ok(self.disks.iter().try_for_each(|disk| guard::check_space(&disk.path, LOAD_BYTES, remedy))?)
+        self.disks.iter().try_for_each(|disk| guard::check_space(&disk.path, LOAD_BYTES, remedy))
     }
 
     /// Probes the disks one after the other, because they may share a device. `duration` is the time for all.
     pub(super) fn probe(&mut self, duration: Duration, stop: &Stop) -> Result<Vec<Probe>> {
         let each = duration.div_f64(self.disks.len() as f64).max(Duration::from_nanos(1));
-        self.disks.iter_mut().map(|disk| Ok(disk.baseline.probe(each, stop)?)).collect()
+        self.disks.iter_mut().map(|disk| disk.baseline.probe(each, stop)).collect()
     }
 
     /// Probes a layer at another sync latency.
@@ -107,7 +107,7 @@ impl Disks {
             let synced = File::open(path).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
             synced.map_err(Error::io("sync", path))?;
         }
-        Ok(stop.sleep(COOLDOWN)?)
+        stop.sleep(COOLDOWN)
     }
 
     /// The operations of all layers or devices together. `None` if they are not counted.

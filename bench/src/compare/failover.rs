@@ -65,7 +65,7 @@ pub(super) fn run(
     // Also after an error, because a frozen process does not react to SIGTERM.
     member.resume();
     measured.map_err(|error| match error {
-        Error::Runtime(text) => Error::Runtime(format!("{}: {text}", member.name)),
+        Error::Wrong(text) => Error::Wrong(format!("{}: {text}", member.name)),
         error => error,
     })?;
     if is_kill {
@@ -106,7 +106,7 @@ fn measure(
             failure = Some((now, next_tag));
         }
         if recovered_at.is_none() && now > begun + RECOVERY_TIMEOUT {
-            return Err(Error::Runtime(format!("no write for {} s", RECOVERY_TIMEOUT.as_secs())));
+            return Err(Error::Wrong(format!("no write for {} s", RECOVERY_TIMEOUT.as_secs())));
         }
         let is_ending = recovered_at.is_some_and(|at| now >= at + STEADY_TIME);
         let mut send = |connection: usize, flag: u64| {
@@ -136,13 +136,13 @@ fn measure(
             return Ok(());
         }
         let polled = client.poll(Until::Time(next_probe), &mut events);
-        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))?;
+        polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
         for event in events.iter() {
             let is_success = matches!(event.outcome, Outcome::Response(_));
             if let Outcome::Failed(why) = event.outcome
                 && why.is_lost()
             {
-                return Err(Error::Runtime(format!("a surviving member failed: {why}")));
+                return Err(Error::Wrong(format!("a surviving member failed: {why}")));
             }
             if is_success && recovered_at.is_none() {
                 let previous = written_at.replace(event.at);
@@ -190,7 +190,7 @@ pub(super) fn wait_until_caught_up(cluster: &mut Cluster, member: usize, stop: &
         cluster.check()?;
         if begun.elapsed() > RECOVERY_TIMEOUT {
             let (name, seconds) = (&cluster.first().name, RECOVERY_TIMEOUT.as_secs());
-            return Err(Error::Runtime(format!(
+            return Err(Error::Wrong(format!(
                 "{name}: member {} serves no read after {seconds} s",
                 member + 1
             )));

@@ -58,7 +58,7 @@ const MIN_FREE_BYTES: u64 = 2 << 30;
 ///
 /// # Errors
 /// [`Error::Usage`] if a server does not start or the flags conflict. [`Error::ServerLost`] if a server exits midway,
-/// [`Error::Runtime`] if one does not sync, or an interruption: in these cases the partial results are still printed
+/// [`Error::Wrong`] if one does not sync, or an interruption: in these cases the partial results are still printed
 /// and written.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let commands = arguments.commands()?;
@@ -132,13 +132,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
     let failed: u64 = document.servers.iter().flat_map(|server| &server.loads).map(|load| load.failed).sum();
     match (measured, complaint) {
-        (Err(error), _) if error.is_interruption() => Err(Error::Interrupted),
+        (Err(error), _) if error.is_interruption() => Err(Error::Partial),
         (Err(Error::ServerLost(text)), _) => {
             Err(Error::ServerLost(format!("{text}; the results cover only the finished turns")))
         }
         (Err(error), _) => Err(error),
-        (Ok(()), Some((parity::Verdict::DoesNotSync, text))) => Err(Error::Runtime(text)),
-        (Ok(()), _) if failed > 0 => Err(Error::Runtime(format!("{failed} requests failed; see the table"))),
+        (Ok(()), Some((parity::Verdict::DoesNotSync, text))) => Err(Error::Wrong(text)),
+        (Ok(()), _) if failed > 0 => Err(Error::Wrong(format!("{failed} requests failed; see the table"))),
         (Ok(()), _) => Ok(()),
     }
 }
@@ -177,12 +177,12 @@ fn work_dirs(arguments: &Arguments) -> Result<Vec<WorkDir>> {
         }
         parents.push(parent);
     }
-    parents.iter().map(|parent| Ok(WorkDir::create(parent, owner)?)).collect()
+    parents.iter().map(|parent| WorkDir::create(parent, owner)).collect()
 }
 
 fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Result<()> {
     let (flag, given) = arguments.dirs();
-    let free: Vec<u64> = dirs.iter().map(|dir| Ok(free_bytes(dir.path())?)).collect::<Result<_>>()?;
+    let free: Vec<u64> = dirs.iter().map(|dir| free_bytes(dir.path())).collect::<Result<_>>()?;
     let free = free.into_iter().min().expect("there is a directory");
     let paths: Vec<String> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
     let loads = match arguments.replay {

@@ -178,7 +178,7 @@ impl Rounds<'_> {
             let third = counters();
             if let Some(why) = puts.failed {
                 server.check_after_failure()?;
-                return Err(Error::Runtime(format!("{}: a put failed: {why}", server.first().name)));
+                return Err(Error::Wrong(format!("{}: a put failed: {why}", server.first().name)));
             }
             turns.push(ParitySample {
                 puts: puts.latencies.count(),
@@ -282,7 +282,7 @@ impl Rounds<'_> {
             measured => self.checked(server, &plan, measured)?.results,
         };
         let finished =
-            finished.map_err(|error| Error::Runtime(format!("{}, {name}: {error}", server.first().name)))?;
+            finished.map_err(|error| Error::Wrong(format!("{}, {name}: {error}", server.first().name)))?;
         if finished.is_none() {
             let hint = if task == Task::Backup { "; Graven needs --backup-url" } else { "" };
             measure::note(format_args!(
@@ -301,7 +301,7 @@ impl Rounds<'_> {
             sustained::with_compactions(&plan.target, self.arguments.compact_every, load);
         let (sample, results) = measured?;
         let compactions =
-            compactions.map_err(|error| Error::Runtime(format!("{}: {error}", server.first().name)))?;
+            compactions.map_err(|error| Error::Wrong(format!("{}: {error}", server.first().name)))?;
         let puts = results.kinds.first().map(|kind| &kind.timeline);
         let (worst_fraction, worst_of_median) =
             puts.and_then(|puts| sustained::worst_fractions(puts, self.arguments.duration)).unzip();
@@ -430,7 +430,7 @@ impl Rounds<'_> {
         };
         if let Some(error_text) = error_text {
             server.check_after_failure()?;
-            return Err(Error::Runtime(format!("{}: {error_text}", server.first().name)));
+            return Err(Error::Wrong(format!("{}: {error_text}", server.first().name)));
         }
         if let Some(warning) = measured.as_ref().ok().and_then(load::Document::pause_warning) {
             measure::note(format_args!("{}, {}: {warning}", server.first().name, plan.kind.name()));

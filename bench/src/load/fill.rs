@@ -69,7 +69,7 @@ impl<F: FnMut(&mut Vec<u8>)> CallSource for FillCalls<F> {
                 self.rejected.push(std::mem::take(&mut self.sent[done.client]));
                 self.resume_at = done.at + BACKOFF;
             }
-            Err(failure) => return Err(Error::Runtime(format!("--fill: cannot write the keys: {failure}"))),
+            Err(failure) => return Err(Error::Wrong(format!("--fill: cannot write the keys: {failure}"))),
         }
         Ok(())
     }

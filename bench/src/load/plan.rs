@@ -440,7 +440,7 @@ impl Files {
     /// Checks before the measurement that the files are writable.
     fn check(&self) -> Result<()> {
         let outputs = [("--json", &self.json), ("--html", &self.html), ("--hdr", &self.hdr)];
-        Ok(check_outputs(outputs.map(|(option, path)| (option, path.as_deref())))?)
+        check_outputs(outputs.map(|(option, path)| (option, path.as_deref())))
     }
 }
 

@@ -37,7 +37,7 @@ const METER_LEAD: Duration = Duration::from_secs(5);
 /// Runs the load, prints the results, and writes the requested files.
 ///
 /// # Errors
-/// [`Error::Usage`] if nothing could be measured. [`Error::ServerLost`], [`Error::Runtime`] or an interruption if the
+/// [`Error::Usage`] if nothing could be measured. [`Error::ServerLost`], [`Error::Wrong`] or an interruption if the
 /// printed results are incomplete or invalid, or if a request has failed.
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
@@ -57,10 +57,10 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     let missed =
         document.search.as_ref().filter(|search| search.rate.is_none()).map(|search| search.conclusion());
     match document.error_text() {
-        _ if document.ending == Ending::Interrupted => Err(Error::Interrupted),
+        _ if document.ending == Ending::Interrupted => Err(Error::Partial),
         Some(error_text) if document.lost_a_server() => Err(Error::ServerLost(error_text)),
-        Some(error_text) => Err(Error::Runtime(error_text)),
-        None => document.failure_text().or(missed).map_or(Ok(()), |text| Err(Error::Runtime(text))),
+        Some(error_text) => Err(Error::Wrong(error_text)),
+        None => document.failure_text().or(missed).map_or(Ok(()), |text| Err(Error::Wrong(text))),
     }
 }
 
@@ -213,7 +213,7 @@ fn load(
 }
 
 fn thread_exited() -> Error {
-    Error::Runtime("a load thread exited without a result".to_owned())
+    Error::Wrong("a load thread exited without a result".to_owned())
 }
 
 /// Samples the server's process and shows the progress until all threads have finished.

@@ -12,9 +12,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{AtFlags, OFlags, StatxFlags, fcntl_getfl, fcntl_setfl, fstatfs, statx};
 
+use crate::error::{Error, Result};
 use crate::measure::aligned::{AlignedBuffer, BLOCK};
 use crate::measure::device_counter::DeviceCounter;
-use crate::measure::error::{Error, Result};
 use crate::measure::storage::Storage;
 
 const PROBE_BYTES: usize = 16 * BLOCK;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::error::{Error, Result};
 use crate::measure::baseline::Probe;
-use crate::measure::error::{Error, Result};
 
 /// Whether `fio` can be run.
 pub fn is_installed() -> bool {

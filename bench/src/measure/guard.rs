@@ -7,7 +7,7 @@ use std::{fs, io};
 use base::files;
 use rustix::fs::Access;
 
-use crate::measure::error::Result;
+use crate::error::Result;
 use crate::measure::outputs::check_outputs;
 use crate::measure::space::{Reserve, SpaceGuard, SpaceNeed};
 use crate::measure::storage::Storage;

@@ -8,7 +8,6 @@ pub mod cpu;
 mod device_counter;
 mod direct_io;
 pub mod disks;
-mod error;
 pub mod fio;
 pub mod guard;
 pub mod hdr_log;
@@ -44,7 +43,6 @@ pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
 pub use device_counter::{DeviceCounter, Traffic};
 pub use direct_io::DirectIo;
-pub use error::{Error, Result};
 pub use hypervisor::virtualization;
 pub use latencies::{Latencies, Summary, median};
 pub use mailbox::{Mailbox, Received};
@@ -70,3 +68,5 @@ pub use units::{number_and_unit, parse_bytes, parse_duration, parse_duration_or_
 pub use usage::{attach_negative_values, print_usage, usage_error};
 pub use wal_method::WalMethod;
 pub use work_dir::{DirOwner, ScratchDir, WorkDir, free_bytes};
+
+pub use crate::error::{Error, Result};

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use crate::measure::error::{Error, Result};
+use crate::error::{Error, Result};
 
 /// Checks that each (option, path) pair names a writable file, and that no two name the same file. Existing files are
 /// not modified.

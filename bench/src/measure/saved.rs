@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use server_base::encoding;
 
-use crate::measure::error::{Error, Result};
+use crate::error::{Error, Result};
 
 /// Identifies the reports of one binary, and the newest version that it can read.
 #[derive(Clone, Copy, Debug)]

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::statvfs;
 
+use crate::error::{Error, Result};
 use crate::measure::disks::Disk;
-use crate::measure::error::{Error, Result};
 use crate::measure::mount::Mount;
 use crate::measure::public_text::printable;
 use crate::measure::storage::Storage;

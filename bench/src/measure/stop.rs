@@ -10,7 +10,7 @@ use std::{fs, io, panic, thread};
 use base::host::{self, Status};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use crate::measure::error::{Error, Result};
+use crate::error::{Error, Result};
 
 /// The longest delay before a sleeping thread notices Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

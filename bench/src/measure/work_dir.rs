@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock, statvfs};
 
-use crate::measure::error::{Error, Result};
+use crate::error::{Error, Result};
 use crate::measure::public_text::{printable, public_path};
 use crate::measure::stop::{PanicCleanup, remove_with_retries};
 use crate::measure::storage::Storage;

@@ -90,7 +90,7 @@ pub(crate) fn slow_call<A: Message + Default>(
         Some(Err(failure)) => Err(failure.to_string()),
         None => Err("no response".to_owned()),
     };
-    response.map_err(|why| Error::Runtime(format!("cannot {what}: {why}")))
+    response.map_err(|why| Error::Wrong(format!("cannot {what}: {why}")))
 }
 
 struct OneCall {

@@ -219,7 +219,7 @@ impl Recorder<'_> {
         let mut last_revision = None;
         while self.stop.check().is_ok() {
             let polled = client.poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events);
-            polled.map_err(|error| Error::Runtime(format!("cannot wait for changes: {error}")))?;
+            polled.map_err(|error| Error::Wrong(format!("cannot wait for changes: {error}")))?;
             for event in events.iter() {
                 heard_at = event.at;
                 self.reached_at = event.at;

@@ -34,7 +34,7 @@ pub(crate) struct MemberAddresses {
 impl MemberAddresses {
     /// Addresses for `members` members. Their ports stay reserved while the values exist.
     pub(crate) fn reserve(members: u8) -> Result<Vec<MemberAddresses>> {
-        let port = || reserve_port().map_err(|error| Error::Runtime(format!("no free port: {error}")));
+        let port = || reserve_port().map_err(|error| Error::Wrong(format!("no free port: {error}")));
         let member = |n| {
             let ((client, first), (peer, second)) = (port()?, port()?);
             Ok(Self {
@@ -56,7 +56,7 @@ impl MemberAddresses {
         let mut relays = Vec::new();
         for member in members.iter_mut() {
             let relay = Relay::start(member.peer, round_trip / 2)
-                .map_err(|error| Error::Runtime(format!("cannot start a relay: {error}")))?;
+                .map_err(|error| Error::Wrong(format!("cannot start a relay: {error}")))?;
             member.advertised_peer = relay.port;
             relays.push(relay);
         }
@@ -137,7 +137,7 @@ impl Cluster {
                 return Ok(leader);
             }
             if begun.elapsed() > START_TIMEOUT {
-                return Err(Error::Runtime(format!(
+                return Err(Error::Wrong(format!(
                     "{}: expected one leader, found {}",
                     self.first().name,
                     leaders.len()
@@ -160,10 +160,7 @@ impl Cluster {
             if begun.elapsed() > START_TIMEOUT {
                 let why = requested.err().unwrap_or_else(|| "another member took over".to_owned());
                 let name = &self.first().name;
-                return Err(Error::Runtime(format!(
-                    "{name}: cannot make member {} the leader: {why}",
-                    to + 1
-                )));
+                return Err(Error::Wrong(format!("{name}: cannot make member {} the leader: {why}", to + 1)));
             }
             self.check()?;
             stop.sleep(POLL_INTERVAL)?;

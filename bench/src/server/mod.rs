@@ -111,7 +111,7 @@ impl Server {
         let old = ScratchDir::create(dir.with_extension(format!("old-{}", self.old_dirs.len())))?;
         std::fs::rename(dir, old.path().join("data"))
             .and_then(|()| std::fs::create_dir(dir))
-            .map_err(|error| Error::Runtime(format!("cannot empty {}: {error}", dir.display())))?;
+            .map_err(|error| Error::Wrong(format!("cannot empty {}: {error}", dir.display())))?;
         self.old_dirs.push(old);
         self.command.env("ETCD_INITIAL_CLUSTER_STATE", "existing");
         self.restart()
@@ -152,7 +152,7 @@ impl Server {
                 return Ok(processes.into_iter().map(|(_, written)| written).sum());
             }
             if Instant::now() > deadline {
-                return Err(Error::Runtime(format!("{}: does not stop after SIGTERM", self.name)));
+                return Err(Error::Wrong(format!("{}: does not stop after SIGTERM", self.name)));
             }
             stop.sleep(Duration::from_millis(2))?;
         }

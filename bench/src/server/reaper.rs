@@ -25,7 +25,7 @@ pub(crate) struct Reaper {
 
 impl Reaper {
     pub(crate) fn start() -> Result<Reaper> {
-        let failed = |error: io::Error| Error::Runtime(format!("cannot start the reaper process: {error}"));
+        let failed = |error: io::Error| Error::Wrong(format!("cannot start the reaper process: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command
             .arg(REAPER_COMMAND)

@@ -135,7 +135,7 @@ impl Worker {
             // The child has printed the reason to stderr.
             _ => {
                 bench.stop.check()?;
-                Err(Error::Runtime("the member's child process failed to start".to_owned()))
+                Err(Error::Wrong("the member's child process failed to start".to_owned()))
             }
         }
     }
@@ -149,7 +149,7 @@ impl Worker {
             let line = self.line()?;
             newest = line
                 .parse()
-                .map_err(|_| Error::Runtime("the member exited before it could be killed".to_owned()))?;
+                .map_err(|_| Error::Wrong("the member exited before it could be killed".to_owned()))?;
         }
         self.child.kill().map_err(Error::io("kill the member in", Path::new("")))?;
         Ok(newest)
@@ -159,7 +159,7 @@ impl Worker {
         let mut line = String::new();
         self.lines
             .read_line(&mut line)
-            .map_err(|error| Error::Runtime(format!("the member's pipe: {error}")))?;
+            .map_err(|error| Error::Wrong(format!("the member's pipe: {error}")))?;
         Ok(line.trim_end().to_owned())
     }
 }
@@ -176,15 +176,15 @@ impl Drop for Worker {
 pub(crate) fn recover(bench: &Bench, dir: &Path, keys: u64) -> Result<RecoveryStats> {
     let output = spawn(bench, "look", dir, keys)?
         .wait_with_output()
-        .map_err(|error| Error::Runtime(format!("the child process: {error}")))?;
+        .map_err(|error| Error::Wrong(format!("the child process: {error}")))?;
     bench.stop.check()?;
     serde_json::from_slice(&output.stdout)
-        .map_err(|_| Error::Runtime("cannot open the files of the killed member".to_owned()))
+        .map_err(|_| Error::Wrong("cannot open the files of the killed member".to_owned()))
 }
 
 fn spawn(bench: &Bench, task: &str, dir: &Path, keys: u64) -> Result<Child> {
     let program = std::env::current_exe()
-        .map_err(|error| Error::Runtime(format!("cannot find this program's file: {error}")))?;
+        .map_err(|error| Error::Wrong(format!("cannot find this program's file: {error}")))?;
     let mut command = Command::new(&program);
     command.arg("storage-child").arg(task).arg("--dir").arg(dir).args(["--keys", &keys.to_string()]);
     command.args(["--wal-method", &bench.arguments.wal_method.name()]);

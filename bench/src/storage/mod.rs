@@ -50,7 +50,7 @@ pub(crate) struct Bench {
 impl Bench {
     /// Probes the disk baseline once.
     fn probe(&mut self) -> Result<Probe> {
-        Ok(self.baseline.probe(self.sizes.probe, &self.stop)?)
+        self.baseline.probe(self.sizes.probe, &self.stop)
     }
 
     fn open_store(&self, dir: &Path) -> Result<Store> {
@@ -115,8 +115,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     for kind in wanted {
         note(format_args!("{}: {}", kind.name, kind.title));
         // Ctrl-C also stops a row's child processes. Report the interruption instead of their exit.
-        let row = (kind.run)(kind, &mut bench)
-            .or_else(|error| bench.stop.check().map_err(Error::from).and(Err(error)))?;
+        let row = (kind.run)(kind, &mut bench).or_else(|error| bench.stop.check().and(Err(error)))?;
         if let Some(why) = &row.skipped {
             note(format_args!("{}: SKIPPED: {why}", kind.name));
         }
@@ -165,7 +164,7 @@ fn announce(kinds: &[&RowKind], sizes: &Sizes, quick: bool, dir: &Path) -> Resul
         size_text(free),
     ));
     let remedy = "choose another --dir, fewer rows with --only, or a smaller --large-gb";
-    Ok(guard::check_space_for_new_files(dir.parent().unwrap_or(dir), at_once, written, remedy)?)
+    guard::check_space_for_new_files(dir.parent().unwrap_or(dir), at_once, written, remedy)
 }
 
 fn size_text(bytes: u64) -> String {

@@ -155,7 +155,7 @@ impl Report {
     /// Replaces the file by a rename, so that an interrupted run keeps the earlier rows.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let mut text = serde_json::to_string_pretty(self)
-            .map_err(|error| Error::Runtime(format!("cannot encode the report as JSON: {error}")))?;
+            .map_err(|error| Error::Wrong(format!("cannot encode the report as JSON: {error}")))?;
         text.push('\n');
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".part");

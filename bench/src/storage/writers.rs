@@ -63,7 +63,7 @@ pub(crate) fn with_handoff(
                 // An empty batch means that the mailbox is closed.
                 break;
             }
-            result = stop.check().map_err(Error::from).and_then(|()| commit(batch.len()));
+            result = stop.check().and_then(|()| commit(batch.len()));
             if result.is_err() {
                 break;
             }
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn a_failed_commit_stops_both_threads() {
         let (stop, time) = (Stop::default(), Duration::from_secs(60));
-        let planted = |_| Err(Error::Runtime("planted".to_owned()));
+        let planted = |_| Err(Error::Wrong("planted".to_owned()));
         assert!(inline(3, time, &stop, planted).is_err());
         assert!(with_handoff(3, time, &stop, planted).is_err());
     }

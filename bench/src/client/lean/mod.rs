@@ -78,7 +78,7 @@ impl Client {
     /// Connects to the endpoints round-robin, and waits for each server's SETTINGS. Fails with [`Error::Usage`] and the
     /// endpoint that is unreachable or does not speak gRPC.
     pub(crate) fn connect(target: &Target, connections: usize) -> Result<Client> {
-        let system = |error: Errno| Error::Runtime(format!("cannot wait for sockets: {error}"));
+        let system = |error: Errno| Error::Wrong(format!("cannot wait for sockets: {error}"));
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(system)?;
         let mut links = Vec::with_capacity(connections);
         let mut buffer = vec![0; READ_BYTES].into_boxed_slice();

@@ -106,7 +106,7 @@ fn read(plan: &Plan, stop: &Stop) -> Result<Duration> {
     let document = load::measure(plan, stop, &mut Progress::silent())?;
     stop.check()?;
     match document.error_text().or_else(|| document.failure_text()) {
-        Some(text) => Err(Error::Runtime(text)),
+        Some(text) => Err(Error::Wrong(text)),
         None => Ok(Duration::from_secs_f64(
             document.results.client_cpu_us * document.results.requests as f64 / 1e6,
         )),
@@ -150,7 +150,7 @@ fn header(target: &Target) -> Result<ResponseHeader> {
 
 /// Unlike [`slow_call`], it waits for [`Task::TIMEOUT`] and notices Ctrl-C.
 fn call(target: &Target, method: Method, request: &impl Message, stop: &Stop) -> Result<()> {
-    let failed = |why: String| Error::Runtime(format!("{} failed: {why}", method.path()));
+    let failed = |why: String| Error::Wrong(format!("{} failed: {why}", method.path()));
     let (mut client, mut events, began) = (Client::connect(target, 1)?, Events::new(), Instant::now());
     client.call(0, method, &request.encode_to_vec(), 0);
     while began.elapsed() < Task::TIMEOUT {
@@ -231,7 +231,7 @@ fn wait_for(
         let (at, line) = match lines.recv_timeout(POLL_INTERVAL) {
             Ok(found) => found,
             Err(std::sync::mpsc::RecvTimeoutError::Timeout) => continue,
-            Err(_) => return Err(Error::Runtime("the server has closed its output".to_owned())),
+            Err(_) => return Err(Error::Wrong("the server has closed its output".to_owned())),
         };
         if let Some(period) = period_of(at, &line).filter(|period| period.start >= quiet_since + MIN_QUIET) {
             return Ok(Finished {
@@ -242,7 +242,7 @@ fn wait_for(
         }
         quiet_since = Instant::now();
     }
-    Err(Error::Runtime(format!(
+    Err(Error::Wrong(format!(
         "the server has not logged \"{message}\" after a quiet second within {TIMEOUT:?}; check its {flag} and --log-level"
     )))
 }

@@ -50,7 +50,7 @@ impl Transport for Client {
 
     fn wait_for_events(&mut self, until: Instant, events: &mut Events) -> Result<()> {
         let polled = self.poll(Until::Time(until), events);
-        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))
+        polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))
     }
 
     fn connections(&self) -> usize {

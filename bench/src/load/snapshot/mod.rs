@@ -144,7 +144,7 @@ pub(super) fn probe(target: &Target) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             let polled = client.poll(Until::Time(deadline), &mut events);
-            polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))?;
+            polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
             match events.iter().find(|event| event.connection == connection).map(|event| event.outcome) {
                 None => {}
                 Some(Outcome::Failed(failure)) => {

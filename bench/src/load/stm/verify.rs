@@ -100,9 +100,8 @@ impl CallSource for Counters<'_> {
     }
 
     fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let failed = |what: &dyn std::fmt::Display| {
-            Error::Runtime(format!("--verify: cannot access a counter: {what}"))
-        };
+        let failed =
+            |what: &dyn std::fmt::Display| Error::Wrong(format!("--verify: cannot access a counter: {what}"));
         self.outstanding -= 1;
         let (number, key) = &self.request_kind[done.client];
         match (done.response, self.kind) {

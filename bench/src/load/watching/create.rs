@@ -93,7 +93,7 @@ pub(crate) fn create(
         stop.check()?;
         client
             .poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events)
-            .map_err(|error| Error::Runtime(format!("cannot wait for watches: {error}")))?;
+            .map_err(|error| Error::Wrong(format!("cannot wait for watches: {error}")))?;
         for event in events.iter() {
             last_response_at = event.at;
             let rejected = |why: String| Error::Usage(format!("cannot watch: {why}"));

@@ -106,7 +106,7 @@ fn paged(view: &View, prefix: &KeyRange, at: i64, keys: u64, rng: &mut ChaCha8Rn
     let (mut key, mut response) = (Vec::new(), Vec::with_capacity(PAGE * 400));
     load::key(rng.random_range(0..keys), &mut key);
     let End::Before(end) = prefix.end.clone() else {
-        return Err(Error::Runtime("the prefix has no end".to_owned()));
+        return Err(Error::Wrong("the prefix has no end".to_owned()));
     };
     let rest = KeyRange { start: key.into(), end: End::Before(end) };
     page(view, &rest, at, PAGE, &mut response)?;

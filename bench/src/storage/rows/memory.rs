@@ -95,7 +95,7 @@ fn fill(server: &Cluster, keys: u64, stop: &Stop) -> Result<f64> {
     let found = load::measure(&plan, stop, &mut Progress::silent())?;
     stop.check()?;
     match found.error_text().or_else(|| Some(found.results.failures.first()?.what.clone())) {
-        Some(error_text) => Err(Error::Runtime(format!("a put failed: {error_text}"))),
+        Some(error_text) => Err(Error::Wrong(format!("a put failed: {error_text}"))),
         None => Ok(found.results.per_second),
     }
 }

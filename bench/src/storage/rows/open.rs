@@ -51,7 +51,7 @@ fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result
     rows.measure(rounds, Repeat::Yes, |bench| {
         let recovery = recover(bench, scratch.path(), keys)?;
         if recovery.revision < acknowledged || recovery.keys != keys {
-            return Err(Error::Runtime(format!(
+            return Err(Error::Wrong(format!(
                 "acknowledged writes are lost: revision {} of {acknowledged}, {} of {keys} keys",
                 recovery.revision, recovery.keys
             )));

@@ -84,7 +84,7 @@ fn gets(bench: &Bench, view: &View, keys: u64, duration: Duration, rng: &mut Cha
         for key in &wanted {
             let item = view
                 .get(key, 0)?
-                .ok_or_else(|| Error::Runtime("a key that was written is missing".to_owned()))?;
+                .ok_or_else(|| Error::Wrong("a key that was written is missing".to_owned()))?;
             response.clear();
             response.extend_from_slice(item.record()?);
             black_box(&response);
