@@ -82,8 +82,7 @@ impl ActivityMeter {
     /// Chooses the leader if it is one of the endpoints, and otherwise the first that has metrics.
     pub(crate) fn start(target: &Target) -> Option<ActivityMeter> {
         let mut first = None;
-        for endpoint in &target.endpoints {
-            let member = Target { endpoints: vec![endpoint.clone()], ..target.clone() };
+        for member in (0..target.endpoints.len()).map(|at| target.only(at)) {
             let Ok(before) = read_metrics_within(&member, TIMEOUT) else { continue };
             match metric_value(&before, "etcd_server_is_leader") {
                 Some(0.0) => first = first.or(Some(ActivityMeter { member, before })),

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, Events, Failure, Method, Outcome, Until};
+use crate::client::{Client, Events, Failure, Method, Outcome};
 use crate::error::{Error, Result};
 use crate::login::Login;
 use crate::measure::Stop;
@@ -120,7 +120,7 @@ pub(crate) fn drive_with_login(
             last_response_at = Instant::now();
         }
         client
-            .poll(Until::Time(wake), &mut events)
+            .poll(wake, &mut events)
             .map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
         for event in events.iter() {
             last_response_at = event.at;

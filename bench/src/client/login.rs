@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 use prost::Message;
 
 use super::target::CONNECT_TIMEOUT;
-use super::{Client, Credentials, Endpoint, Events, Failure, Method, Outcome, Target, Until};
+use super::{Client, Credentials, Endpoint, Events, Failure, Method, Outcome, Target};
 use crate::error::{Error, Result};
 
 /// Makes one unary call and waits for its response. The client must have no other call in flight.
@@ -27,7 +27,7 @@ pub(crate) fn call_unary<A: Message + Default>(
     let mut events = Events::new();
     client.call(connection, method, &request.encode_to_vec(), 0);
     while Instant::now() < deadline {
-        let polled = client.poll(Until::Time(deadline), &mut events);
+        let polled = client.poll(deadline, &mut events);
         polled.map_err(|error| Failure::Lost(error.to_string().into()))?;
         if let Some(event) = events.iter().next() {
             match event.outcome {

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! client.call(connection, Method::Put, &request, tag);
-//! client.poll(Until::Time(soon), &mut events)?;
+//! client.poll(soon, &mut events)?;
 //! for event in events.iter() {
 //!     match event.outcome {
 //!         Outcome::Response(message) => ...        // a unary call succeeded
@@ -25,14 +25,12 @@ mod login;
 mod servers;
 mod target;
 
-use std::time::Instant;
-
 pub(crate) use events::{Event, Events, Failure, Outcome, is_token_rejection};
 pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
 pub(crate) use lean::feed;
 pub(crate) use login::{call_unary, find_leader, identify_cluster, log_in};
-pub(crate) use servers::{Servers, TlsFiles};
+pub(crate) use servers::{Servers, tls_config};
 pub(crate) use target::{Credentials, Endpoint, Target};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -41,15 +39,6 @@ pub(crate) struct StreamId {
     id: u32,
     /// The number of the token with which it was opened.
     token_number: u64,
-}
-
-/// How long a poll may wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Until {
-    /// Until the first event or this deadline.
-    Time(Instant),
-    /// Do not wait.
-    Now,
 }
 
 /// The RPCs that the loads use.

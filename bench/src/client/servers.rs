@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use net::tls::Settings;
 use rustls::ClientConfig;
 
 use super::{Credentials, Endpoint, Target};
@@ -40,19 +41,22 @@ impl Servers {
     /// conflict, or a TLS file is unusable.
     pub(crate) fn target(&self) -> Result<Target> {
         let endpoints = self.endpoints.iter().map(|text| text.parse()).collect::<Result<Vec<Endpoint>>>()?;
-        let files = TlsFiles {
+        let files = Settings {
             cacert: self.cacert.clone(),
             cert: self.cert.clone(),
             key: self.key_file.clone(),
             skip_verify: self.insecure_skip_tls_verify,
+            trusts_nobody: false,
         };
+        let has_flag =
+            files.cacert.is_some() || files.cert.is_some() || files.key.is_some() || files.skip_verify;
         let plain = endpoints.iter().any(|endpoint| endpoint.tls == Some(false));
-        let secure = endpoints.iter().any(|endpoint| endpoint.tls == Some(true)) || files.any();
+        let secure = endpoints.iter().any(|endpoint| endpoint.tls == Some(true)) || has_flag;
         if plain && secure {
             let what = "an http:// endpoint conflicts with an https:// endpoint or a TLS flag; leave one of them out";
             return Err(Error::Usage(what.to_owned()));
         }
-        let tls = if secure { Some(files.config()?) } else { None };
+        let tls = if secure { Some(tls_config(&files)?) } else { None };
         Ok(Target { endpoints, tls, server_name: None, token: None, credentials: None })
     }
 
@@ -68,36 +72,13 @@ impl Servers {
     }
 }
 
-/// The TLS configuration from the flags.
-///
-/// The trusted CA and the client's identity.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TlsFiles {
-    /// The CA that signed the server's certificate.
-    pub(crate) cacert: Option<PathBuf>,
-    /// The client certificate. `key` is its private key.
-    pub(crate) cert: Option<PathBuf>,
-    pub(crate) key: Option<PathBuf>,
-    /// Trust any server.
-    pub(crate) skip_verify: bool,
-}
-
-impl TlsFiles {
-    pub(crate) fn any(&self) -> bool {
-        self.cacert.is_some() || self.cert.is_some() || self.key.is_some() || self.skip_verify
+/// Fails if a file is unreadable or invalid.
+pub(crate) fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>> {
+    if settings.cert.is_some() != settings.key.is_some() {
+        return Err(Error::Usage("--cert and --key must be used together; give both or neither".to_owned()));
     }
-
-    /// Fails if a file is unreadable or invalid.
-    pub(crate) fn config(&self) -> Result<Arc<ClientConfig>> {
-        let TlsFiles { cacert, cert, key, skip_verify } = self.clone();
-        if cert.is_some() != key.is_some() {
-            return Err(Error::Usage(
-                "--cert and --key must be used together; give both or neither".to_owned(),
-            ));
-        }
-        let settings = net::tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false };
-        settings.config().map(Arc::new).map_err(|error| {
-            Error::Usage(format!("cannot use {} {}: {error}", error.flag, error.path.display()))
-        })
-    }
+    settings
+        .config()
+        .map(Arc::new)
+        .map_err(|error| Error::Usage(format!("cannot use {} {}: {error}", error.flag, error.path.display())))
 }

@@ -48,16 +48,6 @@ impl FromStr for Endpoint {
     }
 }
 
-impl Endpoint {
-    pub(super) fn authority(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
-    }
-}
-
 #[derive(Clone)]
 pub(crate) struct Credentials {
     pub(crate) name: String,
@@ -88,6 +78,11 @@ impl Target {
         &self.endpoints[connection % self.endpoints.len()]
     }
 
+    /// The same, with only the endpoint of `connection`.
+    pub(crate) fn only(&self, connection: usize) -> Target {
+        Target { endpoints: vec![self.endpoint(connection).clone()], ..self.clone() }
+    }
+
     /// The name to verify the certificate of a connection's server against.
     pub(crate) fn server_name(&self, connection: usize) -> ServerName<'static> {
         net::tls::server_name(self.server_name.as_deref().unwrap_or(&self.endpoint(connection).host))
@@ -108,7 +103,7 @@ impl Target {
             let what = "is a server running there, and is the port its client port?";
             Error::Usage(format!("cannot reach {}: {error}; {what}", self.name(connection)))
         };
-        let addresses = net::dial::resolve(&endpoint.authority()).map_err(failed)?;
+        let addresses = net::dial::resolve(&endpoint.to_string()).map_err(failed)?;
         let mut last = std::io::Error::other("the host name does not resolve to an address");
         for address in addresses {
             match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
@@ -126,7 +121,8 @@ impl Target {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.authority())
+        let Endpoint { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
     }
 }
 
@@ -136,7 +132,7 @@ mod tests {
 
     #[test]
     fn parses_endpoints() {
-        let read = |text: &str| text.parse::<Endpoint>().map(|one| (one.authority(), one.tls)).ok();
+        let read = |text: &str| text.parse::<Endpoint>().map(|one| (one.to_string(), one.tls)).ok();
         assert_eq!(read("127.0.0.1:2379"), Some(("127.0.0.1:2379".to_owned(), None)));
         assert_eq!(read("http://etcd-0:2379/"), Some(("etcd-0:2379".to_owned(), Some(false))));
         assert_eq!(read("https://[::1]:1"), Some(("[::1]:1".to_owned(), Some(true))));

@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use net::tls::Settings;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,
 };
 
 use super::cores::Cores;
-use crate::client::TlsFiles;
 use crate::error::{Error, Result};
 use crate::server::MemberAddresses;
 
@@ -205,18 +205,18 @@ const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";
 
 /// Writes the files to `dir` and returns the client's TLS settings. Keys use P-256, which servers sign with fastest.
-pub(super) fn make_certificates(dir: &Path) -> Result<TlsFiles> {
+pub(super) fn make_certificates(dir: &Path) -> Result<Settings> {
     let failed = |error: rcgen::Error| Error::Wrong(format!("cannot generate certificates: {error}"));
     let (ca, certificate, key) = pems().map_err(failed)?;
     let write = |name: &str, text: String| {
         let path = dir.join(name);
         fs::write(&path, text).map_err(Error::io("write", &path)).map(|()| Some(path))
     };
-    Ok(TlsFiles {
+    Ok(Settings {
         cacert: write(CA_CERTIFICATE, ca)?,
         cert: write(CERTIFICATE, certificate)?,
         key: write(KEY, key)?,
-        skip_verify: false,
+        ..Settings::default()
     })
 }
 

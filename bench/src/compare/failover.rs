@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::arguments::{Arguments, Workload};
 use super::document::Document;
 use super::placement::all_except;
-use crate::client::{Client, Events, Method, Outcome, Until, call_unary};
+use crate::client::{Client, Events, Method, Outcome, call_unary};
 use crate::error::{Error, Result};
 use crate::measure::{Stop, Table, median, units};
 use crate::server::Cluster;
@@ -135,7 +135,7 @@ fn measure(
         if is_ending && writers.iter().all(|writer| matches!(writer, Writer::Idle(_))) {
             return Ok(());
         }
-        let polled = client.poll(Until::Time(next_probe), &mut events);
+        let polled = client.poll(next_probe, &mut events);
         polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
         for event in events.iter() {
             let is_success = matches!(event.outcome, Outcome::Response(_));

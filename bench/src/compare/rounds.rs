@@ -19,7 +19,7 @@ use super::placement::all_except;
 use super::{command, failover, sustained};
 use crate::activity::ActivityMeter;
 use crate::calls::drive;
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, tls_config};
 use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, Ending, KeyFormat, Kind, Pace, Plan, ReplayLoad};
 use crate::measure;
@@ -141,8 +141,11 @@ impl Rounds<'_> {
     }
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
-        let tls =
-            if command.uses_tls() { Some(command::make_certificates(certificates)?.config()?) } else { None };
+        let tls = if command.uses_tls() {
+            Some(tls_config(&command::make_certificates(certificates)?)?)
+        } else {
+            None
+        };
         let has_task = self.arguments.loads.iter().any(|load| load.task().is_some());
         let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(sustained::QUOTA_BYTES);
         let mut members = Vec::new();

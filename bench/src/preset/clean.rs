@@ -82,9 +82,8 @@ pub(crate) fn slow_call<A: Message + Default>(
     request: &impl Message,
     what: &str,
 ) -> Result<A> {
-    let alone = Target { endpoints: vec![target.endpoint(endpoint).clone()], ..target.clone() };
     let mut one = OneCall { method, request: Some(request.encode_to_vec()), response: None };
-    drive_with_login(&mut Client::connect(&alone, 1)?, 1, &Stop::default(), login, &mut one)?;
+    drive_with_login(&mut Client::connect(&target.only(endpoint), 1)?, 1, &Stop::default(), login, &mut one)?;
     let response = match one.response {
         Some(Ok(bytes)) => A::decode(&bytes[..]).map_err(|_| "its response is malformed".to_owned()),
         Some(Err(failure)) => Err(failure.to_string()),

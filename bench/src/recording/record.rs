@@ -18,8 +18,8 @@ use prost::Message;
 
 use super::write_change;
 use crate::client::{
-    Client, Credentials, Events, Failure, Method, Outcome, Servers, Target, Until, call_unary,
-    is_token_rejection, log_in,
+    Client, Credentials, Events, Failure, Method, Outcome, Servers, Target, call_unary, is_token_rejection,
+    log_in,
 };
 use crate::error::{Error, Result};
 use crate::measure::{Stop, note, parse_duration_or_zero, print_line, units};
@@ -179,8 +179,7 @@ impl Recorder<'_> {
     }
 
     fn connect(&self, attempt: usize) -> Result<Client> {
-        let endpoints = vec![self.target.endpoint(attempt).clone()];
-        let mut target = Target { endpoints, token: None, ..self.target.clone() };
+        let mut target = Target { token: None, ..self.target.only(attempt) };
         log_in(&mut target, self.credentials.as_ref())?;
         Client::connect(&target, 1)
     }
@@ -218,7 +217,7 @@ impl Recorder<'_> {
         // The revision when the duration ended.
         let mut last_revision = None;
         while self.stop.check().is_ok() {
-            let polled = client.poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events);
+            let polled = client.poll(Instant::now() + POLL_INTERVAL, &mut events);
             polled.map_err(|error| Error::Wrong(format!("cannot wait for changes: {error}")))?;
             for event in events.iter() {
                 heard_at = event.at;

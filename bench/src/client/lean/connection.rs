@@ -208,8 +208,8 @@ impl Connection {
     }
 
     pub(super) fn cancel(&mut self, id: u32) {
-        if self.streams.contains_key(&id) {
-            self.remove(id);
+        if let Some(stream) = self.close(id, false) {
+            self.recycle(stream);
         }
     }
 
@@ -307,12 +307,6 @@ impl Connection {
         self.active -= 1;
         self.start_waiting();
         Some(stream)
-    }
-
-    fn remove(&mut self, id: u32) {
-        if let Some(stream) = self.close(id, false) {
-            self.recycle(stream);
-        }
     }
 
     /// Returns the buffer of a closed stream to the pool.

@@ -29,7 +29,7 @@ use self::renewal::Renewal;
 use self::socket::{Sent, Socket};
 use self::stream::CallKind;
 use super::target::CONNECT_TIMEOUT;
-use super::{Events, Failure, Method, StreamId, Target, Until};
+use super::{Events, Failure, Method, StreamId, Target};
 use crate::error::{Error, Result};
 
 const READ_BYTES: usize = 64 << 10;
@@ -165,27 +165,19 @@ impl Client {
         }
     }
 
-    fn wait(&mut self, until: Until) -> io::Result<()> {
-        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let timeout = match until {
-            Until::Now => now,
-            Until::Time(at) => {
-                let left = at.saturating_duration_since(Instant::now());
-                // epoll has millisecond resolution. It handles long waits, shortened by its slack, and `poll` handles
-                // short ones.
-                let coarse = left.checked_sub(EPOLL_SLACK).filter(|coarse| *coarse > EPOLL_SLACK);
-                let exact = if coarse.is_none() { left } else { Duration::ZERO };
-                if !exact.is_zero() {
-                    let exact = Timespec::try_from(exact).map_err(io::Error::other)?;
-                    let mut set = [PollFd::new(&self.epoll, PollFlags::IN)];
-                    match poll(&mut set, Some(&exact)) {
-                        Ok(_) | Err(Errno::INTR) => {}
-                        Err(error) => return Err(error.into()),
-                    }
-                }
-                Timespec::try_from(coarse.unwrap_or_default()).map_err(io::Error::other)?
+    fn wait(&mut self, until: Instant) -> io::Result<()> {
+        let left = until.saturating_duration_since(Instant::now());
+        // epoll has millisecond resolution. It handles long waits, shortened by its slack, and `poll` handles short ones.
+        let coarse = left.checked_sub(EPOLL_SLACK).filter(|coarse| *coarse > EPOLL_SLACK);
+        if coarse.is_none() && !left.is_zero() {
+            let exact = Timespec::try_from(left).map_err(io::Error::other)?;
+            let mut set = [PollFd::new(&self.epoll, PollFlags::IN)];
+            match poll(&mut set, Some(&exact)) {
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
             }
-        };
+        }
+        let timeout = Timespec::try_from(coarse.unwrap_or_default()).map_err(io::Error::other)?;
         self.ready.clear();
         let spare = rustix::buffer::spare_capacity(&mut self.ready);
         match epoll::wait(&self.epoll, spare, Some(&timeout)) {
@@ -238,17 +230,17 @@ impl Client {
         self.mark_dirty(stream.connection);
     }
 
-    /// Sends the queued requests, waits, and replaces the contents of `events`. They may be empty before the deadline,
-    /// because a control frame also ends the wait. Fails if the wait itself fails. A failed connection is not an error
-    /// here: its calls fail instead.
-    pub(crate) fn poll(&mut self, until: Until, events: &mut Events) -> io::Result<()> {
+    /// Sends the queued requests, waits for the first event or for `until`, and replaces the contents of `events`. They
+    /// may be empty before the deadline, because a control frame also ends the wait. Fails if the wait itself fails. A
+    /// failed connection is not an error here: its calls fail instead.
+    pub(crate) fn poll(&mut self, until: Instant, events: &mut Events) -> io::Result<()> {
         events.clear();
         self.send_all(events);
         for (connection, tag, reason) in self.rejected.drain(..) {
             events.for_call(connection, tag, Instant::now()).failed(Failure::Lost(reason));
         }
         let all_lost = self.links.iter().all(|link| link.socket.is_none());
-        self.wait(if events.is_empty() && !all_lost { until } else { Until::Now })?;
+        self.wait(if events.is_empty() && !all_lost { until } else { Instant::now() })?;
         for at in 0..self.ready.len() {
             let ready = self.ready[at];
             let (index, flags) = (ready.data.u64() as usize, ready.flags);
@@ -279,7 +271,7 @@ impl Link {
             .map_err(|error| failed(format!("the TLS handshake failed: {}", tls_error_text(&error))))?;
         let headers = RequestHeaders {
             scheme: target.scheme(),
-            authority: endpoint.authority(),
+            authority: endpoint.to_string(),
             token: target.token.as_deref().map(str::to_owned),
         };
         let mut connection = Connection::new(index, headers);

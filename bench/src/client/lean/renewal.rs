@@ -37,9 +37,7 @@ impl Renewal {
         if self.logins >= MAX_LOGINS && self.last_login.elapsed() < LOGIN_INTERVAL {
             return None;
         }
-        let target =
-            Target { endpoints: vec![self.target.endpoint(connection).clone()], ..self.target.clone() };
-        let response = Client::connect(&target, 1).ok().and_then(|mut client| {
+        let response = Client::connect(&self.target.only(connection), 1).ok().and_then(|mut client| {
             call_unary::<AuthenticateResponse>(&mut client, 0, Method::Authenticate, &self.request).ok()
         });
         self.logins = self.logins.saturating_add(1);

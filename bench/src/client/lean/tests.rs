@@ -14,7 +14,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::target::Endpoint;
-use super::super::{Events, Failure, Method, Outcome, Target, TlsFiles, Until};
+use super::super::{Events, Failure, Method, Outcome, Target, tls_config};
 use super::Client;
 use super::connection::{Connection, RequestHeaders};
 use super::stream::CallKind;
@@ -198,9 +198,9 @@ fn serve_data_after_close_notify() -> SocketAddr {
 
 #[test]
 fn ignores_data_after_close_notify() {
-    let skip = TlsFiles { skip_verify: true, ..TlsFiles::default() };
+    let skip = net::tls::Settings { skip_verify: true, ..Default::default() };
     let mut target = target(serve_data_after_close_notify());
-    target.tls = Some(skip.config().unwrap());
+    target.tls = Some(tls_config(&skip).unwrap());
     let (done, received) = std::sync::mpsc::channel();
     std::thread::spawn(move || done.send(Client::connect(&target, 1).err().map(|error| error.to_string())));
     let message = received.recv_timeout(TIMEOUT).expect("the client does not spin").unwrap();
@@ -213,7 +213,7 @@ fn collect(client: &mut Client, mut count: usize, mut each: impl FnMut(u64, Outc
     let mut events = Events::new();
     while count > 0 {
         assert!(Instant::now() < deadline, "{count} events did not come");
-        client.poll(Until::Time(deadline), &mut events).unwrap();
+        client.poll(deadline, &mut events).unwrap();
         for event in events.iter() {
             each(event.tag, event.outcome);
             count -= 1;

@@ -12,7 +12,7 @@ use prost::Message;
 
 use super::super::arguments::LIST_PAGE;
 use super::super::failover::wait_until_caught_up;
-use crate::client::{Client, Events, Method, Outcome, Target, Until};
+use crate::client::{Client, Events, Method, Outcome, Target};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Plan, SnapshotLoad};
 use crate::measure::{Progress, Stop, cpu};
@@ -156,7 +156,7 @@ fn call(target: &Target, method: Method, request: &impl Message, stop: &Stop) ->
     while began.elapsed() < Task::TIMEOUT {
         stop.check()?;
         client
-            .poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events)
+            .poll(Instant::now() + POLL_INTERVAL, &mut events)
             .map_err(|error| failed(error.to_string()))?;
         match events.iter().next().map(|event| event.outcome) {
             Some(Outcome::Failed(why)) => return Err(failed(why.to_string())),

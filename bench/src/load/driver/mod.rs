@@ -13,7 +13,7 @@ use super::plan::End;
 use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::schedule::Clock;
 use super::stats::{EMPTY_READS, LiveLatencies, Stats};
-use crate::client::{Client, Event, Events, Until};
+use crate::client::{Client, Event, Events};
 use crate::error::{Error, Result};
 use crate::measure::{Arrivals, Stop, cpu};
 
@@ -49,7 +49,7 @@ impl Transport for Client {
     }
 
     fn wait_for_events(&mut self, until: Instant, events: &mut Events) -> Result<()> {
-        let polled = self.poll(Until::Time(until), events);
+        let polled = self.poll(until, events);
         polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))
     }
 

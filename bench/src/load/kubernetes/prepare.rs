@@ -10,7 +10,7 @@ use super::arguments::Cluster;
 use super::requests;
 use super::resource::{Resource, end_of};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
-use crate::client::{Client, Events, Method, Until, call_unary};
+use crate::client::{Client, Events, Method, call_unary};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
 
@@ -85,7 +85,7 @@ pub(super) fn create(
 fn drain(grpc: &mut Client) {
     let (deadline, mut events) = (Instant::now() + DRAIN_TIMEOUT, Events::new());
     while Instant::now() < deadline {
-        let page_result = grpc.poll(Until::Time(Instant::now() + QUIET_PERIOD), &mut events);
+        let page_result = grpc.poll(Instant::now() + QUIET_PERIOD, &mut events);
         if page_result.is_err() || events.is_empty() {
             return;
         }

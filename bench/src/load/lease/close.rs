@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::super::stats::Stats;
 use super::super::workload::encode;
 use super::NOT_FOUND;
-use crate::client::{Client, Events, Failure, Method, Outcome, Until};
+use crate::client::{Client, Events, Failure, Method, Outcome};
 
 /// The limit on the whole cleanup.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ pub(super) fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
             grpc.call(alive[sent % alive.len()], Method::LeaseRevoke, &message, FIRST_TAG + sent as u64);
             sent += 1;
         }
-        if let Err(error) = grpc.poll(Until::Time(deadline), &mut events) {
+        if let Err(error) = grpc.poll(deadline, &mut events) {
             failed(&error.to_string(), leases.len() - done);
             return;
         }

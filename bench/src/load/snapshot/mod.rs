@@ -24,7 +24,7 @@ pub(super) use streams::Streams;
 
 use super::arguments::{parse_duration_or_zero, rate};
 use super::plan::End;
-use crate::client::{Client, Events, Method, Outcome, Target, Until};
+use crate::client::{Client, Events, Method, Outcome, Target};
 use crate::error::{Error, Result};
 use crate::measure::units;
 
@@ -143,7 +143,7 @@ pub(super) fn probe(target: &Target) -> Result<()> {
         client.finish(stream);
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
-            let polled = client.poll(Until::Time(deadline), &mut events);
+            let polled = client.poll(deadline, &mut events);
             polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
             match events.iter().find(|event| event.connection == connection).map(|event| event.outcome) {
                 None => {}

@@ -11,7 +11,7 @@ use super::super::stats::Stats;
 use super::super::streams::STREAM_TAG;
 use super::super::workload::{MALFORMED, Violation};
 use super::Response;
-use crate::client::{Client, Event, Events, Method, Outcome, StreamId, Until};
+use crate::client::{Client, Event, Events, Method, Outcome, StreamId};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
 
@@ -92,7 +92,7 @@ pub(crate) fn create(
     while created.took.len() < requests.len() {
         stop.check()?;
         client
-            .poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events)
+            .poll(Instant::now() + POLL_INTERVAL, &mut events)
             .map_err(|error| Error::Wrong(format!("cannot wait for watches: {error}")))?;
         for event in events.iter() {
             last_response_at = event.at;
