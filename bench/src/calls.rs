@@ -50,20 +50,12 @@ pub(crate) trait CallSource {
 
 /// Runs `calls` with `clients` clients, spread over the connections.
 ///
+/// With a `login`, when a server rejects the token, waits for the calls in flight, logs in once, and sends the rejected
+/// calls again. Their latency includes the login.
+///
 /// # Errors
 /// An error from `calls`, Ctrl-C, or no response for [`RESPONSE_TIMEOUT`].
 pub(crate) fn drive(
-    client: &mut Client,
-    clients: usize,
-    stop: &Stop,
-    calls: &mut dyn CallSource,
-) -> Result<()> {
-    drive_with_login(client, clients, stop, None, calls)
-}
-
-/// Like [`drive`]. When a server rejects the token, waits for the calls in flight, logs in once, and sends the rejected
-/// calls again. Their latency includes the login.
-pub(crate) fn drive_with_login(
     client: &mut Client,
     clients: usize,
     stop: &Stop,

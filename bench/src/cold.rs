@@ -135,7 +135,7 @@ impl<'a> ColdCalls<'a> {
             self.unwritten.shuffle(&mut self.random);
         }
         while !self.unwritten.is_empty() {
-            drive(client, self.sent.len(), stop, self)?;
+            drive(client, self.sent.len(), stop, None, self)?;
         }
         Ok(())
     }
@@ -149,11 +149,12 @@ impl<'a> ColdCalls<'a> {
             let hot = [Method::Range, Method::Put].map(|method| {
                 scope.spawn(move || -> Result<f64> {
                     let mut calls = HotCalls { method, has_ended, due: started, latencies: Latencies::new() };
-                    drive(&mut Client::connect(target, 1)?, 1, stop, &mut calls)?;
+                    drive(&mut Client::connect(target, 1)?, 1, stop, None, &mut calls)?;
                     Ok(calls.latencies.micros(0.99))
                 })
             });
-            let result = drive(client, if load == Load::List { 1 } else { self.sent.len() }, stop, self);
+            let result =
+                drive(client, if load == Load::List { 1 } else { self.sent.len() }, stop, None, self);
             let rate = self.keys as f64 / started.elapsed().as_secs_f64();
             has_ended.store(true, Ordering::Relaxed);
             let [get, put] = hot.map(|thread| thread.join().expect("a client does not panic"));

@@ -1,7 +1,7 @@
 //! The result document of a measurement, and how it is written as JSON, HTML or a histogram log.
 
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
 
@@ -43,5 +43,6 @@ pub(crate) fn write_log(document: &impl Document, path: &Path) -> Result<()> {
         let path = path.display();
         return Err(Error::Usage(format!("--hdr {path}: only loads have latencies over time; leave it out")));
     };
-    write_output(path, |mut out| hdr_log::write(&mut out, started, &timelines))
+    let tracks = Vec::from_iter(timelines.into_iter().map(|(tag, timeline)| (tag, Duration::ZERO, timeline)));
+    write_output(path, |mut out| hdr_log::write_from(&mut out, started, &tracks))
 }

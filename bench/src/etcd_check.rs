@@ -67,23 +67,11 @@ impl EtcdCheck {
         Size::named(load).is_some()
     }
 
-    /// Runs the check, prints etcd's output lines and deletes the keys.
+    /// Runs the check, prints etcd's output lines and deletes the keys. `login` replaces a token that a server rejects.
     ///
     /// # Errors
     /// If the check does not pass.
-    pub fn run(self, request: &CheckRequest) -> std::result::Result<(), CheckError> {
-        self.run_with_login(request, None)
-    }
-
-    /// Like [`EtcdCheck::run`]. `login` replaces the token when a server rejects it.
-    ///
-    /// # Errors
-    /// If the check does not pass.
-    pub fn run_with_login(
-        self,
-        request: &CheckRequest,
-        login: Option<&dyn Login>,
-    ) -> std::result::Result<(), CheckError> {
+    pub fn run(self, request: &CheckRequest, login: &dyn Login) -> std::result::Result<(), CheckError> {
         self.check(request, login).map_err(|error| match error {
             Error::HasKeys { .. } => CheckError::HasKeys,
             Error::CheckFailed => CheckError::NotPassed,
@@ -92,7 +80,7 @@ impl EtcdCheck {
         })
     }
 
-    fn check(self, request: &CheckRequest, login: Option<&dyn Login>) -> Result<()> {
+    fn check(self, request: &CheckRequest, login: &dyn Login) -> Result<()> {
         preset::check_prefix(&request.prefix)?;
         let size = Size::named(&request.load)
             .ok_or_else(|| Error::Usage(format!("unknown load option {}", request.load)))?;
@@ -118,7 +106,7 @@ impl EtcdCheck {
             auto_compact,
             auto_defrag,
             target,
-            login,
+            login: Some(login),
             version,
             server_name: None,
         };

@@ -177,7 +177,7 @@ impl Rounds<'_> {
             let second = counters();
             let mut client = Client::connect(&server.target(&[leader]), 1)?;
             let mut puts = SequentialPuts::new(Instant::now() + PARITY_WINDOW);
-            drive(&mut client, 1, self.stop, &mut puts)?;
+            drive(&mut client, 1, self.stop, None, &mut puts)?;
             let third = counters();
             if let Some(why) = puts.failed {
                 server.check_after_failure()?;

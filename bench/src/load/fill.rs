@@ -23,7 +23,7 @@ pub(super) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     let mut calls = FillCalls::new(plan.part.share(plan.key_space), next_put, Instant::now());
     let mut client = Client::connect(&plan.target, plan.connections.min(CLIENTS))?;
     while calls.unsent > 0 || !calls.rejected.is_empty() {
-        drive(&mut client, CLIENTS, stop, &mut calls)?;
+        drive(&mut client, CLIENTS, stop, None, &mut calls)?;
     }
     Ok(())
 }

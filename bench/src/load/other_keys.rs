@@ -67,7 +67,7 @@ struct Scan<'a> {
 impl Scan<'_> {
     fn run(mut self, plan: &Plan, stop: &Stop) -> Result<()> {
         self.place.push_str(&format!(" at {}", plan.target.name(0)));
-        drive(&mut Client::connect(&plan.target, 1)?, 1, stop, &mut self)
+        drive(&mut Client::connect(&plan.target, 1)?, 1, stop, None, &mut self)
     }
 }
 

@@ -268,7 +268,7 @@ fn show(plan: &Plan, clock: Clock, shown: &[LiveLatencies], seen: &mut Latencies
         End::After(duration) => clock.begin.elapsed().as_secs_f64() / (plan.warm_up + duration).as_secs_f64(),
     };
     match seen.count() {
-        0 => progress.update(share, None),
+        0 => progress.update_text(share, String::new),
         _ => progress.update_live(share, seen),
     }
 }

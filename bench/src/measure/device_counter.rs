@@ -9,7 +9,6 @@ const SECTOR_BYTES: u64 = 512;
 
 /// The I/O of one disk, or the sum of several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Traffic {
     /// Completed reads. The kernel may merge or split those of a program.
     pub reads: u64,
@@ -30,7 +29,7 @@ impl Traffic {
         Some(Traffic { reads, read_bytes, writes, written_bytes, flushes })
     }
 
-    fn combine(self, other: Traffic, with: fn(u64, u64) -> u64) -> Traffic {
+    pub(crate) fn combine(self, other: Traffic, with: fn(u64, u64) -> u64) -> Traffic {
         Traffic {
             reads: with(self.reads, other.reads),
             read_bytes: with(self.read_bytes, other.read_bytes),

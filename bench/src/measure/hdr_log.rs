@@ -21,14 +21,8 @@ use crate::measure::timeline::Timeline;
 
 const NANOS_PER_MILLI: f64 = 1e6;
 
-/// Writes timelines with a common start, each under its tag. Commas and white space in a tag become underscores. Empty
-/// intervals are omitted, as HdrHistogram's own recorders do.
-pub fn write(out: &mut impl Write, start: SystemTime, timelines: &[(&str, &Timeline)]) -> io::Result<()> {
-    let tracks: Vec<_> = timelines.iter().map(|(tag, timeline)| (*tag, Duration::ZERO, *timeline)).collect();
-    write_from(out, start, &tracks)
-}
-
-/// Like [`write()`], but each timeline has an offset from the start.
+/// Writes timelines, each under its tag and at its offset from the start. Commas and white space in a tag become
+/// underscores. Empty intervals are omitted, as HdrHistogram's own recorders do.
 pub fn write_from(
     out: &mut impl Write,
     start: SystemTime,
@@ -112,7 +106,9 @@ mod tests {
 
     fn written(timelines: &[(&str, &Timeline)]) -> String {
         let mut log = Vec::new();
-        write(&mut log, UNIX_EPOCH + Duration::from_millis(1_780_000_000_250), timelines).unwrap();
+        let tracks =
+            Vec::from_iter(timelines.iter().map(|(tag, timeline)| (*tag, Duration::ZERO, *timeline)));
+        write_from(&mut log, UNIX_EPOCH + Duration::from_millis(1_780_000_000_250), &tracks).unwrap();
         String::from_utf8(log).unwrap()
     }
 

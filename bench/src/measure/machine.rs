@@ -95,10 +95,7 @@ impl Counters {
 impl Device {
     /// The device that holds `dir`. `None` for tmpfs, FUSE and the like.
     pub fn of(dir: &Path) -> Option<Device> {
-        Device::on(DeviceStack::below(dir))
-    }
-
-    fn on(stack: DeviceStack) -> Option<Device> {
+        let stack = DeviceStack::below(dir);
         Some(Device { top: stack.top.clone()?, stack })
     }
 

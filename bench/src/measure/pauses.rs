@@ -27,7 +27,6 @@ const MAX_RECENT_PAUSES: usize = 1024;
 
 /// The pauses during a measurement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Pauses {
     /// The number of pauses of 5 ms or more.
     pub count: u64,

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use crate::measure::latencies::{Latencies, Summary};
+use crate::measure::latencies::Latencies;
 use crate::measure::units;
 
 /// The update interval on a terminal.
@@ -53,28 +53,16 @@ impl Progress {
         }
     }
 
-    /// Reports the completed `share` of the stage (0 to 1) and the latencies so far. The output is rate-limited.
-    pub fn update(&mut self, share: f64, live: Option<&Summary>) {
-        match live {
-            Some(summary) => self.update_text(share, || live_text(summary)),
-            None => self.update_text(share, String::new),
-        }
-    }
-
-    /// Like [`Progress::update`], but computes the percentiles only when a line is drawn.
+    /// Like [`Progress::update_text`], with the latencies so far as the text.
     pub fn update_live(&mut self, share: f64, seen: &Latencies) {
         self.update_text(share, || {
-            live_text(&Summary {
-                count: seen.count(),
-                p50_us: seen.micros(0.5),
-                p99_us: seen.micros(0.99),
-                max_us: seen.micros(1.0),
-                ..Summary::default()
-            })
+            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| units::micros(seen.micros(share)));
+            format!("{} done, p50 {p50}, p99 {p99}, max {max}", units::number(seen.count() as f64))
         });
     }
 
-    /// Like [`Progress::update`], with free text. `text` is called only when a line is drawn.
+    /// Reports the completed `share` of the stage (0 to 1). The output is rate-limited, and `text` is called only when a
+    /// line is drawn.
     pub fn update_text(&mut self, share: f64, text: impl FnOnce() -> String) {
         let pause = if self.terminal { REDRAW_INTERVAL } else { LOG_INTERVAL };
         let now = Instant::now();
@@ -132,16 +120,6 @@ impl Drop for Progress {
     }
 }
 
-fn live_text(summary: &Summary) -> String {
-    format!(
-        "{} done, p50 {}, p99 {}, max {}",
-        units::number(summary.count as f64),
-        units::micros(summary.p50_us),
-        units::micros(summary.p99_us),
-        units::micros(summary.max_us)
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
@@ -165,10 +143,8 @@ mod tests {
         let shared = SharedBuffer::default();
         let mut progress = Progress::to(Box::new(shared.clone()), terminal, 3);
         progress.stage("method matrix");
-        let summary =
-            Summary { count: 1234, p50_us: 310.0, p99_us: 1250.0, max_us: 9e3, ..Summary::default() };
-        progress.update(0.5, Some(&summary));
-        progress.update(0.6, None);
+        progress.update_text(0.5, || "1,234 done, p50 310 us, p99 1.25 ms, max 9 ms".to_owned());
+        progress.update_text(0.6, String::new);
         progress.note("a neighbor was seen");
         drop(progress);
         let bytes = shared.0.lock().unwrap().clone();

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::fs::statvfs;
 use serde::{Deserialize, Serialize};
 
 use crate::measure::disks::Disk;
@@ -12,6 +11,7 @@ use crate::measure::mount::Mount;
 use crate::measure::public_text::{printable, public_command};
 use crate::measure::report::Fact;
 use crate::measure::root::Root;
+use crate::measure::space::Space;
 use crate::measure::storage::Storage;
 use crate::measure::units::{bytes, percent};
 
@@ -49,12 +49,11 @@ struct Drive {
 impl Setup {
     /// Describes the storage of `dir`. This can wait for the disk.
     pub fn of(dir: &Path) -> Setup {
-        let space = statvfs(dir).ok().filter(|space| space.f_blocks > 0);
-        let space = space.as_ref();
+        let space = Space::of(dir).ok().filter(|space| space.size > 0);
         Setup {
-            capacity_bytes: space.map(|it| it.f_blocks.saturating_mul(it.f_frsize)),
+            capacity_bytes: space.map(|it| it.size),
             // As in `df`, reserved blocks are not in use.
-            used_bytes: space.map(|it| it.f_blocks.saturating_sub(it.f_bfree).saturating_mul(it.f_frsize)),
+            used_bytes: space.map(|it| it.used),
             kernel: Root::real().read("proc/sys/kernel/osrelease"),
             ..Setup::on(&Storage::of(dir))
         }

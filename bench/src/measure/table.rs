@@ -7,14 +7,8 @@ use comfy_table::{CellAlignment, ContentArrangement, presets};
 /// Rows under a header.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Table {
-    columns: Vec<Column>,
+    columns: Vec<(String, Align)>,
     rows: Vec<Vec<Cell>>,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-struct Column {
-    name: String,
-    align: Align,
 }
 
 /// The alignment of a column.
@@ -69,7 +63,7 @@ impl<T: Into<String>> From<T> for Cell {
 impl Table {
     /// An empty table with these columns, from left to right.
     pub fn new<N: Into<String>>(columns: impl IntoIterator<Item = (N, Align)>) -> Table {
-        let columns = columns.into_iter().map(|(name, align)| Column { name: name.into(), align }).collect();
+        let columns = columns.into_iter().map(|(name, align)| (name.into(), align)).collect();
         Table { columns, rows: Vec::new() }
     }
 
@@ -94,7 +88,7 @@ impl Table {
 
     /// The name and alignment of each column.
     pub fn columns(&self) -> impl Iterator<Item = (&str, Align)> {
-        self.columns.iter().map(|column| (&*column.name, column.align))
+        self.columns.iter().map(|(name, align)| (name.as_str(), *align))
     }
 
     /// The rows, from top to bottom.
@@ -110,12 +104,12 @@ impl Table {
     fn drawn(&self) -> comfy_table::Table {
         let mut table = comfy_table::Table::new();
         table.load_preset(presets::ASCII_MARKDOWN).set_content_arrangement(ContentArrangement::Disabled);
-        table.set_header(self.columns.iter().map(|column| &*column.name));
+        table.set_header(self.columns().map(|(name, _)| name));
         for row in &self.rows {
             table.add_row(row.iter().map(|cell| &*cell.text));
         }
-        for (number, column) in self.columns.iter().enumerate() {
-            if let (Align::Right, Some(drawn)) = (column.align, table.column_mut(number)) {
+        for (number, (_, align)) in self.columns().enumerate() {
+            if let (Align::Right, Some(drawn)) = (align, table.column_mut(number)) {
                 drawn.set_cell_alignment(CellAlignment::Right);
             }
         }

@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 /// Prints clap's help or version, or a usage error as one line. `arguments` are those after the program's name.
 pub fn print_usage(program: &clap::Command, error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     let command = command_of(program, arguments.iter().map(|word| word.to_string_lossy().into_owned()));
-    let Some(line) = usage_error_in(program.get_name(), &command, error) else {
+    let Some(line) = usage_error(program.get_name(), &command, error) else {
         let _ = error.print();
         return ExitCode::SUCCESS;
     };
@@ -16,13 +16,8 @@ pub fn print_usage(program: &clap::Command, error: &clap::Error, arguments: &[Os
     ExitCode::from(2)
 }
 
-/// The error and a hint to `--help`. `None` for a help or version request, which clap prints itself.
-pub fn usage_error(program: &str, error: &clap::Error) -> Option<String> {
-    usage_error_in(program, program, error)
-}
-
-/// Like [`usage_error`], but the hint names the subcommand `command`. See [`command_of`].
-pub(crate) fn usage_error_in(program: &str, command: &str, error: &clap::Error) -> Option<String> {
+/// The error and a hint to `command --help`. `None` for a help or version request, which clap prints itself.
+fn usage_error(program: &str, command: &str, error: &clap::Error) -> Option<String> {
     let what = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return None,
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => "a command is missing".to_owned(),
@@ -54,7 +49,7 @@ pub fn attach_negative_values(words: impl IntoIterator<Item = OsString>) -> Vec<
 }
 
 /// The subcommand that `arguments` select, with the binary's name: `prog sub`.
-pub(crate) fn command_of(command: &clap::Command, arguments: impl IntoIterator<Item = String>) -> String {
+fn command_of(command: &clap::Command, arguments: impl IntoIterator<Item = String>) -> String {
     let (mut command, mut name) = (command, command.get_name().to_owned());
     for argument in arguments {
         match command.find_subcommand(&argument) {
@@ -80,7 +75,7 @@ mod tests {
         let command = Command::new("prog").version("1").arg_required_else_help(true).arg(first);
         let second = Arg::new("second").long("second").required(true);
         let error = command.arg(second).try_get_matches_from([&["prog"], arguments].concat());
-        usage_error("prog", &error.expect_err("each is wrong or asks for help"))
+        usage_error("prog", "prog", &error.expect_err("each is wrong or asks for help"))
     }
 
     #[test]
@@ -92,7 +87,7 @@ mod tests {
         assert_eq!(of(&["sub", "--first", "below"]), "prog sub");
         assert_eq!(of(&["sub", "below", "--first"]), "prog sub below");
         let error = command.clone().try_get_matches_from(["prog", "sub", "--frist"]).unwrap_err();
-        assert!(usage_error_in("prog", "prog sub", &error).unwrap().ends_with("; see prog sub --help"));
+        assert!(usage_error("prog", "prog sub", &error).unwrap().ends_with("; see prog sub --help"));
     }
 
     #[test]

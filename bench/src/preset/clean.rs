@@ -7,7 +7,7 @@ use api::etcdserverpb::{
 use prost::Message;
 
 use super::CheckConfig;
-use crate::calls::{CallResult, CallSource, NextCall, drive_with_login};
+use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::login::Login;
@@ -83,7 +83,7 @@ pub(crate) fn slow_call<A: Message + Default>(
     what: &str,
 ) -> Result<A> {
     let mut one = OneCall { method, request: Some(request.encode_to_vec()), response: None };
-    drive_with_login(&mut Client::connect(&target.only(endpoint), 1)?, 1, &Stop::default(), login, &mut one)?;
+    drive(&mut Client::connect(&target.only(endpoint), 1)?, 1, &Stop::default(), login, &mut one)?;
     let response = match one.response {
         Some(Ok(bytes)) => A::decode(&bytes[..]).map_err(|_| "its response is malformed".to_owned()),
         Some(Err(failure)) => Err(failure.to_string()),

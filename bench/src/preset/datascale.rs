@@ -8,7 +8,7 @@ use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{DATASCALE, Document, Settings};
 use super::memory::resident_bytes;
 use super::puts::{Pace, Puts};
-use crate::calls::drive_with_login;
+use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::measure::{Progress, Stop, note, print_line};
@@ -50,7 +50,7 @@ pub(crate) fn check(
     let mut progress = Progress::new(1);
     progress.stage("check datascale");
     let mut puts = Puts::new(prefix, SIZES, clients, Pace::Total(keys), &mut progress);
-    let driven = drive_with_login(&mut client, clients, stop, config.login, &mut puts);
+    let driven = drive(&mut client, clients, stop, config.login, &mut puts);
     let stats = puts.stats();
     drop((client, progress));
     let after = memory(target, "after");

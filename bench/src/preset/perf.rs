@@ -7,7 +7,7 @@ use super::arguments::{Perf, PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{Document, PERF, Settings};
 use super::puts::{Pace, PutStats, Puts};
-use crate::calls::drive_with_login;
+use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::measure::{Progress, Stop, note, print_line};
@@ -49,7 +49,7 @@ pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Re
     let interval = Duration::from_secs(1) / per_second;
     let pace = Pace::Every { interval, until: Instant::now() + time };
     let mut puts = Puts::new(prefix, SIZES, clients, pace, &mut progress);
-    let driven = drive_with_login(&mut client, clients, stop, config.login, &mut puts);
+    let driven = drive(&mut client, clients, stop, config.login, &mut puts);
     let stats = puts.stats();
     drop((client, progress));
     let cleaned = clean(config);

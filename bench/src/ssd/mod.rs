@@ -48,7 +48,6 @@ const MAX_BYTES: u64 = 1 << 50;
 
 /// The flags of `graven-bench ssd`.
 #[derive(Args, Clone, Debug)]
-#[non_exhaustive]
 pub struct Arguments {
     /// A directory on the drive to measure. Only a new subdirectory is written to, and it is removed at the end.
     #[arg(value_name = "DIR")]

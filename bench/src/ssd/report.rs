@@ -19,7 +19,6 @@ pub const MIN_RELIABLE_SECONDS: f64 = 0.5;
 /// The results of one run. A saved report may come from anyone, so its text must be escaped before it is shown.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// The program of [`FORMAT`].
     pub format: String,
@@ -64,7 +63,6 @@ pub struct Report {
 /// The flags' values, and the resources of the process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The sizes of the values.
     pub value_bytes: Vec<u64>,
@@ -102,7 +100,6 @@ pub enum Ending {
 /// What the device does without the engine, under one load.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Ceiling {
     /// The kind of operation.
     pub load: DeviceLoad,
@@ -138,7 +135,6 @@ pub enum DeviceLoad {
 /// One measurement through the engine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Row {
     /// The kind of operation.
     pub load: Load,
@@ -194,7 +190,6 @@ pub enum Load {
 /// The device's own counts during a measurement.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Traffic {
     /// Bytes written.
     pub written_bytes_per_second: f64,

@@ -203,15 +203,11 @@ impl Usage {
         let first = self.period.or(other.period);
         self.period = first.zip(other.period).map(|((started, _), (_, ended))| (started, ended));
         self.seconds += other.seconds;
-        if let Some(more) = other.device {
-            let mut sum = self.device.unwrap_or_default();
-            sum.reads += more.reads;
-            sum.read_bytes += more.read_bytes;
-            sum.writes += more.writes;
-            sum.written_bytes += more.written_bytes;
-            sum.flushes = more.flushes.map(|flushes| flushes + sum.flushes.unwrap_or(0));
-            self.device = Some(sum);
-        }
+        self.device = self
+            .device
+            .into_iter()
+            .chain(other.device)
+            .reduce(|sum, more| sum.combine(more, u64::saturating_add));
         self.device_seconds += other.device_seconds;
         self.own_written_bytes += other.own_written_bytes;
         self.own_read_bytes += other.own_read_bytes;

@@ -59,7 +59,7 @@ impl Clock<'_> {
             });
             progress.stage(stage);
             while ended.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
-                progress.update((self.now() - from) / seconds, None);
+                progress.update_text((self.now() - from) / seconds, String::new);
             }
             join(run)
         })

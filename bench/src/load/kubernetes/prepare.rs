@@ -64,7 +64,7 @@ pub(super) fn create(
             in_flight: [0; CLIENTS],
             revisions,
         };
-        if let Err(error) = drive(grpc, CLIENTS, stop, &mut creations) {
+        if let Err(error) = drive(grpc, CLIENTS, stop, None, &mut creations) {
             drain(grpc);
             return Err(error);
         }

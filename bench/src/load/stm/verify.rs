@@ -65,7 +65,7 @@ impl Counters<'_> {
             outstanding: 0,
             sum: 0,
         };
-        drive(&mut Client::connect(&plan.target, 1)?, CLIENTS, stop, &mut counters)?;
+        drive(&mut Client::connect(&plan.target, 1)?, CLIENTS, stop, None, &mut counters)?;
         Ok(counters.sum)
     }
 }

@@ -315,7 +315,7 @@ fn put_history(
         values,
         random,
     };
-    drive(client, CLIENTS, stop, &mut puts)?;
+    drive(client, CLIENTS, stop, None, &mut puts)?;
     puts.revisions.iter_mut().for_each(|of_key| of_key.sort_unstable());
     Ok(puts.revisions)
 }

@@ -88,7 +88,7 @@ fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let (program, prefix) = (invocation.path.program.name, &request.prefix);
     let login = SessionLogin { session: &session, renewal: RefCell::default() };
-    check.run_with_login(&request, Some(&login)).map_err(|error| match error {
+    check.run(&request, &login).map_err(|error| match error {
         CheckError::HasKeys => {
             let quote = if check == EtcdCheck::Perf { "'" } else { "" };
             let advice = format!("Delete with {quote}{program} del --prefix {prefix}{quote} first");

@@ -6,8 +6,8 @@ use super::super::figure::Scale;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Axis {
     scale: Scale,
-    low: f64,
-    high: f64,
+    pub(super) low: f64,
+    pub(super) high: f64,
     /// The position of `low`.
     from: f64,
     /// The position of `high`. It is less than `from` on an axis that grows upwards.
@@ -60,14 +60,6 @@ impl Axis {
             return f64::NAN;
         }
         self.from + share.clamp(0.0, 1.0) * (self.to - self.from)
-    }
-
-    pub(super) fn low(&self) -> f64 {
-        self.low
-    }
-
-    pub(super) fn high(&self) -> f64 {
-        self.high
     }
 
     /// Round tick values, approximately `about` of them.
@@ -144,7 +136,7 @@ mod tests {
         assert_eq!(narrow.ticks(6), [100.0, 200.0, 500.0, 1000.0]);
         let wide = Axis::around(Scale::Log, [3.0, 2e6], 100.0, 0.0);
         assert_eq!(wide.ticks(6), [10.0, 100.0, 1e3, 1e4, 1e5, 1e6]);
-        assert_eq!(wide.position(wide.high()), 0.0, "the axis grows upwards");
+        assert_eq!(wide.position(wide.high), 0.0, "the axis grows upwards");
     }
 
     #[test]

@@ -69,7 +69,7 @@ fn columns_of(picture: &HeatMap, max: usize) -> Vec<(f64, Latencies)> {
 /// Draws one path per color instead of one element per cell.
 fn cells(plot: &mut Plot, columns: &[(f64, Latencies)]) {
     let Area { left, right, top, bottom } = plot.area;
-    let (low, high) = (plot.y.low().ln(), plot.y.high().ln());
+    let (low, high) = (plot.y.low.ln(), plot.y.high.ln());
     let mut counts = vec![[0_u64; ROWS]; columns.len()];
     for (column, (_, latencies)) in counts.iter_mut().zip(columns) {
         for bucket in latencies.histogram().iter_recorded() {

@@ -95,7 +95,7 @@ impl Plot {
     pub(super) fn thresholds(&mut self, thresholds: &[Threshold]) {
         let Area { left, right, .. } = self.area;
         for threshold in thresholds {
-            if threshold.at < self.y.low() || threshold.at > self.y.high() {
+            if threshold.at < self.y.low || threshold.at > self.y.high {
                 continue;
             }
             let y = self.y.position(threshold.at);
@@ -115,7 +115,7 @@ impl Plot {
     /// shaded.
     pub(super) fn spans(&mut self, spans: &[Span]) {
         let Area { left, right, top, bottom } = self.area;
-        let touch = (self.x.high() - self.x.low()) * 0.01;
+        let touch = (self.x.high - self.x.low) * 0.01;
         let parts = spans.len() > 1 && spans.windows(2).all(|pair| (pair[1].from - pair[0].to).abs() < touch);
         for span in spans.iter().step_by(if parts { 2 } else { 1 }) {
             let from = self.x.position(span.from).max(left);
