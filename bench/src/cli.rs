@@ -39,22 +39,23 @@ enum Command {
     /// A mix of single puts and single reads.
     Mixed(Box<Load<load::MixedArguments>>),
     /// Lease grants, keep-alives and revokes.
-    Lease(Box<Load<load::LeaseArguments>>),
+    Lease(Box<Load<load::LeaseLoad>>),
     /// Logins as --user, with the right password or with wrong ones.
     Login(Box<Load<load::LoginArguments>>),
     /// Optimistic transactions: read, compare and write, with a retry after each conflict.
-    Stm(Box<Load<load::StmArguments>>),
+    Stm(Box<Load<load::StmLoad>>),
     /// Snapshot streams, optionally with concurrent puts.
-    Snapshot(Box<Load<load::SnapshotArguments>>),
+    Snapshot(Box<Load<load::SnapshotLoad>>),
     /// Watches and puts: events per second and event latency.
-    Watch(Box<Load<load::WatchArguments>>),
+    Watch(Box<Load<load::WatchOptions>>),
     /// Event latency of one or a few watches, measured from the start of the put and from its response. Sends 100 puts
     /// per second unless --rate is given. An event that arrives before the response has zero latency after it.
-    WatchLatency(Box<Load<load::WatchLatencyArguments>>),
+    #[command(mut_args = load::watch_latency_default)]
+    WatchLatency(Box<Load<load::WatchOptions>>),
     /// Reads while many watches are idle or catching up.
     WatchGet(Box<Load<load::WatchGetArguments>>),
     /// The load of a Kubernetes control plane: Leases, nodes, pods, Events, lists, watches, compaction.
-    Kubernetes(Box<Load<load::KubernetesArguments>>),
+    Kubernetes(Box<Load<load::Cluster>>),
     /// The writes of a file from `record`, as copies that share no text.
     Replay(Box<Load<load::ReplayArguments>>),
     /// Lists, gets and puts of more data than the server's memory, and the latency of a cached key beside them.
@@ -123,47 +124,27 @@ pub fn run() -> ExitCode {
         Err(error) => return measure::print_usage(&definition(), &error, &arguments),
     };
     let result = match cli.command {
-        Command::Put(load) => run_load(Ok(Kind::Put), &load.shared, false),
+        Command::Put(load) => run_load(Kind::Put, &load.shared),
         Command::Range(load) => {
-            run_load(load::range_options(&load.own).map(Kind::Range), &load.shared, load.own.read_flags.fill)
+            load::range_options(&load.own).and_then(|options| run_load(Kind::Range(options), &load.shared))
         }
-        Command::TxnPut(load) => {
-            run_load(Ok(Kind::TxnPut { operations: load.own.operations }), &load.shared, false)
-        }
-        Command::TxnMixed(load) => {
-            let operations = load.own.txn.operations;
-            let kind = load::txn_mixed_options(&load.own).map(|(reads, options)| Kind::TxnMixed {
-                operations,
-                reads,
-                options,
-            });
-            run_load(kind, &load.shared, load.own.mixed.range.read_flags.fill)
-        }
-        Command::Mixed(load) => {
-            let kind = load::mixed_options(&load.own).map(|(reads, options)| Kind::Mixed { reads, options });
-            run_load(kind, &load.shared, load.own.range.read_flags.fill)
-        }
-        Command::Lease(load) => {
-            run_load(Ok(Kind::Lease(load::LeaseLoad::from(&load.own))), &load.shared, false)
-        }
-        Command::Login(load) => run_load(Ok(Kind::Login { wrong: load.own.wrong }), &load.shared, false),
+        Command::TxnPut(load) => run_load(Kind::TxnPut { operations: load.own.operations }, &load.shared),
+        Command::TxnMixed(load) => Kind::txn_mixed(&load.own).and_then(|kind| run_load(kind, &load.shared)),
+        Command::Mixed(load) => Kind::mixed(&load.own).and_then(|kind| run_load(kind, &load.shared)),
+        Command::Lease(load) => run_load(Kind::Lease(load.own), &load.shared),
+        Command::Login(load) => run_load(Kind::Login { wrong: load.own.wrong }, &load.shared),
         Command::Stm(load) => Plan::stm(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Snapshot(load) => Plan::snapshot(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
-        Command::Watch(load) => run_load(Ok(Kind::Watch(load.own.watching.clone())), &load.shared, false),
-        Command::WatchLatency(load) => {
-            let rate = load.shared.rate.or(Some(load::WatchLatencyArguments::RATE));
-            let shared = LoadArguments { rate, ..load.shared.clone() };
-            run_load(Ok(Kind::WatchLatency(load.own.watching())), &shared, false)
+        Command::Watch(load) => run_load(Kind::Watch(load.own), &load.shared),
+        Command::WatchLatency(mut load) => {
+            load.shared.rate.get_or_insert(load::WATCH_LATENCY_RATE);
+            run_load(Kind::WatchLatency(load.own), &load.shared)
         }
         Command::WatchGet(load) => {
-            let load::WatchGetArguments { watching, history, read_flags } = &load.own;
-            let (watching, history, options) =
-                (watching.clone(), *history, load::point_read_options(read_flags));
-            run_load(Ok(Kind::WatchGet { watching, history, options }), &load.shared, read_flags.fill)
+            let load::WatchGetArguments { watching, history, read_flags: options } = load.own;
+            run_load(Kind::WatchGet { watching, history, options }, &load.shared)
         }
-        Command::Kubernetes(load) => {
-            run_load(Ok(Kind::Kubernetes(load.own.cluster.clone())), &load.shared, false)
-        }
+        Command::Kubernetes(load) => run_load(Kind::Kubernetes(load.own), &load.shared),
         Command::Replay(load) => Plan::replay(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
@@ -193,8 +174,8 @@ pub fn definition() -> clap::Command {
     Cli::command()
 }
 
-fn run_load(kind: Result<Kind>, shared: &LoadArguments, fills: bool) -> Result<()> {
-    load::run(&Plan::new(kind?, shared, fills)?)
+fn run_load(kind: Kind, shared: &LoadArguments) -> Result<()> {
+    load::run(&Plan::new(kind, shared)?)
 }
 
 /// `ssd`: runs the measurement of the module `ssd`, and shows and saves its report.

@@ -93,7 +93,7 @@ impl PutLoad {
 /// The plan of `graven-bench put` with these arguments.
 pub(crate) fn plan(arguments: &[&str]) -> Result<Plan> {
     let line = CommandLine::try_parse_from([&["put"], arguments].concat());
-    Plan::new(Kind::Put, &line.map_err(|error| Error::Usage(error.to_string()))?.load, false)
+    Plan::new(Kind::Put, &line.map_err(|error| Error::Usage(error.to_string()))?.load)
 }
 
 #[cfg(test)]

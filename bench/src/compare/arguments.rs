@@ -11,11 +11,8 @@ use super::cores::Cores;
 use super::maintenance::Task;
 use super::placement::ClientsAt;
 use crate::error::{Error, Result};
-use crate::load::{
-    Kind, OPEN_CLIENTS, ReadOptions, STAMP_BYTES, ValueSizes, WatchOptions, parse_duration,
-    parse_duration_or_zero, rate,
-};
-use crate::measure::check_outputs_beside;
+use crate::load::{Kind, OPEN_CLIENTS, ReadOptions, STAMP_BYTES, ValueSizes, WatchOptions, rate};
+use crate::measure::{check_outputs_beside, parse_duration, parse_duration_or_zero, value_name};
 
 pub(super) const KEY_BYTES: usize = 16;
 /// The connections of an open loop to each member that gets requests.
@@ -209,29 +206,8 @@ pub(super) enum Workload {
 
 impl Workload {
     /// The name on the command line.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Workload::Put => "put",
-            Workload::Range => "range",
-            Workload::RangeSerializable => "range-serializable",
-            Workload::RangeFollowers => "range-followers",
-            Workload::Mixed => "mixed",
-            Workload::MixedSlowFollower => "mixed-slow-follower",
-            Workload::MixedSlowLeader => "mixed-slow-leader",
-            Workload::LeaderKilled => "leader-killed",
-            Workload::LeaderFrozen => "leader-frozen",
-            Workload::List => "list",
-            Workload::Watch => "watch",
-            Workload::Sustained => "sustained",
-            Workload::BesideCompaction => "beside-compaction",
-            Workload::BesideDefrag => "beside-defrag",
-            Workload::BesideCheckpoint => "beside-checkpoint",
-            Workload::BesideBackup => "beside-backup",
-            Workload::BesideSnapshot => "beside-snapshot",
-            Workload::BesideLists => "beside-lists",
-            Workload::BesideNewFollower => "beside-new-follower",
-            Workload::BesideBusyThread => "beside-busy-thread",
-        }
+    pub(super) fn name(self) -> String {
+        value_name(self)
     }
 
     pub(super) fn task(self) -> Option<Task> {

@@ -55,7 +55,7 @@ pub(super) fn run(
     let member = &cluster.members[leader];
     let fail = || if is_kill { member.kill() } else { member.freeze() };
     let mut failover = Failover {
-        name: workload.name().to_owned(),
+        name: workload.name(),
         clients: arguments.failover_clients,
         gap_us: 0.0,
         longest_us: 0.0,

@@ -97,7 +97,7 @@ impl Rounds<'_> {
         };
         for workload in loads {
             if workload.is_failover() {
-                self.progress.stage(&stage(workload.name()));
+                self.progress.stage(&stage(&workload.name()));
                 for _ in 0..self.arguments.failures {
                     failovers.push(failover::run(&mut server, *workload, self.arguments, self.stop)?);
                 }
@@ -239,8 +239,8 @@ impl Rounds<'_> {
         }
         let mut sample = match workload {
             Workload::Sustained => self.sustained(server, &plan)?,
-            _ if let Some(task) = workload.task() => self.beside(server, workload.name(), task, &plan)?,
-            _ => self.sample(server, workload.name(), &plan)?.0,
+            _ if let Some(task) = workload.task() => self.beside(server, &workload.name(), task, &plan)?,
+            _ => self.sample(server, &workload.name(), &plan)?.0,
         };
         sample.placement = self.placement(server, &members, leader, slow)?;
         set_latency(None)?;
@@ -299,7 +299,7 @@ impl Rounds<'_> {
     }
 
     fn sustained(&self, server: &mut Cluster, plan: &Plan) -> Result<Sample> {
-        let load = || self.sample(server, Workload::Sustained.name(), plan);
+        let load = || self.sample(server, &Workload::Sustained.name(), plan);
         let (measured, compactions) =
             sustained::with_compactions(&plan.target, self.arguments.compact_every, load);
         let (sample, results) = measured?;

@@ -1,6 +1,6 @@
 //! The flags of the loads.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
@@ -8,8 +8,9 @@ use clap::Args;
 use super::keys::{Distribution, KeyFormat};
 use super::schedule::{Part, parse_time};
 use super::values::ValueSizes;
+use super::workload::ReadOptions;
 use crate::client::Servers;
-pub(crate) use crate::measure::{parse_duration, parse_duration_or_zero};
+use crate::measure::{self, parse_duration, parse_duration_or_zero};
 
 /// The flags of one load, followed by the shared ones.
 #[derive(Args, Clone, Debug)]
@@ -36,30 +37,7 @@ pub(crate) struct RangeArguments {
     #[arg(long, requires = "key")]
     pub(crate) prefix: bool,
     #[command(flatten)]
-    pub(crate) read_flags: ReadArguments,
-}
-
-/// The read options.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct ReadArguments {
-    /// The maximum number of keys per response, or 0 for no limit.
-    #[arg(long, value_name = "COUNT", default_value_t = 0)]
-    pub(crate) limit: u64,
-    /// Use serializable reads, which the member serves from its local state.
-    #[arg(long)]
-    pub(crate) serializable: bool,
-    /// Return only the number of keys.
-    #[arg(long, conflicts_with = "keys_only")]
-    pub(crate) count_only: bool,
-    /// Return keys without values.
-    #[arg(long)]
-    pub(crate) keys_only: bool,
-    /// Sort the keys by their last change, the newest first.
-    #[arg(long)]
-    pub(crate) newest_first: bool,
-    /// Put every key of the key space once before the measurement.
-    #[arg(long)]
-    pub(crate) fill: bool,
+    pub(crate) read_flags: ReadOptions,
 }
 
 /// Transactions of puts.
@@ -166,6 +144,12 @@ pub(crate) struct LoadArguments {
     #[arg(long, help_heading = DATA)]
     pub(crate) seed: Option<u64>,
 
+    #[command(flatten)]
+    pub(crate) files: Files,
+}
+
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct Files {
     /// Write all results to FILE as JSON.
     #[arg(long, value_name = "FILE", help_heading = RESULTS)]
     pub(crate) json: Option<PathBuf>,
@@ -175,6 +159,17 @@ pub(crate) struct LoadArguments {
     /// Write one latency histogram per second to FILE (HdrHistogram log format V2).
     #[arg(long, value_name = "FILE", help_heading = RESULTS)]
     pub(crate) hdr: Option<PathBuf>,
+}
+
+impl Files {
+    /// Checks before the measurement that the files are writable, and that none is one of `inputs`.
+    pub(super) fn check_beside<'a>(
+        &'a self,
+        inputs: impl IntoIterator<Item = &'a Path>,
+    ) -> measure::Result<()> {
+        let outputs = [("--json", &self.json), ("--html", &self.html), ("--hdr", &self.hdr)];
+        measure::check_outputs_beside(inputs, outputs.map(|(option, path)| (option, path.as_deref())))
+    }
 }
 
 const SERVER: &str = "Server";

@@ -44,31 +44,28 @@ mod workload;
 use std::time::{Duration, SystemTime};
 
 pub(crate) use arguments::{
-    Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
-    parse_duration, parse_duration_or_zero, rate,
+    Files, Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
+    rate,
 };
 pub(crate) use document::{Document, Ending, FailureCount, KIND, Results, Server};
 pub(crate) use join::join;
 pub(crate) use keys::{Distribution, KeyFormat};
-pub(crate) use kubernetes::KubernetesArguments;
+pub(crate) use kubernetes::Cluster;
 pub use kubernetes::control_plane_writes;
-pub(crate) use lease::{LeaseArguments, LeaseLoad};
+pub(crate) use lease::LeaseLoad;
 pub(crate) use limit::Limit;
 pub(crate) use login::LoginArguments;
-pub(crate) use plan::{
-    End, Files, Kind, OPEN_CLIENTS, Pace, Plan, mixed_options, point_read_options, range_options,
-    txn_mixed_options,
-};
+pub(crate) use plan::{End, Kind, OPEN_CLIENTS, Pace, Plan, range_options};
 pub(crate) use process::Process;
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
 pub(crate) use run::{measure, measure_during, run};
 pub(crate) use schedule::Part;
-pub(crate) use snapshot::{SnapshotArguments, SnapshotLoad};
+pub(crate) use snapshot::SnapshotLoad;
 pub(crate) use stats::Trace;
-pub(crate) use stm::StmArguments;
+pub(crate) use stm::StmLoad;
 pub(crate) use values::{ValueSizes, renew};
 pub(crate) use watching::{
-    STAMP_BYTES, WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions,
+    STAMP_BYTES, WATCH_LATENCY_RATE, WatchGetArguments, WatchOptions, watch_latency_default,
 };
 pub(crate) use workload::ReadOptions;
 

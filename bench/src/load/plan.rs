@@ -2,11 +2,10 @@
 
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments, TxnMixedArguments};
+use super::arguments::{Files, LoadArguments, MixedArguments, RangeArguments, TxnMixedArguments};
 use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
@@ -14,14 +13,13 @@ use super::process::Process;
 use super::replay::ReplayLoad;
 use super::schedule::{Part, time_until};
 use super::search;
-use super::snapshot::{SnapshotArguments, SnapshotLoad};
-use super::stm::{Isolation, StmArguments, StmLoad};
+use super::snapshot::SnapshotLoad;
+use super::stm::{Isolation, StmLoad};
 use super::values::ValueSizes;
 use super::watching::WatchOptions;
 use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
-use crate::measure::check_outputs;
 use crate::prefix;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
@@ -30,7 +28,7 @@ const DURATION: Duration = Duration::from_secs(10);
 const KEY_BYTES: usize = 16;
 const KEY_SPACE: u64 = 100_000;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Kind {
     Put,
     Range(ReadOptions),
@@ -110,30 +108,25 @@ impl Kind {
     pub(crate) fn details(&self) -> String {
         let reads = |reads: f64| format!("{} reads", crate::measure::units::percent(reads));
         let operations = |count: u64| format!("{count} operation{} each", if count == 1 { "" } else { "s" });
-        let (mut parts, options) = match self {
-            Kind::Put => (Vec::new(), None),
-            Kind::Range(options) => (Vec::new(), Some(options)),
-            Kind::TxnPut { operations: count } => (vec![operations(*count)], None),
-            Kind::TxnMixed { operations: count, reads: share, options } => {
-                (vec![operations(*count), reads(*share)], Some(options))
-            }
-            Kind::Mixed { reads: share, options } => (vec![reads(*share)], Some(options)),
-            Kind::Lease(load) => (load.details(), None),
-            Kind::Login { wrong } => {
-                (wrong.then(|| "wrong passwords".to_owned()).into_iter().collect(), None)
-            }
-            Kind::Stm(load) => (load.details(), None),
-            Kind::Snapshot(load) => (load.details(), None),
-            Kind::Watch(watching) | Kind::WatchLatency(watching) => (vec![watching.details()], None),
-            Kind::WatchGet { watching, history, options } => {
+        let mut parts = match self {
+            Kind::Put | Kind::Range(_) => Vec::new(),
+            Kind::TxnPut { operations: count } => vec![operations(*count)],
+            Kind::TxnMixed { operations: count, reads: share, .. } => vec![operations(*count), reads(*share)],
+            Kind::Mixed { reads: share, .. } => vec![reads(*share)],
+            Kind::Lease(load) => load.details(),
+            Kind::Login { wrong } => wrong.then(|| "wrong passwords".to_owned()).into_iter().collect(),
+            Kind::Stm(load) => load.details(),
+            Kind::Snapshot(load) => load.details(),
+            Kind::Watch(watching) | Kind::WatchLatency(watching) => vec![watching.details()],
+            Kind::WatchGet { watching, history, .. } => {
                 let behind = (*history > 0).then(|| format!("{history} events behind"));
-                ([watching.details()].into_iter().chain(behind).collect(), Some(options))
+                [watching.details()].into_iter().chain(behind).collect()
             }
-            Kind::Kubernetes(cluster) => (vec![cluster.details()], None),
-            Kind::List { page } => (vec![format!("pages of {page}")], None),
-            Kind::Replay(load) => (vec![load.details()], None),
+            Kind::Kubernetes(cluster) => vec![cluster.details()],
+            Kind::List { page } => vec![format!("pages of {page}")],
+            Kind::Replay(load) => vec![load.details()],
         };
-        if let Some(options) = options {
+        if let Some(options) = self.read_options() {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
             match &options.fixed {
                 Some((key, end)) if *key == [0] && *end == [0] => parts.push("all keys".to_owned()),
@@ -155,6 +148,16 @@ impl Kind {
         parts.join(", ")
     }
 
+    fn read_options(&self) -> Option<&ReadOptions> {
+        match self {
+            Kind::Range(options)
+            | Kind::TxnMixed { options, .. }
+            | Kind::Mixed { options, .. }
+            | Kind::WatchGet { options, .. } => Some(options),
+            _ => None,
+        }
+    }
+
     /// The size of the key space, if the load defines it itself.
     fn key_space(&self) -> Option<u64> {
         match self {
@@ -169,7 +172,7 @@ impl Kind {
             Kind::Put | Kind::TxnPut { .. } | Kind::Stm(_) | Kind::Watch(_) | Kind::WatchLatency(_) => true,
             Kind::Replay(_) => true,
             Kind::TxnMixed { reads, .. } | Kind::Mixed { reads, .. } => *reads < 1.0,
-            Kind::Lease(load) => load.keys > 0,
+            Kind::Lease(load) => load.keys_per_lease > 0,
             Kind::Snapshot(load) => load.puts.is_some(),
             Kind::Range(_)
             | Kind::List { .. }
@@ -191,7 +194,7 @@ impl Kind {
     fn operations(&self) -> u64 {
         match self {
             Kind::TxnPut { operations } | Kind::TxnMixed { operations, .. } => *operations,
-            Kind::Stm(StmLoad { keys, .. }) => *keys,
+            Kind::Stm(load) => load.keys_per_txn,
             _ => 1,
         }
     }
@@ -244,20 +247,13 @@ pub(crate) struct Plan {
     pub(crate) files: Files,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Files {
-    pub(crate) json: Option<PathBuf>,
-    pub(crate) html: Option<PathBuf>,
-    pub(crate) hdr: Option<PathBuf>,
-}
-
 fn usage<T>(message: impl Display) -> Result<T> {
     Err(Error::Usage(message.to_string()))
 }
 
 impl Plan {
     /// Fails with [`Error::Usage`] if the flags conflict.
-    pub(crate) fn new(kind: Kind, arguments: &LoadArguments, fills: bool) -> Result<Plan> {
+    pub(crate) fn new(kind: Kind, arguments: &LoadArguments) -> Result<Plan> {
         let connections = arguments.connections as usize;
         let part = arguments.part.unwrap_or(Part::WHOLE);
         if (arguments.find_rate || arguments.part.is_some()) && !kind.has_single_calls() {
@@ -317,9 +313,8 @@ impl Plan {
             (None, None) if arguments.find_rate => End::After(search::STEP_DURATION),
             (None, duration) => End::After(duration.unwrap_or(DURATION)),
         };
-        let files =
-            Files { json: arguments.json.clone(), html: arguments.html.clone(), hdr: arguments.hdr.clone() };
-        files.check()?;
+        arguments.files.check_beside([])?;
+        let fills = kind.read_options().is_some_and(|options| options.fill);
         let checks_other_keys = (fills || kind.writes_key_space()) && !arguments.allow_other_keys;
         let plan = Plan {
             kind,
@@ -346,7 +341,7 @@ impl Plan {
             fills,
             checks_other_keys,
             trace: None,
-            files,
+            files: arguments.files.clone(),
         };
         if let Some(process) = plan.process {
             let ports: Vec<u16> = plan.target.endpoints.iter().map(|endpoint| endpoint.port).collect();
@@ -368,8 +363,8 @@ impl Plan {
 
 impl Plan {
     /// The plan of `stm`, which has its own, smaller key space. Fails with [`Error::Usage`] if the flags conflict.
-    pub(crate) fn stm(own: &StmArguments, arguments: &LoadArguments) -> Result<Plan> {
-        let StmArguments { isolation, keys_per_txn: keys, txn_keyspace, verify } = *own;
+    pub(crate) fn stm(own: &StmLoad, arguments: &LoadArguments) -> Result<Plan> {
+        let StmLoad { isolation, keys_per_txn: keys, txn_keyspace, verify } = *own;
         if arguments.key_space.is_some() {
             return usage("--key-space cannot be used with stm: give --txn-keyspace");
         }
@@ -384,12 +379,12 @@ impl Plan {
             );
         }
         let arguments = LoadArguments { key_space: Some(txn_keyspace), ..arguments.clone() };
-        Plan::new(Kind::Stm(StmLoad { isolation, keys, verify }), &arguments, false)
+        Plan::new(Kind::Stm(*own), &arguments)
     }
 
     /// The plan of `snapshot`. Its connections, clients and rate apply to the concurrent puts. Fails with
     /// [`Error::Usage`] if the flags conflict.
-    pub(crate) fn snapshot(own: &SnapshotArguments, arguments: &LoadArguments) -> Result<Plan> {
+    pub(crate) fn snapshot(own: &SnapshotLoad, arguments: &LoadArguments) -> Result<Plan> {
         if arguments.rate.is_some() {
             return usage("--rate cannot be used with snapshot: give --puts for the rate of concurrent puts");
         }
@@ -397,7 +392,8 @@ impl Plan {
             return usage("--threads cannot be used with snapshot, which reads on one thread: leave it out");
         }
         let arguments = LoadArguments { rate: own.puts, ..arguments.clone() };
-        let plan = Plan::new(Kind::Snapshot(SnapshotLoad::new(own)), &arguments, false)?;
+        let alone = if own.puts.is_some() { own.alone } else { Duration::ZERO };
+        let plan = Plan::new(Kind::Snapshot(SnapshotLoad { alone, ..own.clone() }), &arguments)?;
         match plan.end {
             End::Total(_) if own.puts.is_some() => {
                 usage("--total cannot be used with --puts: give --duration")
@@ -422,8 +418,8 @@ impl Plan {
     /// The number of connections, including those for snapshots.
     pub(crate) fn all_connections(&self) -> usize {
         match &self.kind {
-            Kind::Snapshot(SnapshotLoad { streams, puts: None, .. }) => *streams,
-            Kind::Snapshot(SnapshotLoad { streams, .. }) => streams + self.connections,
+            Kind::Snapshot(SnapshotLoad { streams, puts: None, .. }) => *streams as usize,
+            Kind::Snapshot(SnapshotLoad { streams, .. }) => *streams as usize + self.connections,
             _ => self.connections,
         }
     }
@@ -433,14 +429,6 @@ impl Plan {
         let mut key = Vec::new();
         self.key_format.write(0, self.key_size, &mut key);
         key.len()
-    }
-}
-
-impl Files {
-    /// Checks before the measurement that the files are writable.
-    fn check(&self) -> Result<()> {
-        let outputs = [("--json", &self.json), ("--html", &self.html), ("--hdr", &self.hdr)];
-        check_outputs(outputs.map(|(option, path)| (option, path.as_deref())))
     }
 }
 
@@ -468,23 +456,21 @@ pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
     }
     // The key `\0` is the smallest valid key.
     let fixed = fixed.map(|(key, end)| if key.is_empty() { (vec![0], end) } else { (key, end) });
-    Ok(ReadOptions { fixed, ..point_read_options(&arguments.read_flags) })
+    Ok(ReadOptions { fixed, ..arguments.read_flags.clone() })
 }
 
-pub(crate) fn point_read_options(arguments: &ReadArguments) -> ReadOptions {
-    let ReadArguments { limit, serializable, count_only, keys_only, newest_first, fill: _ } = *arguments;
-    ReadOptions { fixed: None, limit, serializable, count_only, keys_only, newest_first }
-}
-
-pub(crate) fn mixed_options(arguments: &MixedArguments) -> Result<(f64, ReadOptions)> {
-    Ok((arguments.reads / 100.0, range_options(&arguments.range)?))
-}
-
-pub(crate) fn txn_mixed_options(arguments: &TxnMixedArguments) -> Result<(f64, ReadOptions)> {
-    let MixedArguments { reads, range } = &arguments.mixed;
-    if arguments.list || range.key.as_ref().map_or(range.read_flags.limit > 0, String::is_empty) {
-        let fixed = Some((vec![0], vec![0]));
-        return Ok((reads / 100.0, ReadOptions { fixed, ..point_read_options(&range.read_flags) }));
+impl Kind {
+    pub(crate) fn mixed(own: &MixedArguments) -> Result<Kind> {
+        Ok(Kind::Mixed { reads: own.reads / 100.0, options: range_options(&own.range)? })
     }
-    mixed_options(&arguments.mixed)
+
+    pub(crate) fn txn_mixed(own: &TxnMixedArguments) -> Result<Kind> {
+        let MixedArguments { reads, range } = &own.mixed;
+        let options = if own.list || range.key.as_ref().map_or(range.read_flags.limit > 0, String::is_empty) {
+            ReadOptions { fixed: Some((vec![0], vec![0])), ..range.read_flags.clone() }
+        } else {
+            range_options(range)?
+        };
+        Ok(Kind::TxnMixed { operations: own.txn.operations, reads: reads / 100.0, options })
+    }
 }

@@ -23,7 +23,7 @@ use super::workload::{MALFORMED, Violation, check_write, encode};
 use super::{other_keys, response};
 use crate::client::{Client, Event, Method, Outcome};
 use crate::error::{Error, Result};
-use crate::measure::{Stop, check_outputs_beside, units};
+use crate::measure::{Stop, units};
 use crate::recording::{Change, Recording};
 
 /// The names of the load's counters.
@@ -104,12 +104,10 @@ impl Plan {
         if own.prefix.is_empty() || own.prefix.ends_with('/') {
             return usage("--prefix must not be empty or end with /, such as /graven-bench");
         }
-        let outputs = [("--json", &arguments.json), ("--html", &arguments.html), ("--hdr", &arguments.hdr)];
-        check_outputs_beside([own.file.as_path()], outputs.map(|(flag, path)| (flag, path.as_deref())))?;
+        arguments.files.check_beside([own.file.as_path()])?;
         let load = ReplayLoad::new(Recording::open(&own.file)?, own.copies);
         let end = load.end();
-        let plan =
-            Plan::new(Kind::Replay(ReplayLoad { prefix: own.prefix.clone(), ..load }), arguments, false)?;
+        let plan = Plan::new(Kind::Replay(ReplayLoad { prefix: own.prefix.clone(), ..load }), arguments)?;
         Ok(match end {
             Some(end) => Plan { end, warm_up: Duration::ZERO, ..plan },
             None => plan,

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
+use super::arguments::Files;
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{Driver, ThreadResult, ThreadShare};
 use super::fill::fill;
@@ -12,7 +13,7 @@ use super::kubernetes::{ControlPlane, Listing};
 use super::lease::Leases;
 use super::login::Logins;
 use super::other_keys;
-use super::plan::{End, Files, Kind, Plan};
+use super::plan::{End, Kind, Plan};
 use super::process::ProcessMonitor;
 use super::replay::Replay;
 use super::scenario::{Scenario, SingleCalls};
@@ -412,7 +413,7 @@ fn read_snapshots(
     stop: &Stop,
     shown: &LiveLatencies,
 ) -> Result<ThreadResult> {
-    let mut client = Client::connect(&plan.target, load.streams)?;
+    let mut client = Client::connect(&plan.target, load.streams as usize)?;
     let clock = ready()?;
     with_usage(|| Streams::new(&mut client, load, plan.end, clock).run(stop, shown))
 }

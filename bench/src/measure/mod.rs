@@ -65,6 +65,7 @@ pub use table::{Align, Cell, Table, Tone};
 pub use terminal::{note, print_line};
 pub use timeline::Timeline;
 pub use units::{number_and_unit, parse_bytes, parse_duration, parse_duration_or_zero};
+pub(crate) use usage::value_name;
 pub use usage::{attach_negative_values, print_usage};
 pub use wal_method::WalMethod;
 pub use work_dir::{DirOwner, ScratchDir, WorkDir, free_bytes};

@@ -1,8 +1,9 @@
-//! Formats clap's usage errors as a single line.
+//! Support for clap's command lines: usage errors as a single line, and the names of values.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::ValueEnum;
 use clap::error::ErrorKind;
 
 /// Prints clap's help or version, or a usage error as one line. `arguments` are those after the program's name.
@@ -30,6 +31,11 @@ fn usage_error(program: &str, command: &str, error: &clap::Error) -> Option<Stri
         }
     };
     Some(format!("{program}: {what}; see {command} --help"))
+}
+
+/// The name of a value on the command line.
+pub(crate) fn value_name(value: impl ValueEnum) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
 }
 
 /// Turns `--flag -5` into `--flag=-5`. Otherwise clap reports an unknown flag `-5`, without the name of `--flag`.

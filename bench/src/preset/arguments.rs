@@ -1,7 +1,6 @@
 //! The flags of `perf` and `datascale`, and etcd's load sizes.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
@@ -30,54 +29,30 @@ pub(crate) enum Size {
     Xl,
 }
 
-/// The parameters of `check perf`: puts at a fixed rate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Perf {
-    pub(super) per_second: u32,
-    pub(super) clients: usize,
-}
-
-/// The parameters of `check datascale`: puts at full speed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Datascale {
-    pub(super) keys: u64,
-    pub(super) clients: usize,
-}
-
 impl Size {
     /// Parses the short or the full name.
     pub(crate) fn named(name: &str) -> Option<Size> {
         Size::from_str(name, false).ok()
     }
 
-    /// The name on the command line.
-    pub(super) fn name(self) -> &'static str {
+    /// The puts per second and the clients of `check perf`.
+    pub(super) fn perf(self) -> (u32, usize) {
         match self {
-            Size::S => "s",
-            Size::M => "m",
-            Size::L => "l",
-            Size::Xl => "xl",
-        }
-    }
-
-    pub(super) fn perf(self) -> Perf {
-        let (per_second, clients) = match self {
             Size::S => (150, 50),
             Size::M => (1_000, 200),
             Size::L => (8_000, 500),
             Size::Xl => (15_000, 1_000),
-        };
-        Perf { per_second, clients }
+        }
     }
 
-    pub(super) fn datascale(self) -> Datascale {
-        let (keys, clients) = match self {
+    /// The keys and the clients of `check datascale`, which puts at full speed.
+    pub(super) fn datascale(self) -> (u64, usize) {
+        match self {
             Size::S => (10_000, 50),
             Size::M => (100_000, 200),
             Size::L => (1_000_000, 500),
             Size::Xl => (3_000_000, 1_000),
-        };
-        Datascale { keys, clients }
+        }
     }
 }
 
@@ -127,12 +102,6 @@ pub(crate) struct DatascaleArguments {
     /// Override the number of keys. The results then do not match etcd's check.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(super) keys: Option<u64>,
-}
-
-impl PerfArguments {
-    pub(super) fn duration(&self) -> Duration {
-        Duration::from_secs(self.duration)
-    }
 }
 
 impl CheckFlags {

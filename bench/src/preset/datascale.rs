@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use super::CheckConfig;
-use super::arguments::{Datascale, DatascaleArguments, check_prefix};
+use super::arguments::{DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{DATASCALE, Document, Settings};
 use super::memory::resident_bytes;
@@ -11,7 +11,7 @@ use super::puts::{Pace, Puts};
 use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::measure::{Progress, Stop, note, print_line};
+use crate::measure::{Progress, Stop, note, print_line, value_name};
 
 /// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (512, 512);
@@ -35,7 +35,7 @@ pub(crate) fn check(
     keys: Option<u64>,
     stop: &Stop,
 ) -> Result<(Document, Result<()>)> {
-    let Datascale { keys: usual, clients } = config.size.datascale();
+    let (usual, clients) = config.size.datascale();
     let keys = keys.unwrap_or(usual);
     let (target, prefix) = (&config.target, config.prefix);
     check_empty(target, prefix)?;
@@ -73,7 +73,7 @@ pub(crate) fn check(
     }
     lines.iter().for_each(print_line);
     let settings = Settings {
-        load: config.size.name().to_owned(),
+        load: value_name(config.size),
         clients,
         per_second: None,
         seconds: None,
@@ -83,7 +83,8 @@ pub(crate) fn check(
         value_bytes: SIZES.1,
     };
     let results = stats.results(Some(after - before));
-    let document = Document::new(DATASCALE, started, config.server(), settings, results, (lines, passed));
+    let document =
+        Document::new(DATASCALE, started, config.server.clone(), settings, results, (lines, passed));
     Ok((document, if passed { Ok(()) } else { Err(Error::CheckFailed) }))
 }
 

@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use super::CheckConfig;
-use super::arguments::{Perf, PerfArguments, check_prefix};
+use super::arguments::{PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{Document, PERF, Settings};
 use super::puts::{Pace, PutStats, Puts};
 use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::measure::{Progress, Stop, note, print_line};
+use crate::measure::{Progress, Stop, note, print_line, value_name};
 
 /// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (256, 1024);
@@ -26,14 +26,14 @@ pub(crate) fn run(arguments: &PerfArguments) -> Result<()> {
     check_prefix(&arguments.prefix)?;
     let stop = Stop::listen()?;
     let config = arguments.shared.config(&arguments.prefix)?;
-    let (document, ending) = check(&config, arguments.duration(), &stop)?;
+    let (document, ending) = check(&config, Duration::from_secs(arguments.duration), &stop)?;
     arguments.shared.write(&document)?;
     ending
 }
 
 /// Runs the check. Returns the results and the outcome. Fails if the check stopped before it had results.
 pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Result<(Document, Result<()>)> {
-    let Perf { per_second, clients } = config.size.perf();
+    let (per_second, clients) = config.size.perf();
     let (target, prefix) = (&config.target, config.prefix);
     check_empty(target, prefix)?;
     let _cleanup = clean_on_panic(target, prefix);
@@ -53,15 +53,12 @@ pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Re
     let stats = puts.stats();
     drop((client, progress));
     let cleaned = clean(config);
-    if driven.is_err() {
-        note(stats.percentiles());
-    }
-    driven?;
     note(stats.percentiles());
+    driven?;
     let (lines, passed) = verdict_lines(&stats, per_second, time);
     lines.iter().for_each(print_line);
     let settings = Settings {
-        load: config.size.name().to_owned(),
+        load: value_name(config.size),
         clients,
         per_second: Some(per_second),
         seconds: Some(time.as_secs_f64()),
@@ -71,7 +68,7 @@ pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Re
         value_bytes: SIZES.1,
     };
     let results = stats.results(None);
-    let document = Document::new(PERF, started, config.server(), settings, results, (lines, passed));
+    let document = Document::new(PERF, started, config.server.clone(), settings, results, (lines, passed));
     let ending = match stats.lost() {
         Some(why) => Err(Error::ServerLost(why)),
         None => cleaned.and(if passed { Ok(()) } else { Err(Error::CheckFailed) }),

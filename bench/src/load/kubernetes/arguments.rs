@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::super::arguments::{LoadArguments, parse_duration};
+use super::super::arguments::LoadArguments;
 use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::plan::{Pace, Plan};
 use super::resource::Resource;
 use super::{kind, requests};
 use crate::error::{Error, Result};
-use crate::measure::units;
+use crate::measure::{parse_duration, units};
 
 /// The simulated cluster.
 #[derive(Args, Clone, Debug, PartialEq)]
@@ -36,13 +36,6 @@ pub(crate) struct Cluster {
     /// The prefix of all keys. It must have no keys yet, and the load deletes its keys at the end.
     #[arg(long, value_name = "KEY", default_value = "/registry")]
     pub(crate) prefix: String,
-}
-
-/// The flags of `kubernetes`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct KubernetesArguments {
-    #[command(flatten)]
-    pub(crate) cluster: Cluster,
 }
 
 fn factor(text: &str) -> std::result::Result<f64, String> {

@@ -41,8 +41,8 @@ mod prepare;
 mod requests;
 mod resource;
 
+pub(crate) use arguments::Cluster;
 pub use arguments::control_plane_writes;
-pub(crate) use arguments::{Cluster, KubernetesArguments};
 pub(super) use control_plane::ControlPlane;
 pub(super) use list::Listing;
 

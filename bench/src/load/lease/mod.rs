@@ -22,25 +22,24 @@ use super::stats::Stats;
 use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write, encode};
 use crate::client::{Client, Event, Failure, Method, Outcome, StreamId};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Lease grants, keep-alives and revokes.
+#[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct LeaseLoad {
-    /// In seconds.
+    /// The TTL of each lease in seconds. Servers grant at least two or three.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(i64).range(2..=9_000_000_000))]
     pub(crate) ttl: i64,
+    /// The number of keep-alives for each lease before it is revoked.
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     pub(crate) keep_alives: u32,
-    pub(crate) keys: u32,
-}
-
-impl From<&LeaseArguments> for LeaseLoad {
-    fn from(arguments: &LeaseArguments) -> LeaseLoad {
-        let LeaseArguments { ttl, keep_alives, keys_per_lease: keys } = *arguments;
-        LeaseLoad { ttl, keep_alives, keys }
-    }
+    /// The number of keys attached to each lease. The revoke deletes them.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    pub(crate) keys_per_lease: u32,
 }
 
 impl LeaseLoad {
     pub(super) fn details(&self) -> Vec<String> {
         let mut text = vec![format!("TTL {} s", self.ttl), format!("kept alive {} times", self.keep_alives)];
-        match self.keys {
+        match self.keys_per_lease {
             0 => {}
             1 => text.push("1 key per lease".to_owned()),
             keys => text.push(format!("{keys} keys per lease")),
@@ -165,7 +164,7 @@ impl Leases {
                     id,
                     ttl: granted.ttl,
                     renewed: sent,
-                    puts_left: self.load.keys,
+                    puts_left: self.load.keys_per_lease,
                     keep_alives_left: self.load.keep_alives,
                 });
                 Ok(granted.revision)
@@ -233,7 +232,7 @@ fn lease_not_found(lease: &Lease, at: Instant) -> OpResult {
 
 impl Scenario for Leases {
     fn kinds(&self) -> &'static [&'static str] {
-        if self.load.keys > 0 { &KINDS } else { &KINDS[..PUT] }
+        if self.load.keys_per_lease > 0 { &KINDS } else { &KINDS[..PUT] }
     }
 
     fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
@@ -381,20 +380,6 @@ fn first_id(thread: usize) -> i64 {
     // Each of at most 256 threads gets 2^54 ids, so the result stays positive.
     let scattered = nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 10;
     ((thread as u64) << 54 | scattered).cast_signed()
-}
-
-/// Lease grants, keep-alives and revokes.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct LeaseArguments {
-    /// The TTL of each lease in seconds. Servers grant at least two or three.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(i64).range(2..=9_000_000_000))]
-    pub(crate) ttl: i64,
-    /// The number of keep-alives for each lease before it is revoked.
-    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
-    pub(crate) keep_alives: u32,
-    /// The number of keys attached to each lease. The revoke deletes them.
-    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
-    pub(crate) keys_per_lease: u32,
 }
 
 /// Above every client index.

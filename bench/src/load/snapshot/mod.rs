@@ -22,31 +22,30 @@ use clap::Args;
 pub(super) use puts::BackgroundPuts;
 pub(super) use streams::Streams;
 
-use super::arguments::{parse_duration_or_zero, rate};
+use super::arguments::rate;
 use super::plan::End;
 use crate::client::{Client, Events, Method, Outcome, Target};
 use crate::error::{Error, Result};
-use crate::measure::units;
+use crate::measure::{parse_duration_or_zero, units};
 
-#[derive(Clone, Debug)]
+/// Snapshot streams, optionally with concurrent puts.
+#[derive(Args, Clone, Debug)]
 pub(crate) struct SnapshotLoad {
-    pub(crate) streams: usize,
+    /// The number of concurrent snapshots, each on its own connection. A new one starts when one ends.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub(crate) streams: u32,
+    /// Also send this many puts per second, on separate --connections, to show how snapshots affect them.
+    #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
     pub(crate) puts: Option<f64>,
-    /// How long the puts run before the first snapshot.
+    /// With --puts: how long the puts run alone before the first snapshot.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "3s")]
     pub(crate) alone: Duration,
+    /// The snapshots in progress.
+    #[arg(skip)]
     pub(super) running: Arc<AtomicUsize>,
 }
 
 impl SnapshotLoad {
-    pub(super) fn new(arguments: &SnapshotArguments) -> SnapshotLoad {
-        SnapshotLoad {
-            streams: arguments.streams as usize,
-            puts: arguments.puts,
-            alone: if arguments.puts.is_some() { arguments.alone } else { Duration::ZERO },
-            running: Arc::default(),
-        }
-    }
-
     pub(crate) fn one_stream() -> SnapshotLoad {
         SnapshotLoad { streams: 1, puts: None, alone: Duration::ZERO, running: Arc::default() }
     }
@@ -101,31 +100,11 @@ impl SnapshotPart {
     }
 }
 
-impl PartialEq for SnapshotLoad {
-    fn eq(&self, other: &SnapshotLoad) -> bool {
-        (self.streams, self.puts, self.alone) == (other.streams, other.puts, other.alone)
-    }
-}
-
 static KINDS: [&str; 4] = ["snapshot", "first byte of one", "put alone", "put beside snapshots"];
 const SNAPSHOT: usize = 0;
 const FIRST_BYTE: usize = 1;
 const PUT_ALONE: usize = 2;
 const PUT_DURING: usize = 3;
-
-/// Snapshot streams, optionally with concurrent puts.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct SnapshotArguments {
-    /// The number of concurrent snapshots, each on its own connection. A new one starts when one ends.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub(crate) streams: u32,
-    /// Also send this many puts per second, on separate --connections, to show how snapshots affect them.
-    #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
-    pub(crate) puts: Option<f64>,
-    /// With --puts: how long the puts run alone before the first snapshot.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "3s")]
-    pub(crate) alone: Duration,
-}
 
 /// How long to wait for the first bytes. After that, the load starts anyway.
 const TIMEOUT: Duration = Duration::from_secs(10);

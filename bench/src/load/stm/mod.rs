@@ -30,24 +30,35 @@ use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::stats::Stats;
 use super::workload::{RequestSource, STALE_REVISION, Violation, check_write};
 use crate::client::{Client, Event, Method, Outcome};
+use crate::measure::value_name;
 
 /// The names of this load's counters in the results.
 const CONFLICTS: &str = "conflicts, each followed by a retry";
 const COMMITTED: &str = "transactions committed, including the warm-up";
 const UNKNOWN: &str = "transactions with an unknown outcome";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Optimistic transactions.
+#[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct StmLoad {
+    /// The isolation level.
+    #[arg(long, value_enum, default_value_t = Isolation::SerializableSnapshots)]
     pub(crate) isolation: Isolation,
     /// The number of keys that each transaction reads and writes.
-    pub(crate) keys: u64,
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=40))]
+    pub(crate) keys_per_txn: u64,
+    /// The number of keys. Fewer keys cause more conflicts.
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1 << 40))]
+    pub(crate) txn_keyspace: u64,
+    /// Use the keys as counters: set them to zero, increment them in each transaction, and check at the end that no
+    /// increment was lost.
+    #[arg(long)]
     pub(crate) verify: bool,
 }
 
 impl StmLoad {
     pub(super) fn details(&self) -> Vec<String> {
-        let keys = if self.keys == 1 { "1 key each".to_owned() } else { format!("{} keys each", self.keys) };
-        let mut text = vec![self.isolation.name().to_owned(), keys];
+        let keys = format!("{} key{} each", self.keys_per_txn, if self.keys_per_txn == 1 { "" } else { "s" });
+        let mut text = vec![value_name(self.isolation), keys];
         if self.verify {
             text.push("verified".to_owned());
         }
@@ -96,7 +107,7 @@ impl Stm {
     fn choose(&mut self, client: usize) {
         self.numbers.clear();
         let RequestSource { random, keys, .. } = &mut self.source;
-        for _ in 0..self.load.keys {
+        for _ in 0..self.load.keys_per_txn {
             let mut number = keys.number(random);
             while self.numbers.contains(&number) {
                 number = keys.after(number);
@@ -196,26 +207,6 @@ impl Scenario for Stm {
     }
 }
 
-// The flags of `stm`.
-
-/// Optimistic transactions.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct StmArguments {
-    /// The isolation level.
-    #[arg(long, value_enum, default_value_t = Isolation::SerializableSnapshots)]
-    pub(crate) isolation: Isolation,
-    /// The number of keys that each transaction reads and writes.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=40))]
-    pub(crate) keys_per_txn: u64,
-    /// The number of keys. Fewer keys cause more conflicts.
-    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1 << 40))]
-    pub(crate) txn_keyspace: u64,
-    /// Use the keys as counters: set them to zero, increment them in each transaction, and check at the end that no
-    /// increment was lost.
-    #[arg(long)]
-    pub(crate) verify: bool,
-}
-
 /// The isolation levels of etcd's client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Isolation {
@@ -234,16 +225,6 @@ pub(crate) enum Isolation {
 }
 
 impl Isolation {
-    /// The name on the command line.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Isolation::SerializableSnapshots => "serializable-snapshots",
-            Isolation::Serializable => "serializable",
-            Isolation::RepeatableReads => "repeatable-reads",
-            Isolation::ReadCommitted => "read-committed",
-        }
-    }
-
     /// Whether all reads of a transaction use the revision of its first read.
     fn has_one_revision(self) -> bool {
         matches!(self, Isolation::SerializableSnapshots | Isolation::Serializable)

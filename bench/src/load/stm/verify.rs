@@ -29,7 +29,7 @@ pub(in crate::load) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
 pub(in crate::load) fn verify(plan: &Plan, load: StmLoad, stats: &Stats) -> Result<Verified> {
     // This is quick, so it also runs after Ctrl-C.
     let found = Counters::drive(plan, &Stop::default(), Kind::Sum)?;
-    let counted = |what| stats.counts.get(what).copied().unwrap_or(0) * load.keys;
+    let counted = |what| stats.counts.get(what).copied().unwrap_or(0) * load.keys_per_txn;
     Ok(Verified { committed: counted(COMMITTED), unknown: counted(UNKNOWN), found })
 }
 

@@ -20,14 +20,14 @@ mod watch;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use clap::Args;
+use clap::{Arg, Args};
 pub(super) use create::{Created, WatchMessage, create, parse_event};
 pub(super) use get::WatchGet;
 pub(super) use response::{Event, Response};
 pub(super) use watch::{Watch, WatchMode};
 
-use super::arguments::ReadArguments;
 use super::plan::Plan;
+use super::workload::ReadOptions;
 use crate::error::{Error, Result};
 
 /// A number that distinguishes the stamps of this run from those of others.
@@ -55,38 +55,13 @@ pub(crate) struct WatchOptions {
     pub(crate) prev_kv: bool,
 }
 
-/// Watches and puts.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct WatchArguments {
-    #[command(flatten)]
-    pub(crate) watching: WatchOptions,
-}
+/// The default rate of puts in `watch-latency`. It is low, so that events do not queue behind each other.
+pub(crate) const WATCH_LATENCY_RATE: f64 = 100.0;
 
-/// One watch or a few.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct WatchLatencyArguments {
-    /// The number of watch streams, spread over the connections.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    streams: u32,
-    /// The total number of watches, spread over the streams.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
-    watchers: u32,
-    /// The number of keys that are watched and written, instead of --key-space. Each watch covers one key.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
-    watched_keys: u32,
-    /// Request the previous key-value pair in each event.
-    #[arg(long)]
-    prev_kv: bool,
-}
-
-impl WatchLatencyArguments {
-    /// The default rate of puts. It is low, so that events do not queue behind each other.
-    pub(crate) const RATE: f64 = 100.0;
-
-    pub(crate) fn watching(&self) -> WatchOptions {
-        let WatchLatencyArguments { streams, watchers, watched_keys, prev_kv } = *self;
-        WatchOptions { streams, watchers, watched_keys, prev_kv }
-    }
+/// Gives a flag its default in `watch-latency`, which has one watch of one key.
+pub(crate) fn watch_latency_default(flag: Arg) -> Arg {
+    let is_count = ["streams", "watchers", "watched_keys"].contains(&flag.get_id().as_str());
+    if is_count { flag.default_value("1") } else { flag }
 }
 
 /// Reads with concurrent watches.
@@ -99,7 +74,7 @@ pub(crate) struct WatchGetArguments {
     #[arg(long, value_name = "EVENTS", default_value_t = 0)]
     pub(crate) history: u32,
     #[command(flatten)]
-    pub(crate) read_flags: ReadArguments,
+    pub(crate) read_flags: ReadOptions,
 }
 
 impl WatchOptions {

@@ -1,5 +1,7 @@
 //! Reads of one key or of many.
 
+use clap::Args;
+
 use super::super::response;
 use super::{
     Expected, MALFORMED, NO_REVISION, RequestInfo, RequestSource, STALE_REVISION, Success, Violation,
@@ -7,16 +9,30 @@ use super::{
 };
 use crate::client::Method;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The read options.
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ReadOptions {
     /// A fixed key and range end. If `None`, single keys from the key space are read.
+    #[arg(skip)]
     pub(crate) fixed: Option<(Vec<u8>, Vec<u8>)>,
-    /// 0 means no limit.
+    /// The maximum number of keys per response, or 0 for no limit.
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
     pub(crate) limit: u64,
+    /// Use serializable reads, which the member serves from its local state.
+    #[arg(long)]
     pub(crate) serializable: bool,
+    /// Return only the number of keys.
+    #[arg(long, conflicts_with = "keys_only")]
     pub(crate) count_only: bool,
+    /// Return keys without values.
+    #[arg(long)]
     pub(crate) keys_only: bool,
+    /// Sort the keys by their last change, the newest first.
+    #[arg(long)]
     pub(crate) newest_first: bool,
+    /// Put every key of the key space once before the measurement.
+    #[arg(long)]
+    pub(crate) fill: bool,
 }
 
 impl ReadOptions {
