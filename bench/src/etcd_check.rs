@@ -7,6 +7,7 @@ use rustls::ClientConfig;
 
 use crate::client::{Endpoint, Target, log_in};
 use crate::error::{Error, Result};
+use crate::load::Server;
 use crate::login::Login;
 use crate::measure::Stop;
 use crate::preset::{self, CheckConfig, Size};
@@ -98,18 +99,9 @@ impl EtcdCheck {
             credentials: None,
         };
         let version = log_in(&mut target, None)?;
-        let CheckRequest { prefix, auto_compact, auto_defrag, .. } = request;
-        let (auto_compact, auto_defrag) = (*auto_compact, *auto_defrag);
-        let config = CheckConfig {
-            size,
-            prefix,
-            auto_compact,
-            auto_defrag,
-            target,
-            login: Some(login),
-            version,
-            server_name: None,
-        };
+        let (server, login) = (Server::new(&target, version, None), Some(login));
+        let CheckRequest { ref prefix, auto_compact, auto_defrag, .. } = *request;
+        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login, server };
         let (_, ending) = match self {
             EtcdCheck::Perf => preset::check_perf(&config, PERF_DURATION, &stop)?,
             EtcdCheck::Datascale => preset::check_datascale(&config, None, &stop)?,

@@ -7,7 +7,7 @@ use super::failover::Failover;
 use super::maintenance::Beside;
 use super::parity::{Durability, ParitySample, Verdict};
 use crate::activity::{Activity, Stages};
-use crate::load::{Ending, FailureCount, Limit, Results};
+use crate::load::{Count, Ending, Limit, Results};
 use crate::measure::machine::Machine;
 use crate::measure::{Latencies, Probe, Timeline, median};
 
@@ -188,7 +188,7 @@ pub(super) struct RoundResult {
     pub(super) bytes: Option<ReplayBytes>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub(super) name: String,
     pub(super) clients: u32,
@@ -204,7 +204,7 @@ pub(super) struct Sample {
     pub(super) latency: Latencies,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) kinds: Vec<KindSample>,
-    pub(super) failures: Vec<FailureCount>,
+    pub(super) failures: Vec<Count>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) context_switches: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -395,7 +395,7 @@ mod tests {
             requests: 100,
             puts: 100,
             latency,
-            failures: vec![FailureCount { what: "late".to_owned(), count: 2 }],
+            failures: vec![Count { what: "late".to_owned(), count: 2 }],
             stages: None,
             limit: None,
             member: None,

@@ -121,39 +121,32 @@ impl Rounds<'_> {
         let member_probes = if self.arguments.has_member_disks() { probes } else { Vec::new() };
         let moved = before.differs_from(&after) || steal_share.is_some();
         let server = command.name.clone();
-        Ok((
-            RoundResult {
-                round,
-                server,
-                before,
-                after,
-                member_probes,
-                moved,
-                steal_share,
-                dropped: false,
-                parity,
-                samples,
-                failovers,
-                bytes,
-            },
-            version,
-        ))
+        let result = RoundResult {
+            round,
+            server,
+            before,
+            after,
+            member_probes,
+            moved,
+            steal_share,
+            dropped: false,
+            parity,
+            samples,
+            failovers,
+            bytes,
+        };
+        Ok((result, version))
     }
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
-        let tls = if command.uses_tls() {
-            Some(tls_config(&command::make_certificates(certificates)?)?)
-        } else {
-            None
-        };
+        let files = command.uses_tls().then(|| command::make_certificates(certificates)).transpose()?;
+        let tls = files.as_ref().map(tls_config).transpose()?;
         let has_task = self.arguments.loads.iter().any(|load| load.task().is_some());
         let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(sustained::QUOTA_BYTES);
         let mut members = Vec::new();
         for (member, addresses) in reserved.iter().cloned().enumerate() {
-            let (dir, target) = (
-                self.disks.scratch_dir(member, &addresses.name)?,
-                Target::local(addresses.client, tls.clone()),
-            );
+            let dir = self.disks.scratch_dir(member, &addresses.name)?;
+            let target = Target::local(addresses.client, tls.clone());
             let mut shell = process::Command::new("/bin/sh");
             shell.arg("-c").arg(command.expand(&Substitutions {
                 dir: dir.path(),
@@ -378,7 +371,6 @@ impl Rounds<'_> {
             clients: plan.clients as u32,
             connections: plan.connections,
             rate: self.arguments.rate,
-            placement: None,
             per_second: results.per_second,
             requests: results.requests,
             puts: puts.map_or(0, |kind| kind.timeline.total().count()),
@@ -388,10 +380,6 @@ impl Rounds<'_> {
             stages: results.stages.clone(),
             limit: results.limit.clone(),
             member: results.member,
-            compactions: None,
-            worst_fraction: None,
-            worst_of_median: None,
-            beside: None,
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
             context_switches: Some(switches.since(&switches_before)),
             client_cpu_us: results.client_cpu_us,
@@ -401,16 +389,14 @@ impl Rounds<'_> {
                 .map(|(after, before)| after.saturating_sub(before)),
             rss_anon_bytes: after.rss_anon_bytes,
             rss_file_bytes: after.rss_file_bytes,
+            ..Sample::default()
         };
         Ok((sample, results))
     }
 
     fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {
-        self.checked(
-            server,
-            plan,
-            load::measure(&self.with_new_seed(plan), self.stop, &mut Progress::silent()),
-        )
+        let measured = load::measure(&self.with_new_seed(plan), self.stop, &mut Progress::silent());
+        self.checked(server, plan, measured)
     }
 
     /// No load repeats the values of an earlier one, because a server that compresses would gain from it.

@@ -12,8 +12,9 @@ use super::process::ProcessMonitor;
 use super::schedule::Part;
 use super::search::Search;
 use super::snapshot::SnapshotPart;
-use super::stats::{EMPTY_READS, Stats, Streamed};
+use super::stats::{EMPTY_READS, Stats};
 use crate::activity::{Activity, ActivityMeter, Stages};
+use crate::client::Target;
 use crate::document::{FORMAT, VERSION};
 use crate::measure::machine::Machine;
 use crate::measure::{Latencies, Summary, Timeline, units};
@@ -51,6 +52,11 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    pub(crate) fn new(target: &Target, version: String, name: Option<String>) -> Server {
+        let endpoints = (0..target.endpoints.len()).map(|at| target.name(at)).collect();
+        Server { endpoints, version, tls: target.tls.is_some(), name }
+    }
+
     pub(crate) fn title(&self) -> String {
         self.name.clone().unwrap_or_else(|| format!("a server with the API of etcd {}", self.version))
     }
@@ -143,7 +149,7 @@ pub(crate) struct Results {
     pub(crate) per_second: f64,
     pub(crate) latency: Latencies,
     pub(crate) kinds: Vec<KindResults>,
-    pub(crate) failures: Vec<FailureCount>,
+    pub(crate) failures: Vec<Count>,
     /// The number of failures that were wrong responses.
     pub(crate) wrong: u64,
     pub(crate) lost_connections: u64,
@@ -154,7 +160,7 @@ pub(crate) struct Results {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) counts: Vec<Count>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) streamed: Option<StreamedResults>,
+    pub(crate) streamed: Option<Streamed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verified: Option<Verified>,
     /// The serial stages of a Graven, including the warm-up.
@@ -190,7 +196,7 @@ pub(crate) struct Count {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StreamedResults {
+pub(crate) struct Streamed {
     pub(crate) bytes: u64,
     /// From the first request to the last byte.
     pub(crate) seconds: f64,
@@ -230,9 +236,6 @@ pub(crate) struct KindResults {
     pub(crate) timeline: Timeline,
 }
 
-/// The failures with one message.
-pub(crate) type FailureCount = Count;
-
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessResults {
     /// During the measurement.
@@ -246,13 +249,6 @@ pub(crate) struct ProcessResults {
     pub(crate) rss_file_bytes: u64,
     /// The peak, sampled twice per second.
     pub(crate) peak_rss_anon_bytes: u64,
-}
-
-impl StreamedResults {
-    fn new(streamed: Streamed) -> StreamedResults {
-        let (bytes, seconds) = (streamed.bytes, streamed.duration.as_secs_f64());
-        StreamedResults { bytes, seconds, bytes_per_second: bytes as f64 / seconds.max(1e-9) }
-    }
 }
 
 impl ProcessResults {
@@ -307,12 +303,7 @@ impl Document {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             started: started.duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |time| time.as_secs_f64()),
             machine: Machine::of(Path::new("."), String::new()),
-            server: Server {
-                endpoints: (0..plan.target.endpoints.len()).map(|at| plan.target.name(at)).collect(),
-                version: server,
-                tls: plan.target.tls.is_some(),
-                name: None,
-            },
+            server: Server::new(&plan.target, server, None),
             load: Settings {
                 name: plan.kind.name().to_owned(),
                 counted: plan.kind.counted().to_owned(),
@@ -362,7 +353,7 @@ impl Document {
                 failures: stats
                     .failures()
                     .iter()
-                    .map(|(what, count)| FailureCount { what: what.clone(), count: *count })
+                    .map(|(what, count)| Count { what: what.clone(), count: *count })
                     .collect(),
                 wrong: stats.wrong,
                 lost_connections: stats.lost_connections,
@@ -374,7 +365,7 @@ impl Document {
                     .filter(|(_, count)| **count > 0)
                     .map(|(what, count)| Count { what: (*what).to_owned(), count: *count })
                     .collect(),
-                streamed: stats.streamed.map(StreamedResults::new),
+                streamed: stats.streamed,
                 verified: None,
                 stages: None,
                 member: None,

@@ -47,7 +47,7 @@ pub(crate) use arguments::{
     Files, Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
     rate,
 };
-pub(crate) use document::{Document, Ending, FailureCount, KIND, Results, Server};
+pub(crate) use document::{Count, Document, Ending, KIND, Results, Server};
 pub(crate) use join::join;
 pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::Cluster;

@@ -177,7 +177,7 @@ fn load(
 ) -> Result<LoadResult> {
     let (sender, receiver) = channel::<ThreadMessage>();
     let counter = Arc::new(AtomicU64::new(0));
-    let shown: Vec<LiveLatencies> = (0..plan.threads).map(|_| LiveLatencies::new()).collect();
+    let shown: Vec<LiveLatencies> = (0..plan.threads).map(|_| LiveLatencies::default()).collect();
     std::thread::scope(|scope| {
         let mut clocks: Vec<Sender<Clock>> = Vec::new();
         for (number, shown) in shown.iter().enumerate() {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use super::document::Streamed;
 use super::limit::ThreadUsage;
 use crate::measure::{Latencies, Timeline};
 
@@ -37,13 +38,6 @@ pub(crate) struct Stats {
     pub(crate) streamed: Option<Streamed>,
     /// That of the busiest thread.
     pub(crate) usage: ThreadUsage,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Streamed {
-    pub(crate) bytes: u64,
-    /// From the first request to the last byte.
-    pub(crate) duration: Duration,
 }
 
 impl Stats {
@@ -125,11 +119,8 @@ impl Stats {
         for (what, count) in &other.counts {
             self.count(what, *count);
         }
-        if let Some(theirs) = other.streamed {
-            let mine = self.streamed.get_or_insert_default();
-            mine.bytes += theirs.bytes;
-            mine.duration = mine.duration.max(theirs.duration);
-        }
+        // Only one thread reads snapshots.
+        self.streamed = self.streamed.or(other.streamed);
     }
 
     /// Increments a load-specific counter.
@@ -172,15 +163,12 @@ impl Stats {
 /// percentiles.
 ///
 /// The handoff slot of one thread.
+#[derive(Default)]
 pub(super) struct LiveLatencies {
     slot: Mutex<Latencies>,
 }
 
 impl LiveLatencies {
-    pub(super) fn new() -> LiveLatencies {
-        LiveLatencies { slot: Mutex::new(Latencies::new()) }
-    }
-
     /// Moves `recent` into the slot without blocking. If the slot is full or locked, `recent` is kept for the next
     /// call.
     pub(super) fn publish(&self, recent: &mut Latencies) {
@@ -255,7 +243,7 @@ mod tests {
 
     #[test]
     fn hands_off_each_sample_once_without_blocking() {
-        let live = LiveLatencies::new();
+        let live = LiveLatencies::default();
         let (mut recent, mut sum) = (Latencies::new(), Latencies::new());
         recent.record(Duration::from_millis(1));
         live.publish(&mut recent);

@@ -3,13 +3,12 @@
 use super::document::{Count, Document, Results, Settings, Verified};
 use super::plan::Kind;
 use crate::activity::Activity;
-use crate::measure::{Align, Latencies, Table, print_line, units};
+use crate::measure::{Latencies, Table, print_line, units};
 
 /// A table with one row per kind of request and one column per percentile.
 pub(super) fn latencies(results: &Results) -> Table {
     let columns = ["", "requests", "requests/s", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
-    let mut table =
-        Table::new(columns.map(|name| (name, if name.is_empty() { Align::Left } else { Align::Right })));
+    let mut table = Table::labeled(1, columns);
     let mut row = |name: &str, latencies: &Latencies, seconds: f64| {
         let summary = latencies.summary();
         let per_second = if seconds > 0.0 { summary.count as f64 / seconds } else { 0.0 };

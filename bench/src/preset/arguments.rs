@@ -10,6 +10,7 @@ use crate::activity::ActivityMeter;
 use crate::client::{Servers, log_in};
 use crate::document::{write_json, write_page};
 use crate::error::{Error, Result};
+use crate::load::Server;
 use crate::measure::check_outputs;
 
 /// A cluster size, as etcd names it.
@@ -118,7 +119,8 @@ impl CheckFlags {
         let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
         let (size, auto_compact, auto_defrag) = (self.load, self.auto_compact, self.auto_defrag);
         let server_name = ActivityMeter::start(&target).and_then(|meter| meter.server_name());
-        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, version, server_name })
+        let server = Server::new(&target, version, server_name);
+        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, server })
     }
 }
 

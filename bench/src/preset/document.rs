@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use crate::document::{self, FORMAT, VERSION};
-use crate::load::{FailureCount, Server};
+use crate::load::{Count, Server};
 use crate::measure::machine::Machine;
 use crate::measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
 use crate::measure::{Latencies, Table, Tone, print_line, units};
@@ -60,7 +60,7 @@ pub(super) struct Results {
     /// Puts that were due but never sent, because the queue (one slot per client) was full.
     pub(super) skipped: u64,
     pub(super) deviation_seconds: f64,
-    pub(super) failures: Vec<FailureCount>,
+    pub(super) failures: Vec<Count>,
     /// The growth of the server's resident memory, for `datascale`.
     pub(super) memory_bytes: Option<f64>,
 }

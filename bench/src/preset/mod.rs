@@ -29,18 +29,5 @@ pub(crate) struct CheckConfig<'a> {
     pub(crate) auto_defrag: bool,
     pub(crate) target: Target,
     pub(crate) login: Option<&'a dyn Login>,
-    pub(crate) version: String,
-    pub(crate) server_name: Option<String>,
-}
-
-impl CheckConfig<'_> {
-    fn server(&self) -> Server {
-        let endpoints = (0..self.target.endpoints.len()).map(|at| self.target.name(at)).collect();
-        Server {
-            endpoints,
-            version: self.version.clone(),
-            tls: self.target.tls.is_some(),
-            name: self.server_name.clone(),
-        }
-    }
+    pub(crate) server: Server,
 }

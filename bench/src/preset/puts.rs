@@ -12,7 +12,7 @@ use super::document::Results;
 use crate::calls::{CallResult, CallSource, NextCall};
 use crate::client::Method;
 use crate::error::Result;
-use crate::load::FailureCount;
+use crate::load::Count;
 use crate::measure;
 use crate::measure::{Latencies, Progress};
 
@@ -228,7 +228,7 @@ impl PutStats {
     }
 
     pub(super) fn results(&self, memory_bytes: Option<f64>) -> Results {
-        let count = |(what, count): (&String, &u64)| FailureCount { what: what.clone(), count: *count };
+        let count = |(what, count): (&String, &u64)| Count { what: what.clone(), count: *count };
         Results {
             seconds: self.duration.as_secs_f64(),
             requests: self.latencies.count(),

@@ -1,10 +1,10 @@
 //! Renders a report for the terminal.
 
-use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
+use crate::measure::units::{bytes, micros, number, rounded, seconds};
 use crate::measure::{Align, Latencies, Table, printable};
+use crate::ssd::page::{MIB, share_text};
 use crate::ssd::report::{Load, Report, Row};
 
-const MIB: f64 = (1 << 20) as f64;
 const PERCENTILES: [&str; 3] = ["p50", "p99", "p99.9"];
 
 /// The tables, the results with their reasons, and the remarks.
@@ -18,10 +18,12 @@ pub fn text(report: &Report) -> String {
     let mut parts = vec![[report.setup.line(), machine, run].join("\n")];
 
     let (commits, reads): (Vec<_>, Vec<_>) = report.rows.iter().partition(|row| row.load == Load::Commit);
+    let commits = row_table(&commits, ["stores", "all threads"], |row| [row.stores, row.threads]);
+    let reads = row_table(&reads, ["threads", "depth"], |row| [row.threads, row.depth()]);
     let tables = [
         ("The device without the engine", ceilings(report)),
-        ("Durable commits, with their checkpoints and compactions (* is the result)", commit_table(&commits)),
-        ("Reads of uncached keys (* is the result; a latency is that of one call)", read_table(&reads)),
+        ("Durable commits, with their checkpoints and compactions (* is the result)", commits),
+        ("Reads of uncached keys (* is the result; a latency is that of one call)", reads),
     ];
     let tables = tables.into_iter().filter(|(_, table)| !table.is_empty());
     parts.extend(tables.map(|(title, table)| format!("{title}\n\n{table}")));
@@ -69,14 +71,6 @@ fn ceilings(report: &Report) -> Table {
     table
 }
 
-fn commit_table(rows: &[&Row]) -> Table {
-    row_table(rows, ["stores", "all threads"], |row| [row.stores, row.threads])
-}
-
-fn read_table(rows: &[&Row]) -> Table {
-    row_table(rows, ["threads", "depth"], |row| [row.threads, row.depth()])
-}
-
 fn row_table(rows: &[&Row], names: [&str; 2], counts: impl Fn(&Row) -> [usize; 2]) -> Table {
     let mut table =
         table("value", &[&names, &["ops/s", "MiB/s"], &PERCENTILES, &["device B/B", "of ceiling"]]);
@@ -87,10 +81,7 @@ fn row_table(rows: &[&Row], names: [&str; 2], counts: impl Fn(&Row) -> [usize; 2
         cells.extend(counts(row).map(|count| count.to_string()));
         cells.extend(rates(row.operations_per_second, row.bytes_per_second, &row.latency));
         cells.push(row.device_bytes_per_byte.map_or_else(|| "unknown".to_owned(), number));
-        cells.push(
-            row.share_of_ceiling
-                .map_or_else(|| "unknown".to_owned(), |share| percent((share * 100.0).round() / 100.0)),
-        );
+        cells.push(share_text(row));
         cells.push(row.limit.name().to_owned());
         table.row(cells);
     }

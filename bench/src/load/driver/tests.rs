@@ -62,7 +62,7 @@ fn run(clients: usize, arrivals: Option<Arrivals>, end: End, stall: Duration) ->
     let stall_at = clock.start + SECOND;
     let mut server = Server { now: begin, stall: stall_at..stall_at + stall, calls: VecDeque::new() };
     let driver = Driver::new(&mut server, Calls, ThreadShare { clients, end, trace: None, arrivals }, clock);
-    driver.run(&Stop::default(), &LiveLatencies::new()).unwrap()
+    driver.run(&Stop::default(), &LiveLatencies::default()).unwrap()
 }
 
 /// The median, the p90 and the maximum latency, in milliseconds.

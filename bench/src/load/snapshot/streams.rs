@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::super::document::Streamed;
 use super::super::driver::{Ending, ThreadResult, Transport};
 use super::super::plan::End;
 use super::super::schedule::Clock;
-use super::super::stats::{LiveLatencies, Stats, Streamed};
+use super::super::stats::{LiveLatencies, Stats};
 use super::super::workload::Violation;
 use super::check::Verifier;
 use super::{FIRST_BYTE, SNAPSHOT, SnapshotLoad};
@@ -28,7 +29,7 @@ pub(in crate::load) struct Streams<'a> {
     readers: Vec<Option<Reader>>,
     left: u64,
     stats: Stats,
-    streamed: Streamed,
+    received_bytes: u64,
     lost: Option<String>,
 }
 
@@ -54,8 +55,7 @@ impl<'a> Streams<'a> {
             End::After(_) => u64::MAX,
         };
         let readers = (0..load.streams).map(|_| None).collect();
-        let streamed = Streamed::default();
-        Streams { client, load, clock, end, readers, left, stats, streamed, lost: None }
+        Streams { client, load, clock, end, readers, left, stats, received_bytes: 0, lost: None }
     }
 
     /// Starts snapshots until the end of the load, and reads each to completion.
@@ -89,8 +89,10 @@ impl<'a> Streams<'a> {
             self.client.cancel(reader.stream);
         }
         self.load.running.store(0, Ordering::Relaxed);
-        self.streamed.duration = last_response_at.saturating_duration_since(first);
-        self.stats.streamed = Some(self.streamed);
+        let (bytes, seconds) =
+            (self.received_bytes, last_response_at.saturating_duration_since(first).as_secs_f64());
+        self.stats.streamed =
+            Some(Streamed { bytes, seconds, bytes_per_second: bytes as f64 / seconds.max(1e-9) });
         let connections = 0..self.client.connections();
         self.stats.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
         Ok(ThreadResult { stats: self.stats, ending, cpu: cpu::of_thread().saturating_sub(cpu_before) })
@@ -131,7 +133,7 @@ impl<'a> Streams<'a> {
                 }
                 match reader.check.message(message) {
                     Ok(bytes) => {
-                        self.streamed.bytes += bytes;
+                        self.received_bytes += bytes;
                         return;
                     }
                     Err(why) => Err(why),

@@ -11,8 +11,7 @@ pub(in crate::load) fn bytes(field: u8, value: &[u8], out: &mut Vec<u8>) {
 /// Appends a varint field, unless its value is 0.
 pub(in crate::load) fn number(field: u8, value: u64, out: &mut Vec<u8>) {
     if value != 0 {
-        out.push(field << 3);
-        encode_varint(value, out);
+        choice(field, value, out);
     }
 }
 

@@ -97,17 +97,7 @@ pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<
             Box::new(Txns::new(source, *operations, Some(*reads), options.clone()))
         }
         Kind::Mixed { reads, options } => Box::new(Mixed::new(source, *reads, options.clone())),
-        Kind::Lease(_)
-        | Kind::Login { .. }
-        | Kind::Stm(_)
-        | Kind::Snapshot(_)
-        | Kind::List { .. }
-        | Kind::Replay(_) => {
-            unreachable!("these loads have their own scenario")
-        }
-        Kind::Watch(_) | Kind::WatchLatency(_) | Kind::WatchGet { .. } | Kind::Kubernetes(_) => {
-            unreachable!("these loads have their own scenario with streams")
-        }
+        _ => unreachable!("the other loads have their own scenario"),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
 use crate::measure::{BLOCK, Cell, Latencies, Table, Tone, printable};
 use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, Report, Row};
 
-const MIB: f64 = (1 << 20) as f64;
+pub(super) const MIB: f64 = (1 << 20) as f64;
 const UNKNOWN: &str = "unknown";
 
 /// The page of a run, also of one that has not finished.
@@ -69,7 +69,7 @@ fn byte_rate(bytes_per_second: f64) -> String {
     bytes(bytes_per_second as u64) + "/s"
 }
 
-fn share_text(row: &Row) -> String {
+pub(super) fn share_text(row: &Row) -> String {
     row.share_of_ceiling.map_or_else(|| UNKNOWN.to_owned(), |share| percent((share * 100.0).round() / 100.0))
 }
 
