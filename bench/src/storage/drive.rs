@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use graven::{Batch, Store};
 
-use super::load::Arrivals;
 use crate::error::Result;
-use crate::measure::{Latencies, Stop, cpu};
+use crate::measure::{Arrivals, Latencies, Stop, cpu};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
@@ -104,14 +103,14 @@ pub(crate) fn drive(
                 in_flight.receive(POLL_INTERVAL)?;
             }
             Pace::PerSecond(rate) => {
-                let arrivals = arrivals.get_or_insert_with(|| Arrivals::new(rate, begun, 11));
-                while let Some(arrived) = arrivals.take(now) {
+                let arrivals = arrivals.get_or_insert_with(|| Arrivals::poisson(rate, 11).peekable());
+                while let Some(due) = arrivals.next_if(|due| begun + *due <= now) {
                     next(&mut request);
-                    in_flight.send(&request, arrived)?;
+                    in_flight.send(&request, begun + due)?;
                     requests += 1;
                 }
-                in_flight
-                    .receive(arrivals.next().saturating_duration_since(Instant::now()).min(POLL_INTERVAL))?;
+                let due = begun + *arrivals.peek().expect("arrivals are endless");
+                in_flight.receive(due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL))?;
             }
             Pace::Blocking => {
                 next(&mut request);

@@ -1,6 +1,4 @@
-//! Kubernetes-like keys and values, their arrival times, and the puts that fill a store with them.
-
-use std::time::{Duration, Instant};
+//! Kubernetes-like keys and values, and the puts that fill a store with them.
 
 use graven::{Batch, Store};
 use rand::{RngExt, SeedableRng};
@@ -42,35 +40,6 @@ impl Values {
         self.next += bytes;
         crate::load::renew(value, self.random.random());
         value
-    }
-}
-
-/// Poisson arrivals for an open loop. They depend only on the time, so a slow consumer cannot delay them, and a stall
-/// shows in the latency of every request that arrived during it.
-pub(crate) struct Arrivals {
-    mean: f64,
-    next: Instant,
-    rng: ChaCha8Rng,
-}
-
-impl Arrivals {
-    pub(crate) fn new(per_second: f64, from: Instant, seed: u64) -> Arrivals {
-        Arrivals { mean: 1.0 / per_second, next: from, rng: ChaCha8Rng::seed_from_u64(seed) }
-    }
-
-    /// Removes the oldest arrival up to `now` and returns its time.
-    pub(crate) fn take(&mut self, now: Instant) -> Option<Instant> {
-        let arrived = self.next;
-        if arrived > now {
-            return None;
-        }
-        let uniform: f64 = self.rng.random();
-        self.next += Duration::from_secs_f64(-self.mean * (1.0 - uniform).ln());
-        Some(arrived)
-    }
-
-    pub(crate) fn next(&self) -> Instant {
-        self.next
     }
 }
 
@@ -151,19 +120,5 @@ mod tests {
             (0..20_000).map(|_| values.next(256).to_vec()).collect();
         assert_eq!(seen.len(), 20_000);
         assert!(seen.iter().all(|value| value.len() == 256));
-    }
-
-    #[test]
-    fn arrivals_accumulate_during_a_stall() {
-        let begun = Instant::now();
-        let mut arrivals = Arrivals::new(10_000.0, begun, 7);
-        // After a one-second stall, all requests of that second are there with their original times.
-        let now = begun + Duration::from_secs(1);
-        let arrived: Vec<Instant> = std::iter::from_fn(|| arrivals.take(now)).collect();
-        assert!((9_500..10_500).contains(&arrived.len()), "{}", arrived.len());
-        let waited = |share: f64| now - arrived[(arrived.len() as f64 * share) as usize];
-        assert!(waited(0.01) > Duration::from_millis(950), "the p99 is the stall itself: {:?}", waited(0.01));
-        assert!(arrived.is_sorted());
-        assert!(arrivals.next() > now);
     }
 }

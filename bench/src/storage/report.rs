@@ -26,7 +26,7 @@ pub(crate) struct Report {
 }
 
 /// One row of the goals: a group of measures from the same rounds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Row {
     /// The name for `--only`.
     pub(crate) name: String,

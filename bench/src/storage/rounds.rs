@@ -6,17 +6,6 @@ use super::Bench;
 use super::report::{BaselineProbes, Measure, Rounds, Row, Spec};
 use super::rows::RowKind;
 use crate::error::Result;
-use crate::measure::Probe;
-
-pub(crate) struct RowBuilder<'b, const N: usize> {
-    bench: &'b mut Bench,
-    specs: [Spec; N],
-    values: [Vec<f64>; N],
-    rounds: Rounds,
-    before: Probe,
-    last: Probe,
-    begun: Instant,
-}
 
 /// Whether a round is repeated if the baseline changed. There are at most as many repeats as kept rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,71 +15,48 @@ pub(crate) enum Repeat {
     No,
 }
 
-impl<'b, const N: usize> RowBuilder<'b, N> {
-    /// Takes the first baseline probe.
-    pub(crate) fn begin(bench: &'b mut Bench, specs: [Spec; N]) -> Result<Self> {
-        let begun = Instant::now();
-        let before = bench.probe()?;
-        let values = std::array::from_fn(|_| Vec::new());
-        Ok(RowBuilder { bench, specs, values, rounds: Rounds::default(), before, last: before, begun })
-    }
-
-    /// Measures `count` rounds. Each returns one value per spec, or NaN for a value that it could not measure.
-    pub(crate) fn measure(
-        &mut self,
-        count: usize,
-        repeat: Repeat,
-        mut round: impl FnMut(&mut Bench) -> Result<[f64; N]>,
-    ) -> Result<()> {
-        let repeats = if repeat == Repeat::Yes { count } else { 0 };
-        while self.rounds.kept < count {
-            self.bench.stop.check()?;
-            let values = round(self.bench)?;
-            let after = self.bench.probe()?;
-            let moved = after.differs_from(&self.last);
-            self.last = after;
-            if moved && self.rounds.repeated < repeats {
-                self.rounds.repeated += 1;
-                continue;
-            }
-            self.rounds.unsteady += usize::from(moved);
-            self.rounds.kept += 1;
-            for (all, value) in self.values.iter_mut().zip(values) {
-                all.push(value);
-            }
+/// Measures `count` rounds, and compares the measures with their goals. Each round returns one value per spec, or NaN
+/// for a value that it could not measure. The caller adds the row's conditions.
+pub(crate) fn measure<const N: usize>(
+    kind: &RowKind,
+    bench: &mut Bench,
+    specs: [Spec; N],
+    count: usize,
+    repeat: Repeat,
+    mut round: impl FnMut(&mut Bench) -> Result<[f64; N]>,
+) -> Result<Row> {
+    let begun = Instant::now();
+    let before = bench.probe()?;
+    let (mut last, mut rounds, mut kept) = (before, Rounds::default(), Vec::new());
+    let repeats = if repeat == Repeat::Yes { count } else { 0 };
+    while rounds.kept < count {
+        bench.stop.check()?;
+        let values = round(bench)?;
+        let after = bench.probe()?;
+        let moved = after.differs_from(&last);
+        last = after;
+        if moved && rounds.repeated < repeats {
+            rounds.repeated += 1;
+            continue;
         }
-        Ok(())
+        rounds.unsteady += usize::from(moved);
+        rounds.kept += 1;
+        kept.push(values);
     }
-
-    /// Builds the row and compares its measures with their goals.
-    pub(crate) fn end(self, kind: &RowKind, conditions: String) -> Row {
-        let measures = self.specs.into_iter().zip(self.values);
-        Row {
-            name: kind.name.to_owned(),
-            title: kind.title.to_owned(),
-            conditions,
-            floor: BaselineProbes {
-                before: self.before,
-                after: self.last,
-                moved: self.last.differs_from(&self.before),
-            },
-            rounds: self.rounds,
-            seconds: self.begun.elapsed().as_secs_f64(),
-            skipped: None,
-            measures: measures.map(|(spec, values)| Measure::new(spec, values)).collect(),
-        }
-    }
+    let column = |at: usize| kept.iter().map(|values| values[at]).collect();
+    Ok(Row {
+        floor: BaselineProbes { before, after: last, moved: last.differs_from(&before) },
+        rounds,
+        seconds: begun.elapsed().as_secs_f64(),
+        measures: specs.into_iter().enumerate().map(|(at, spec)| Measure::new(spec, column(at))).collect(),
+        ..empty_row(kind)
+    })
 }
 
 pub(crate) fn skipped(kind: &RowKind, why: &str) -> Row {
-    Row {
-        name: kind.name.to_owned(),
-        title: kind.title.to_owned(),
-        conditions: String::new(),
-        floor: BaselineProbes::default(),
-        rounds: Rounds::default(),
-        seconds: 0.0,
-        skipped: Some(why.to_owned()),
-        measures: Vec::new(),
-    }
+    Row { skipped: Some(why.to_owned()), ..empty_row(kind) }
+}
+
+fn empty_row(kind: &RowKind) -> Row {
+    Row { name: kind.name.to_owned(), title: kind.title.to_owned(), ..Row::default() }
 }

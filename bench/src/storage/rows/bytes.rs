@@ -12,7 +12,7 @@ use crate::storage::Bench;
 use crate::storage::drive::{Pace, Progress, drive, flush};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "bytes",
@@ -48,8 +48,7 @@ const SPECS: [Spec; 8] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, keys) = (bench.sizes.long_rounds, bench.sizes.million);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         let small = written(bench, scratch.path(), 256)?;
         let large = written(bench, scratch.path(), 1024)?;
         Ok([
@@ -63,13 +62,11 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             large.puts_to_a_checkpoint,
         ])
     })?;
-    Ok(rows.end(
-        kind,
-        format!(
-            "random puts on {keys} keys of 48 B, {CALLERS} callers, from the end of one checkpoint to the end of \
-             another; the device's count includes other processes"
-        ),
-    ))
+    let conditions = format!(
+        "random puts on {keys} keys of 48 B, {CALLERS} callers, from the end of one checkpoint to the end of \
+         another; the device's count includes other processes"
+    );
+    Ok(Row { conditions, ..row })
 }
 
 /// Bytes written per put.

@@ -9,7 +9,7 @@ use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 use crate::storage::timings::Timings;
 
 pub(super) const KIND: RowKind = RowKind {
@@ -45,10 +45,9 @@ const SPECS: [Spec; 12] = [
 
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let (rounds, keys, minute) = (bench.sizes.long_rounds, bench.sizes.million, bench.sizes.minute);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 20;
     let mut slices = Timings::default();
-    rows.measure(rounds, Repeat::No, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::No, |bench| {
         let scratch = bench.dir.scratch_dir(kind.name)?;
         let (store, timings) = bench.open_timed_store(scratch.path())?;
         let (stop, round) = (&bench.stop, bench.sizes.round);
@@ -88,13 +87,11 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         ])
     })?;
     let Timings { swap, compact, .. } = slices;
-    Ok(rows.end(
-        kind,
-        format!(
-            "{keys} keys of 48 B, 256-B values; open loop at half of the peak rate of 64 callers; {minute:?} of \
-             load, then a compaction up to the revision before that load; in the last round, the longest compaction \
-             slice took {:?} of CPU ({:?} of wall time), and the longest switch to a checkpoint {:?} ({:?})",
-            compact.cpu, compact.time, swap.cpu, swap.time
-        ),
-    ))
+    let conditions = format!(
+        "{keys} keys of 48 B, 256-B values; open loop at half of the peak rate of 64 callers; {minute:?} of \
+         load, then a compaction up to the revision before that load; in the last round, the longest compaction \
+         slice took {:?} of CPU ({:?} of wall time), and the longest switch to a checkpoint {:?} ({:?})",
+        compact.cpu, compact.time, swap.cpu, swap.time
+    );
+    Ok(Row { conditions, ..row })
 }

@@ -3,19 +3,19 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use engine::{End, KeyRange, View};
+use engine::{KeyRange, View};
 use graven::{Batch, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::read::{page, warm};
 use super::{RowKind, Space};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::load::{self, Values, fill};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "count",
@@ -53,8 +53,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     warm(&view)?;
     let prefix = KeyRange::prefix(load::PREFIX);
     let mut rng = ChaCha8Rng::seed_from_u64(6);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         let each = round / 4;
         let latest = time(bench, each, || counted(&view, &prefix, 0).map(drop))?;
         let page_latest = time(bench, each, || paged(&view, &prefix, 0, keys, &mut rng))?;
@@ -64,12 +63,10 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     })?;
     drop(view);
     store.close()?;
-    Ok(rows.end(
-        kind,
-        format!(
-            "{keys} keys of 48 B, 256-B values; of the last {BACK} changes a tenth create and a tenth delete"
-        ),
-    ))
+    let conditions = format!(
+        "{keys} keys of 48 B, 256-B values; of the last {BACK} changes a tenth create and a tenth delete"
+    );
+    Ok(Row { conditions, ..row })
 }
 
 /// Updates, creates and deletes keys, as a live cluster does.
@@ -105,10 +102,7 @@ fn counted(view: &View, range: &KeyRange, at: i64) -> Result<u64> {
 fn paged(view: &View, prefix: &KeyRange, at: i64, keys: u64, rng: &mut ChaCha8Rng) -> Result<()> {
     let (mut key, mut response) = (Vec::new(), Vec::with_capacity(PAGE * 400));
     load::key(rng.random_range(0..keys), &mut key);
-    let End::Before(end) = prefix.end.clone() else {
-        return Err(Error::Wrong("the prefix has no end".to_owned()));
-    };
-    let rest = KeyRange { start: key.into(), end: End::Before(end) };
+    let rest = KeyRange { start: key.into(), end: prefix.end.clone() };
     page(view, &rest, at, PAGE, &mut response)?;
     counted(view, &rest, at)?;
     black_box(&response);

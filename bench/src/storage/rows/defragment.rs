@@ -12,7 +12,7 @@ use crate::measure::machine::own_written_bytes;
 use crate::storage::drive::{Pace, drive, flush, for_duration, for_requests};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 use crate::storage::{Bench, load};
 
 pub(super) const KIND: RowKind = RowKind {
@@ -65,8 +65,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let keys = (bench.sizes.defragment_bytes / LARGE_VALUE as u64).max(KEEP_EVERY);
     let minute = bench.sizes.minute;
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(1, Repeat::No, |bench| {
+    let row = measure(kind, bench, SPECS, 1, Repeat::No, |bench| {
         let stop = &bench.stop;
         let (store, timings) = bench.open_timed_store(scratch.path())?;
         fill(stop, &store, 0, keys, LARGE_VALUE)?;
@@ -131,13 +130,11 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             micros(meanwhile.defragment.time.max(meanwhile.swap.time)),
         ])
     })?;
-    Ok(rows.end(
-        kind,
-        format!(
-            "{keys} values of 4 KiB, of which three quarters are deleted and compacted; then 256-B puts in an open \
-             loop at half of the peak rate, from {minute:?} before the defragmentation"
-        ),
-    ))
+    let conditions = format!(
+        "{keys} values of 4 KiB, of which three quarters are deleted and compacted; then 256-B puts in an open \
+         loop at half of the peak rate, from {minute:?} before the defragmentation"
+    );
+    Ok(Row { conditions, ..row })
 }
 
 /// The bytes and appends that a member has written since its WAL was opened.

@@ -10,7 +10,7 @@ use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "file-size",
@@ -41,8 +41,7 @@ const SPECS: [Spec; 5] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (overwrites, keys) = (bench.sizes.overwrites, bench.sizes.overwritten_keys);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(1, Repeat::No, |bench| {
+    let row = measure(kind, bench, SPECS, 1, Repeat::No, |bench| {
         let options = bench.sizes.options(bench.method);
         let options = options.member_options(|member| member.auto_defragment = true);
         let store = options.open(scratch.path())?;
@@ -60,11 +59,11 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         let stored = (keys * (KEY + VALUE) as u64) as f64;
         Ok([file / live, file / stored, file / 1e6, live / 1e6, before.file_bytes as f64 / 1e6])
     })?;
-    Ok(rows.end(
-        kind,
-        format!("{overwrites} random puts of 256 B on {keys} keys of 48 B, then one compaction at the newest revision, \
-             followed by automatic defragmentation"),
-    ))
+    let conditions = format!(
+        "{overwrites} random puts of 256 B on {keys} keys of 48 B, then one compaction at the newest revision, \
+         followed by automatic defragmentation"
+    );
+    Ok(Row { conditions, ..row })
 }
 
 /// Waits until automatic defragmentation has nothing more to do.

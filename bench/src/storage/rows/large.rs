@@ -9,7 +9,7 @@ use crate::storage::Bench;
 use crate::storage::drive::{LoadResult, Pace, drive, flush, for_duration};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "large",
@@ -45,8 +45,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let small = (bench.sizes.small_set_bytes / VALUE as u64).max(1);
     let large = (bench.sizes.large_set_bytes / VALUE as u64).max(small + 1);
     let each = bench.sizes.minute / 2;
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(1, Repeat::No, |bench| {
+    let row = measure(kind, bench, SPECS, 1, Repeat::No, |bench| {
         let store = bench.open_store(scratch.path())?;
         fill(&bench.stop, &store, 0, small, VALUE)?;
         let next = random_puts(small, VALUE, 50);
@@ -69,13 +68,11 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             load,
         ])
     })?;
-    Ok(rows.end(
-        kind,
-        format!(
-            "{small} and {large} values of 4 KiB, random puts in an open loop for {each:?} each; memory of the \
-             process after a checkpoint"
-        ),
-    ))
+    let conditions = format!(
+        "{small} and {large} values of 4 KiB, random puts in an open loop for {each:?} each; memory of the \
+         process after a checkpoint"
+    );
+    Ok(Row { conditions, ..row })
 }
 
 /// Runs the load on `keys` keys. Also returns the anonymous memory in MB after a flush.

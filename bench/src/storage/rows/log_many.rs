@@ -12,7 +12,7 @@ use crate::measure::ScratchDir;
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 use crate::storage::writers::{Written, inline, with_handoff};
 
 pub(super) const KIND: RowKind = RowKind {
@@ -43,8 +43,7 @@ const SPECS: [Spec; 5] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round) = (bench.sizes.rounds, bench.sizes.round);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         let own = with_log(bench, scratch.path(), |commit| inline(WRITERS, round, &bench.stop, commit))?;
         let other =
             with_log(bench, scratch.path(), |commit| with_handoff(WRITERS, round, &bench.stop, commit))?;
@@ -56,7 +55,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             other.latencies.micros(0.99),
         ])
     })?;
-    Ok(rows.end(kind, format!("{WRITERS} requests outstanding, {RECORD} B per record, rounds of {round:?}")))
+    let conditions = format!("{WRITERS} requests outstanding, {RECORD} B per record, rounds of {round:?}");
+    Ok(Row { conditions, ..row })
 }
 
 /// Runs `writers` on a new WAL. Each batch is one entry, as in the server.

@@ -14,7 +14,7 @@ use crate::measure::{Latencies, Probe, ScratchDir, fio};
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 use crate::storage::writers::inline;
 
 pub(super) const KIND: RowKind = RowKind {
@@ -49,8 +49,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let has_fio = fio::is_installed();
     let (rounds, round) = (bench.sizes.rounds, bench.sizes.round);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         let dir = ScratchDir::create(scratch.path().join("log"))?;
         let (mut log, mut values) = (create_log(bench, dir.path())?, Values::new(1));
         let (mut floor, mut appends) = (Samples::default(), Samples::default());
@@ -86,7 +85,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         ])
     })?;
     let beside = if has_fio { "fio" } else { "the baseline only, because fio is not installed" };
-    Ok(rows.end(kind, format!("{RECORD} B per record, rounds of {round:?}; compared with {beside}")))
+    let conditions = format!("{RECORD} B per record, rounds of {round:?}; compared with {beside}");
+    Ok(Row { conditions, ..row })
 }
 
 /// The samples of one side over all slices of a round.

@@ -12,7 +12,7 @@ use crate::process::usage_of_all;
 use crate::server::{Cluster, MemberAddresses, Reaper, Server};
 use crate::storage::Bench;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder, skipped};
+use crate::storage::rounds::{Repeat, measure, skipped};
 use crate::{load, put_load};
 
 pub(super) const KIND: RowKind = RowKind {
@@ -42,8 +42,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     };
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (keys, idle) = (bench.sizes.million, bench.sizes.idle);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(1, Repeat::No, |bench| {
+    let row = measure(kind, bench, SPECS, 1, Repeat::No, |bench| {
         let server = start(&program, ScratchDir::create(scratch.path().join("server"))?, &bench.stop)?;
         let memory = || usage_of_all(&server.processes()).rss_anon_bytes as f64 / 1e6;
         let per_second = fill(&server, keys, &bench.stop)?;
@@ -51,10 +50,10 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         bench.stop.sleep(idle)?;
         Ok([memory(), loaded, per_second])
     })?;
-    Ok(rows.end(
-        kind,
-        format!("{keys} puts by {CALLERS} gRPC callers, then {idle:?} without requests, longer than a checkpoint's interval"),
-    ))
+    let conditions = format!(
+        "{keys} puts by {CALLERS} gRPC callers, then {idle:?} without requests, longer than a checkpoint's interval"
+    );
+    Ok(Row { conditions, ..row })
 }
 
 fn start(program: &Path, dir: ScratchDir, stop: &Stop) -> Result<Cluster> {

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::storage::Bench;
 use crate::storage::child::{Worker, recover};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 
 pub(super) const MILLION: RowKind = RowKind {
     name: "open-1m",
@@ -46,9 +46,8 @@ fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result
     // Checkpoints bypass the page cache, so the first recovery is cold and the measured rounds are warm.
     let first = recover(bench, scratch.path(), keys)?;
     let first = first.engine_seconds + first.tail_seconds;
-    let mut rows = RowBuilder::begin(bench, specs)?;
     // A recovery only appends the empty entry of its term, so every round does the same work.
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, specs, rounds, Repeat::Yes, |bench| {
         let recovery = recover(bench, scratch.path(), keys)?;
         if recovery.revision < acknowledged || recovery.keys != keys {
             return Err(Error::Wrong(format!(
@@ -65,11 +64,9 @@ fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result
             first,
         ])
     })?;
-    Ok(rows.end(
-        kind,
-        format!(
-            "{keys} keys of 48 B, 256-B values; killed after {work:?} of random puts by 64 callers; each open is a \
-             new process, and all but the first find the files in the page cache; no acknowledged write was lost"
-        ),
-    ))
+    let conditions = format!(
+        "{keys} keys of 48 B, 256-B values; killed after {work:?} of random puts by 64 callers; each open is a \
+         new process, and all but the first find the files in the page cache; no acknowledged write was lost"
+    );
+    Ok(Row { conditions, ..row })
 }

@@ -9,7 +9,7 @@ use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::load::{fill, random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "put",
@@ -52,9 +52,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let store = bench.open_store(scratch.path())?;
     fill(&bench.stop, &store, 0, keys, VALUE)?;
     flush(&store)?;
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 0;
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         seed += 1;
         let gathered = |seed| {
             let next = random_txns(keys, CALLERS, VALUE, seed);
@@ -91,11 +90,9 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     })?;
     let checkpoints = store.member().maintenance().checkpoints;
     store.close()?;
-    Ok(rows.end(
-        kind,
-        format!(
-            "random puts on {keys} keys of 48 B, each batch as one transaction, rounds of {round:?}, {checkpoints} \
-             checkpoints in total"
-        ),
-    ))
+    let conditions = format!(
+        "random puts on {keys} keys of 48 B, each batch as one transaction, rounds of {round:?}, {checkpoints} \
+         checkpoints in total"
+    );
+    Ok(Row { conditions, ..row })
 }

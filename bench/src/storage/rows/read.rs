@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::storage::drive::flush;
 use crate::storage::load::fill;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::rounds::{Repeat, measure};
 use crate::storage::{Bench, load};
 
 pub(super) const KIND: RowKind = RowKind {
@@ -46,16 +46,15 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let view = store.member().reader().view();
     warm(&view)?;
     let mut rng = ChaCha8Rng::seed_from_u64(5);
-    let mut rows = RowBuilder::begin(bench, SPECS)?;
-    rows.measure(rounds, Repeat::Yes, |bench| {
+    let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         let get = gets(bench, &view, keys, round, &mut rng)?;
         let range = ranges(bench, &view, keys, round, &mut rng)?;
         Ok([get, range])
     })?;
     drop(view);
     store.close()?;
-    Ok(rows
-        .end(kind, format!("{keys} keys of 48 B, random keys and starts, one thread, rounds of {round:?}")))
+    let conditions = format!("{keys} keys of 48 B, random keys and starts, one thread, rounds of {round:?}");
+    Ok(Row { conditions, ..row })
 }
 
 /// Reads all keys once, because checkpoints bypass the page cache.
