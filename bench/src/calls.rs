@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use crate::client::{Client, Events, Failure, Method, Outcome};
 use crate::error::{Error, Result};
-use crate::login::Login;
 use crate::measure::Stop;
 
 /// The longest delay before Ctrl-C is noticed while no response arrives.
@@ -140,4 +139,19 @@ pub(crate) fn drive(
             )));
         }
     }
+}
+
+/// Logs in again during a check, when a server has rejected the token.
+pub trait Login {
+    /// Whether a new login may cure the error with this gRPC status message. The call is then sent again.
+    fn may_cure(&self, error: &str) -> bool;
+
+    /// Logs in and returns the token, or `None` if the cluster has authentication disabled.
+    ///
+    /// # Errors
+    /// The reason why the login failed.
+    fn renew(&self) -> std::result::Result<Option<String>, String>;
+
+    /// Reports that a call has succeeded.
+    fn accepted(&self);
 }

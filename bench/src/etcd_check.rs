@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 
+use crate::calls::Login;
 use crate::client::{Endpoint, Target, log_in};
 use crate::error::{Error, Result};
 use crate::load::Server;
-use crate::login::Login;
 use crate::measure::Stop;
 use crate::preset::{self, CheckConfig, Size};
 

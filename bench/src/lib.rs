@@ -12,7 +12,6 @@ mod etcd_check;
 mod etcd_flags;
 mod load;
 mod local_cluster;
-mod login;
 pub mod measure;
 #[cfg(feature = "testing")]
 pub mod parsers;
@@ -28,9 +27,9 @@ pub mod ssd;
 mod storage;
 
 pub use activity::{Stage, StageTotals, Stages};
+pub use calls::Login;
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
 pub use load::control_plane_writes;
-pub use login::Login;
 pub use put_load::{PutFigures, PutLoad};
 pub use scrape::read_local_metrics;

@@ -7,10 +7,9 @@ use api::etcdserverpb::{
 use prost::Message;
 
 use super::CheckConfig;
-use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::calls::{CallResult, CallSource, Login, NextCall, drive};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
-use crate::login::Login;
 use crate::measure::{PanicCleanup, Stop, print_line};
 use crate::prefix::end_of;
 

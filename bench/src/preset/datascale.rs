@@ -1,22 +1,24 @@
 //! `check datascale`: measures the server's memory use for a number of keys.
 
+use std::io::ErrorKind;
 use std::time::SystemTime;
 
 use super::CheckConfig;
 use super::arguments::{DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{DATASCALE, Document, Settings};
-use super::memory::resident_bytes;
 use super::puts::{Pace, Puts};
 use crate::calls::drive;
-use crate::client::Client;
+use crate::client::{Client, Target};
 use crate::error::{Error, Result};
 use crate::measure::{Progress, Stop, note, print_line, value_name};
+use crate::scrape::read_metrics;
 
 /// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (512, 512);
 /// Excludes the prefix, as etcd's output does.
 const PAIR_BYTES: usize = SIZES.0 + SIZES.1;
+const RESIDENT: &str = "process_resident_memory_bytes";
 
 /// Runs the check and prints etcd's output lines. Fails with [`Error::CheckFailed`] if a line says FAIL.
 pub(crate) fn run(arguments: &DatascaleArguments) -> Result<()> {
@@ -88,7 +90,7 @@ pub(crate) fn check(
     Ok((document, if passed { Ok(()) } else { Err(Error::CheckFailed) }))
 }
 
-fn memory(target: &crate::client::Target, when: &str) -> Result<f64> {
+fn memory(target: &Target, when: &str) -> Result<f64> {
     resident_bytes(target).map_err(|why| {
         print_line(format_args!(
             "FAIL: Could not read process_resident_memory_bytes {when} the put operations."
@@ -96,4 +98,15 @@ fn memory(target: &crate::client::Target, when: &str) -> Result<f64> {
         note(why);
         Error::CheckFailed
     })
+}
+
+/// The resident memory of the first endpoint's process, or an error message.
+fn resident_bytes(target: &Target) -> std::result::Result<f64, String> {
+    let page = match read_metrics(target) {
+        // A port that serves only gRPC has no metrics.
+        Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
+        page => page.map_err(|error| format!("{}/metrics: {error}", target.name(0)))?,
+    };
+    base::text::metric_value(&page, RESIDENT)
+        .ok_or_else(|| format!("{}/metrics has no {RESIDENT}", target.endpoint(0)))
 }

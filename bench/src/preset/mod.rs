@@ -7,7 +7,6 @@ mod arguments;
 mod clean;
 mod datascale;
 mod document;
-mod memory;
 mod perf;
 mod puts;
 
@@ -17,9 +16,9 @@ pub(crate) use datascale::{check as check_datascale, run as run_datascale};
 pub(crate) use document::{DATASCALE, Document, PERF};
 pub(crate) use perf::{check as check_perf, run as run_perf};
 
+use crate::calls::Login;
 use crate::client::Target;
 use crate::load::Server;
-use crate::login::Login;
 
 /// The parameters of a check, from `graven-bench` or `gravenctl`.
 pub(crate) struct CheckConfig<'a> {

@@ -22,7 +22,7 @@ use super::events::Leases;
 use super::list::{List, PageResult, WRONG_COUNT};
 use super::objects::{MISSING_EVENT, Objects, WatchEvent};
 use super::resource::{Resource, end_of};
-use super::{clean, kind, prepare, requests};
+use super::{kind, prepare, requests};
 use crate::client::{self, Client, Method, Outcome, Target};
 use crate::error::Result;
 use crate::measure::Stop;
@@ -447,7 +447,7 @@ impl Scenario for ControlPlane {
         }
         self.samples.flush_to(stats);
         if self.is_ours {
-            clean::clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
+            prepare::clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
         }
     }
 }

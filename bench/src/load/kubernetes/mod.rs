@@ -31,7 +31,6 @@
 //! revision.
 
 mod arguments;
-mod clean;
 mod compaction;
 mod control_plane;
 mod events;

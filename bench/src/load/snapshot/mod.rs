@@ -11,19 +11,18 @@
 //! the `remaining_bytes` of each message, and the final SHA-256 are all correct.
 
 mod check;
-mod puts;
 mod streams;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-pub(super) use puts::BackgroundPuts;
 pub(super) use streams::Streams;
 
 use super::arguments::rate;
 use super::plan::End;
+use super::workload::{Expected, Put, RequestInfo, RequestSource, Success, Violation, Workload};
 use crate::client::{Client, Events, Method, Outcome, Target};
 use crate::error::{Error, Result};
 use crate::measure::{parse_duration_or_zero, units};
@@ -138,6 +137,34 @@ pub(super) fn probe(target: &Target) -> Result<()> {
         client.cancel(stream);
     }
     Ok(())
+}
+
+/// Puts that are classified by whether a snapshot was in progress when they were sent.
+pub(super) struct BackgroundPuts {
+    put: Put,
+    load: SnapshotLoad,
+}
+
+impl BackgroundPuts {
+    pub(super) fn new(source: RequestSource, load: SnapshotLoad) -> BackgroundPuts {
+        BackgroundPuts { put: Put::new(source), load }
+    }
+}
+
+impl Workload for BackgroundPuts {
+    fn kinds(&self) -> &'static [&'static str] {
+        self.load.kinds()
+    }
+
+    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
+        // Relaxed is enough, because the value only selects a row of the results.
+        let is_alone = self.load.running.load(Ordering::Relaxed) == 0;
+        RequestInfo { kind: if is_alone { PUT_ALONE } else { PUT_DURING }, ..self.put.next(message, key) }
+    }
+
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> std::result::Result<Success, Violation> {
+        self.put.check(expected, response)
+    }
 }
 
 #[cfg(test)]

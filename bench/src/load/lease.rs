@@ -9,8 +9,6 @@
 //!
 //! All granted leases are revoked at the end, also after Ctrl-C.
 
-mod close;
-
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -20,7 +18,7 @@ use super::response::{self, Field, Fields, Malformed};
 use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::stats::Stats;
 use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write, encode};
-use crate::client::{Client, Event, Failure, Method, Outcome, StreamId};
+use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId};
 
 /// Lease grants, keep-alives and revokes.
 #[derive(Args, Clone, Copy, Debug)]
@@ -303,7 +301,7 @@ impl Scenario for Leases {
         let mut left: Vec<i64> = own.chain(self.orphans.iter().copied()).collect();
         left.sort_unstable();
         left.dedup();
-        close::revoke(grpc, &left, stats);
+        revoke(grpc, &left, stats);
     }
 }
 
@@ -427,4 +425,60 @@ impl Streams {
     fn finish(&mut self, grpc: &mut Client) {
         self.open.iter_mut().filter_map(Option::take).for_each(|stream| grpc.finish(stream));
     }
+}
+
+// Revokes the remaining leases after the load.
+
+/// The limit on the whole cleanup.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_REVOKES: usize = 256;
+
+/// Above all tags of the load, whose events may still arrive.
+const FIRST_REVOKE_TAG: u64 = 1 << 41;
+/// The name of the counter in the results.
+const REVOKED: &str = "leases revoked at the end of the load";
+
+/// Revokes `leases` over the remaining connections, and records the failures.
+fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
+    let deadline = Instant::now() + REVOKE_TIMEOUT;
+    let alive: Vec<usize> = (0..grpc.connections()).filter(|one| grpc.is_alive(*one)).collect();
+    let (mut events, mut message) = (Events::new(), Vec::new());
+    let (mut sent, mut done, mut revoked) = (0, 0, 0);
+    let mut failed = |text: &str, count: usize| {
+        if count > 0 {
+            stats.add_failures(&format!("not revoked at the end of the load: {text}"), count as u64);
+        }
+    };
+    if alive.is_empty() {
+        return failed("all connections were lost", leases.len());
+    }
+    while done < leases.len() && Instant::now() < deadline {
+        while sent < leases.len() && sent - done < MAX_REVOKES {
+            message.clear();
+            encode::number(1, leases[sent].cast_unsigned(), &mut message);
+            grpc.call(
+                alive[sent % alive.len()],
+                Method::LeaseRevoke,
+                &message,
+                FIRST_REVOKE_TAG + sent as u64,
+            );
+            sent += 1;
+        }
+        if let Err(error) = grpc.poll(deadline, &mut events) {
+            failed(&error.to_string(), leases.len() - done);
+            return;
+        }
+        for event in events.iter().filter(|event| event.tag >= FIRST_REVOKE_TAG) {
+            match event.outcome {
+                Outcome::Response(_) => revoked += 1,
+                // The lease was never granted, or has expired.
+                Outcome::Failed(Failure::Status { code: NOT_FOUND, .. }) => {}
+                Outcome::Failed(failure) => failed(&failure.to_string(), 1),
+                Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made here"),
+            }
+            done += 1;
+        }
+    }
+    failed("no response", leases.len() - done);
+    stats.count(REVOKED, revoked);
 }
