@@ -196,7 +196,7 @@ fn ceiling(
         operations_per_second: calls.per_second(),
         bytes_per_second: calls.per_second() * block_bytes as f64,
         device: usage.traffic(),
-        limit: limit::outside_device(&session.resources(), &calls, &usage).unwrap_or(limit),
+        limit: limit::outside_device(&session.machine.resources(), &calls, &usage).unwrap_or(limit),
         latency: calls.latencies,
     }
 }

@@ -95,7 +95,7 @@ fn measure_row(
         keys_per_call: 1,
         ..Row::default()
     };
-    Ok(Some(limit::complete(row, measured, ceilings, &session.resources())))
+    Ok(Some(limit::complete(row, measured, ceilings, &session.machine.resources())))
 }
 
 fn measure_round(

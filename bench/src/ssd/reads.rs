@@ -105,7 +105,7 @@ pub(crate) fn measure(
             }
             let Readers { threads, keys_per_call } = readers;
             let row = Row { load, value_bytes, stores: 1, threads, keys_per_call, ..Row::default() };
-            rows.push(limit::complete(row, measured, ceilings, &session.resources()));
+            rows.push(limit::complete(row, measured, ceilings, &session.machine.resources()));
         }
         let by_rate = |one: &&mut Row, other: &&mut Row| {
             one.operations_per_second.total_cmp(&other.operations_per_second)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::host::Cgroups;
 
-use crate::measure::units::bytes;
+use crate::measure::units::{bytes, number};
 use crate::measure::{
     BLOCK, DirOwner, DirectIo, Error, Progress, Reserve, Result, SpaceGuard, SpaceNeed, Stop, Storage,
     WorkDir, check_outputs, guard, machine, note,
@@ -96,6 +96,8 @@ fn plan(arguments: &Arguments, guard: &SpaceGuard, groups: &Cgroups) -> Result<P
 }
 
 fn settings(plan: &Plan, machine: &Machine) -> Settings {
+    let resources = machine.resources();
+    let quota = resources.quota_cpus.map(|cpus| format!("{} CPUs", number(cpus)));
     Settings {
         value_bytes: plan.value_bytes.clone(),
         stores: plan.stores,
@@ -103,9 +105,9 @@ fn settings(plan: &Plan, machine: &Machine) -> Settings {
         space_bytes: plan.space_bytes,
         max_written_bytes: plan.write_bytes,
         max_seconds: plan.time.as_secs_f64(),
-        cpus: machine.cpus(),
+        cpus: resources.cpus,
         memory_bytes: plan.memory_bytes,
-        cgroup_limits: machine.cgroup_limit_names(),
+        cgroup_limits: resources.io_limits.into_iter().map(|(_, name)| name).chain(quota).collect(),
     }
 }
 

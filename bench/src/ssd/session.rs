@@ -11,7 +11,6 @@ use rustix::fs::{Advice, fadvise};
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Progress, Result, ScratchDir, SpaceGuard, Stop, WorkDir, printable};
 use crate::ssd::callers::{Callers, Calls, Poll, no_thread};
-use crate::ssd::limit::Resources;
 use crate::ssd::plan::Plan;
 use crate::ssd::usage::{Machine, Meter, Usage};
 use crate::ssd::values::wrong_data;
@@ -77,14 +76,6 @@ impl<'a> Session<'a> {
         let time_left = self.time_until(1.0).max(self.plan.share(0.1));
         let share = (time.div_duration_f64(time_left) * WRITE_SHARE_FACTOR).min(0.5);
         (self.writable_bytes() as f64 * share) as u64
-    }
-
-    pub(crate) fn resources(&self) -> Resources {
-        Resources {
-            cpus: self.machine.cpus(),
-            quota_cpus: self.machine.quota_cpus(),
-            io_limits: self.machine.io_limits(),
-        }
     }
 
     /// Fails after Ctrl-C, or if the free space is short.

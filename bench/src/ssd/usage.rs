@@ -9,7 +9,7 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::measure;
 use crate::measure::disks::{DeviceStack, Disk};
-use crate::measure::units::{bytes, number};
+use crate::measure::units::bytes;
 use crate::measure::{DeviceCounter, Root, Storage, cpu, read_trimmed};
 use crate::ssd::callers::ratio;
 use crate::ssd::report::Traffic;
@@ -26,6 +26,15 @@ pub(crate) struct Machine {
     cpus: Vec<usize>,
     io_limits: Vec<IoLimit>,
     quota: Option<CpuQuota>,
+}
+
+/// What this process may use.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Resources {
+    pub(crate) cpus: usize,
+    pub(crate) quota_cpus: Option<f64>,
+    /// What each I/O limit of the cgroups limits, and its description.
+    pub(crate) io_limits: Vec<(IoResource, String)>,
 }
 
 /// Counts during a measurement, or their sums over its rounds.
@@ -87,16 +96,8 @@ impl Machine {
         Machine { dir: dir.to_owned(), disks: stack.disks, cpus, io_limits, quota }
     }
 
-    pub(crate) fn cpus(&self) -> usize {
-        self.cpus.len()
-    }
-
-    pub(crate) fn quota_cpus(&self) -> Option<f64> {
-        self.quota.as_ref().map(|quota| quota.cpus)
-    }
-
-    /// In the order of [`Usage::io_limit_seconds`].
-    pub(crate) fn io_limits(&self) -> Vec<(IoResource, String)> {
+    /// The I/O limits are in the order of [`Usage::io_limit_seconds`].
+    pub(crate) fn resources(&self) -> Resources {
         let name = |limit: &IoLimit| {
             let rate = match limit.resource {
                 IoResource::ReadBytes => format!("{}/s of reads", bytes(limit.per_second)),
@@ -106,12 +107,11 @@ impl Machine {
             };
             format!("{rate} on device {}", limit.device)
         };
-        self.io_limits.iter().map(|limit| (limit.resource, name(limit))).collect()
-    }
-
-    pub(crate) fn cgroup_limit_names(&self) -> Vec<String> {
-        let quota = self.quota_cpus().map(|cpus| format!("{} CPUs", number(cpus)));
-        self.io_limits().into_iter().map(|(_, name)| name).chain(quota).collect()
+        Resources {
+            cpus: self.cpus.len(),
+            quota_cpus: self.quota.as_ref().map(|quota| quota.cpus),
+            io_limits: self.io_limits.iter().map(|limit| (limit.resource, name(limit))).collect(),
+        }
     }
 
     pub(crate) fn start_meter(&self) -> Meter {

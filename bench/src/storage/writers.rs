@@ -11,12 +11,18 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::measure::{Latencies, Mailbox, Received, Stop};
 
+#[derive(Default)]
 pub(crate) struct Written {
     pub(crate) latencies: Latencies,
     pub(crate) took: Duration,
 }
 
 impl Written {
+    pub(crate) fn add(&mut self, other: &Written) {
+        self.latencies.merge(&other.latencies);
+        self.took += other.took;
+    }
+
     pub(crate) fn per_second(&self) -> f64 {
         self.latencies.count() as f64 / self.took.as_secs_f64()
     }

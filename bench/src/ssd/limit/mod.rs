@@ -9,7 +9,7 @@ use crate::measure::BLOCK;
 use crate::measure::units::{bytes, number, rounded};
 use crate::ssd::callers::{Calls, ratio};
 use crate::ssd::report::{Ceiling, DeviceLoad, Limit, Load, Row};
-use crate::ssd::usage::Usage;
+use crate::ssd::usage::{Resources, Usage};
 
 /// The least share of a limit.
 const MIN_SHARE: f64 = 0.8;
@@ -29,15 +29,6 @@ const MAX_SHARED_LOAD: f64 = 1.3;
 const MAX_UNSPLIT_BYTES: u64 = 64 << 10;
 /// A CPU quota has no notable effect if fewer of its periods than this share are used up.
 const MAX_HARMLESS_EXHAUSTION: f64 = 0.1;
-
-/// What this process may use.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Resources {
-    pub(crate) cpus: usize,
-    pub(crate) quota_cpus: Option<f64>,
-    /// What each I/O limit of the cgroups limits, and its description.
-    pub(crate) io_limits: Vec<(IoResource, String)>,
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Ceilings {

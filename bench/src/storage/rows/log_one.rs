@@ -3,19 +3,18 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use wal::{Entry, Metadata, OsIo, Start, Wal};
 
 use super::{RowKind, Space};
 use crate::error::Result;
-use crate::measure::{Latencies, Probe, ScratchDir, fio};
+use crate::measure::{Probe, ScratchDir, fio};
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, measure};
-use crate::storage::writers::inline;
+use crate::storage::writers::{Written, inline};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-1",
@@ -52,26 +51,26 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         let dir = ScratchDir::create(scratch.path().join("log"))?;
         let (mut log, mut values) = (create_log(bench, dir.path())?, Values::new(1));
-        let (mut floor, mut appends) = (Samples::default(), Samples::default());
+        let (mut floor, mut appends) = (Written::default(), Written::default());
         // Alternate in short slices, so that a disturbance affects both sides.
         for _ in 0..SLICES {
-            floor.add(bench.baseline.overwrite(round / SLICES, &bench.stop)?);
+            let (latencies, took) = bench.baseline.overwrite(round / SLICES, &bench.stop)?;
+            floor.add(&Written { latencies, took });
             let written = inline(1, round / SLICES, &bench.stop, |_| {
                 let data = Bytes::copy_from_slice(values.next(RECORD));
                 let entry = Entry { index: log.last_index() + 1, term: 1, kind: 0, data };
                 log.append(&wal::Batch { entries: &[entry], hard_state: None })?;
                 Ok(())
             })?;
-            appends.add((written.latencies, written.took));
+            appends.add(&written);
         }
         log.close()?;
         drop(dir);
-        let (floor, log) = (floor.probe(), appends.probe());
+        let [floor, log] = [floor, appends].map(|side| Probe::of(&side.latencies, side.took));
         let fio = match has_fio {
-            true => Some(fio::durable_writes(scratch.path(), bench.sizes.baseline_bytes, round)?),
-            false => None,
+            true => fio::durable_writes(scratch.path(), bench.sizes.baseline_bytes, round)?,
+            false => Probe { per_second: f64::NAN, p50_us: f64::NAN, p99_us: f64::NAN },
         };
-        let fio = fio.unwrap_or(Probe { per_second: f64::NAN, p50_us: f64::NAN, p99_us: f64::NAN });
         Ok([
             log.per_second,
             log.p50_us,
@@ -87,24 +86,6 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let beside = if has_fio { "fio" } else { "the baseline only, because fio is not installed" };
     let conditions = format!("{RECORD} B per record, rounds of {round:?}; compared with {beside}");
     Ok(Row { conditions, ..row })
-}
-
-/// The samples of one side over all slices of a round.
-#[derive(Default)]
-struct Samples {
-    latencies: Latencies,
-    took: Duration,
-}
-
-impl Samples {
-    fn add(&mut self, (latencies, took): (Latencies, Duration)) {
-        self.latencies.merge(&latencies);
-        self.took += took;
-    }
-
-    fn probe(&self) -> Probe {
-        Probe::of(&self.latencies, self.took)
-    }
 }
 
 pub(super) fn create_log(bench: &Bench, dir: &Path) -> Result<Wal> {
