@@ -63,7 +63,7 @@ use net::listen::os_error;
 pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
 pub use state::data_dir::{DataDir, DataDirError};
 use state::memory;
-pub use systemd::{LivenessProbe, ServiceManager};
+pub use systemd::ServiceManager;
 pub use version::{ETCD_VERSION, version_text};
 
 /// For the program `graven` only.

@@ -107,9 +107,9 @@ fn run(flags: &Flags, config: &Config) -> Result<Option<i32>> {
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     server::program::probe_system_calls();
     server::program::allow_repair(config);
-    let server = Server::open_with(config, &|| signals.end_startup())?;
+    let server = Server::open(config, &|| signals.end_startup())?;
     manager.ready();
-    manager.watch(server.liveness_probe())?;
+    server.ping_watchdog(&manager);
     let signal = signals.wait(&server.removal());
     manager.stopping();
     server.stop()?;

@@ -7,7 +7,6 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,10 +65,9 @@ impl ServiceManager {
     }
 
     /// Pings the watchdog while the event loops are alive, if the unit has a watchdog.
-    pub fn watch(&self, liveness_probe: LivenessProbe) -> io::Result<()> {
-        let LivenessProbe { client, mut loops } = liveness_probe;
-        self.ping(&client, move || loops.check());
-        Ok(())
+    pub(crate) fn watch(&self, client: &Client, continuations: Continuations) {
+        let mut loops = LoopProbe { continuations, probe: Arc::new(()) };
+        self.ping(client, move || loops.check());
     }
 
     /// Pings the watchdog without a liveness check, for a member that has no event loops yet.
@@ -125,24 +123,10 @@ fn notify(socket: &UnixDatagram, state: &str) -> bool {
 }
 
 /// Checks that the event loops still process their inboxes.
-pub struct LivenessProbe {
-    client: AssertUnwindSafe<Client>,
-    loops: LoopProbe,
-}
-
 struct LoopProbe {
     continuations: Continuations,
     /// Each loop drops its reference when it processes the post.
     probe: Arc<()>,
-}
-
-impl LivenessProbe {
-    pub(crate) fn new(continuations: Continuations, client: Client) -> LivenessProbe {
-        LivenessProbe {
-            client: AssertUnwindSafe(client),
-            loops: LoopProbe { continuations, probe: Arc::new(()) },
-        }
-    }
 }
 
 impl LoopProbe {

@@ -113,7 +113,6 @@ impl Handles {
         membership: ClusterOptions,
     ) -> Handles {
         let Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop } = dependencies;
-        let notifier = Arc::<TaskNotifier>::default();
         Handles {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -123,8 +122,8 @@ impl Handles {
             members: Members::new(membership),
             alarms: Alarms::default(),
             authorizer,
-            activity: Arc::clone(&notifier.activity),
-            notifier,
+            notifier: Arc::default(),
+            activity: Arc::default(),
             witness: Arc::default(),
             hashes: Arc::default(),
             compactions: Arc::default(),
@@ -150,8 +149,6 @@ type ProposalResult = Result<(), Status>;
 pub struct TaskNotifier {
     pending: Mutex<HashMap<u64, oneshot::Sender<ProposalResult>>>,
     leadership: watch::Sender<Leadership>,
-    /// It is here because a state machine and a member that are built separately share only their released parts.
-    pub(crate) activity: Arc<Activity>,
 }
 
 impl TaskNotifier {

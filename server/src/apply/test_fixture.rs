@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use base::threads::CoreCount;
 use bytes::{Buf, Bytes};
 use engine::{Change, OsFile, Store, View};
 use net::front;
@@ -102,7 +103,9 @@ impl Fixture {
         let sizes = Arc::<StoreSizes>::default();
         let dependencies = Dependencies {
             identity: Identity { cluster_id: 0xc1, member_id: 0x3e },
-            authorizer: Arc::new(Authorizer::new(&Auth::default(), 1, clock.clone()).unwrap()),
+            authorizer: Arc::new(
+                Authorizer::new(&Auth::default(), 1, CoreCount::detected(), clock.clone()).unwrap(),
+            ),
             // The quota is always exceeded, which must not affect apply.
             quota: Quota::new(0, sizes.clone()),
             sizes,

@@ -319,7 +319,15 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let opened = open(&AuditSettings::of_path(file.path().to_owned())).unwrap();
         let writer = AuditWriter::start(opened, prometheus::IntCounter::new("a", "b").unwrap()).unwrap();
-        let authorizer = Arc::new(Authorizer::new(&Auth::default(), 1, Arc::new(Instant::now)).unwrap());
+        let authorizer = Arc::new(
+            Authorizer::new(
+                &Auth::default(),
+                1,
+                base::threads::CoreCount::detected(),
+                Arc::new(Instant::now),
+            )
+            .unwrap(),
+        );
         let queue = Arc::clone(&writer.queue);
         let mut record = Record { queue, authorizer, method: Method::Watch, state: State::default() };
         for length in [10 * MAX_SPARE_BYTES, 1] {

@@ -1,7 +1,6 @@
 //! Identifies the caller of a request by token or certificate, and authorizes the request.
 
 use std::cell::LazyCell;
-use std::fmt;
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -132,17 +131,7 @@ impl Caller {
 
 impl Authorizer {
     /// Loads the JWT keys, if any. Authentication is disabled until a policy is published.
-    pub fn new(config: &Auth, loops: usize, clock: Clock) -> Result<Authorizer, KeyError> {
-        Authorizer::with_cores(config, loops, CoreCount::detected(), clock)
-    }
-
-    /// Like [`Authorizer::new`], for this many cores instead of the machine's.
-    pub fn with_cores(
-        config: &Auth,
-        loops: usize,
-        cores: CoreCount,
-        clock: Clock,
-    ) -> Result<Authorizer, KeyError> {
+    pub fn new(config: &Auth, loops: usize, cores: CoreCount, clock: Clock) -> Result<Authorizer, KeyError> {
         let kind = match &config.tokens {
             AuthTokens::Simple => Kind::Simple,
             AuthTokens::Jwt(options) => Kind::Jwt(Box::new(Jwt::open(options)?)),
@@ -354,12 +343,6 @@ fn random_letters() -> String {
         letters.extend(fair.take(missing).map(|byte| char::from(LETTERS[byte % LETTERS.len()])));
     }
     letters
-}
-
-impl fmt::Debug for Authorizer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authorizer").field("enabled", &self.policy.load().enabled).finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

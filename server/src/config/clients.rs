@@ -17,7 +17,6 @@ const MIN_PROGRESS: Duration = Duration::from_millis(100);
 
 /// Settings for serving clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Clients {
     /// Addresses to serve clients on.
     pub listeners: Vec<Listener>,

@@ -20,7 +20,6 @@ const MIN_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Settings for this member's part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cluster {
     /// Addresses to serve peers on.
     pub listeners: Vec<Listener>,

@@ -35,12 +35,6 @@ pub enum FlagError {
         /// The environment variable.
         env: String,
     },
-    /// An unsupported feature was requested: exit 1. No flag causes it.
-    #[error("--{flag} is not supported yet; leave it at its default")]
-    Absent {
-        /// The flag's name.
-        flag: &'static str,
-    },
 }
 
 /// etcd's message for [`FlagError::Shadowed`].
@@ -347,7 +341,6 @@ pub fn help() -> String {
             Effect::Used if flag.own => " (not in etcd)",
             Effect::Used => "",
             Effect::Inert => " (accepted, no effect)",
-            Effect::Absent => " (not supported yet)",
         };
         text.push_str(&format!("  --{} '{}'\n    {}{}\n", flag.name, flag.default, flag.help, note));
         if flag.kind == Kind::Gates {

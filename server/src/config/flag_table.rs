@@ -30,8 +30,6 @@ pub enum Effect {
     Used,
     /// It is accepted, but tunes a part of etcd that Graven does not have.
     Inert,
-    /// Graven does not have this feature of etcd. No flag has this effect.
-    Absent,
 }
 
 /// One flag.

@@ -83,7 +83,6 @@ fn reject<T>(text: impl Into<String>) -> Result<T, ConfigError> {
 
 /// A member's complete configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Config {
     /// The member's name.
     pub name: String,

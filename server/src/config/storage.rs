@@ -16,7 +16,6 @@ const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 
 /// Settings of the log and the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Storage {
     /// The data directory.
     pub data_dir: PathBuf,

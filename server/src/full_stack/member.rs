@@ -22,14 +22,14 @@ use tonic::{Code, Status};
 
 use crate::apply::{Applier, Dependencies, FailStop};
 use crate::auth::Authorizer;
+use crate::config::{Auth, AutoCompaction, Config, Flags, Parsed};
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::maintenance::DefragmentRequests;
-use crate::member::{Assembly, RaftHandles, RequestLimits, ServerEnvironment};
+use crate::member::{self, AssembledMember, RaftHandles, RequestLimits, ServerEnvironment};
 use crate::metrics::Metrics;
 use crate::services::{PeerHttpHandler, Router};
 use crate::tasks::BackgroundTasks;
 use crate::watch::WatchOptions;
-use crate::{Auth, AutoCompaction, Config, Flags, Parsed};
 
 /// Differs from the default.
 pub(crate) const QUOTA_BYTES: i64 = 3 << 30;
@@ -128,23 +128,33 @@ impl Running {
             sizes: sizes.clone(),
         });
         let quota = Quota::new(setup.quota_bytes, sizes.clone());
-        let authorizer = Arc::new(Authorizer::with_cores(&setup.auth, 2, cores, clock.clone()).unwrap());
+        let authorizer = Arc::new(Authorizer::new(&setup.auth, 2, cores, clock.clone()).unwrap());
         let dependencies =
             Dependencies { identity, authorizer, sizes, quota, metrics: metrics.clone(), clock, fail_stop };
         let watch = WatchOptions {
             progress_interval: clients.progress_interval,
             fragment_bytes: clients.max_request_bytes + GRPC_OVERHEAD_BYTES,
         };
-        let assembly = Assembly::new(reader.clone(), dependencies, 2, timers.election, membership, watch);
-        let maintenance = maintenance::Options { checkpoints, auto_defragment, scrub, long_view };
-        let (mut machine, _) = assembly.applier(store, maintenance, None).unwrap();
-        let log = LogOpener::begin(&raft, io, machine.last_applied()).unwrap().replay(&mut machine).unwrap();
-        let driver = replication::start(raft, log, machine, Box::new(NoPeers), cores).unwrap();
         let mut limits = RequestLimits::new(clients.max_request_bytes, clients.max_txn_ops, timers.election);
         limits.request_timeout = setup.request_timeout;
+        let options = member::Options {
+            loops: 2,
+            election: timers.election,
+            membership,
+            limits,
+            watch,
+            maintenance: maintenance::Options { checkpoints, auto_defragment, scrub, long_view },
+            learner_limits_file: None,
+        };
         let environment = Box::new(ServerEnvironment::default());
-        let (member, prepared) = assembly.finish(RaftHandles::of(&driver, log_watch), limits, environment);
-        let (defragments, member) = (member.defragments().clone(), Arc::new(member));
+        let assembled = member::assemble(store, options, dependencies, environment, |mut machine, _| {
+            let log = LogOpener::begin(&raft, io, machine.last_applied())?.replay(&mut machine)?;
+            let driver = replication::start(raft, log, machine, Box::new(NoPeers), cores)?;
+            let handles = RaftHandles::of(&driver, log_watch);
+            Ok((driver, handles))
+        });
+        let AssembledMember { member, raft: driver, loops: prepared, .. } = assembled.unwrap();
+        let defragments = member.defragments().clone();
         let attributes = Attributes { name: "default".into(), client_urls: vec!["http://c".into()] };
         let tasks = BackgroundTasks::spawn(member.clone(), attributes, setup.auto_compaction).unwrap();
         wait_until("a leader", || {

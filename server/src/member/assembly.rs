@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use api::etcdserverpb::ResponseHeader;
-use engine::{Reader, Store};
+use engine::Store;
 use net::front::loops::{Loops, PreparedLoops};
+use replication::{Proposer, Status};
 use state::cluster::ClusterOptions;
 use state::maintenance;
 
@@ -49,88 +50,41 @@ pub(crate) fn assemble<R>(
     start_raft: impl FnOnce(Applier, &Handles) -> Result<(R, RaftHandles)>,
 ) -> Result<AssembledMember<R>> {
     let Options { loops, election, membership, limits, watch, maintenance, learner_limits_file } = options;
-    let assembly = Assembly::new(store.reader(), dependencies, loops, election, membership, watch);
-    let (applier, database_writes) = assembly.applier(store, maintenance, learner_limits_file)?;
-    let (raft, raft_handles) = start_raft(applier, &assembly.handles)?;
-    let (member, loops) = assembly.finish(raft_handles, limits, environment);
-    Ok(AssembledMember { member: Arc::new(member), raft, loops, database_writes })
-}
+    let loops = Loops::prepare(loops).on_demand().replacing_blocked_threads();
+    let handles = Handles::new(store.reader(), dependencies, loops.completions(), election, membership);
+    // Set once raft runs, for the term in the hub's headers and for the threads of maintenance.
+    let running = Arc::new(OnceLock::<(Status, Proposer<Waiter>)>::new());
 
-/// The parts of a member that exist before raft runs.
-pub(crate) struct Assembly {
-    loops: PreparedLoops,
-    hub: Arc<Hub>,
-    /// For the term in the hub's response headers. Set once raft runs.
-    status: Arc<OnceLock<replication::Status>>,
-    /// For the threads of maintenance. Set once raft runs.
-    proposer: Arc<OnceLock<replication::Proposer<Waiter>>>,
-    pub(crate) handles: Handles,
-}
+    let Handles { cluster_id, member_id, .. } = handles;
+    let raft = Arc::clone(&running);
+    let header = Box::new(move |revision| ResponseHeader {
+        cluster_id,
+        member_id,
+        revision,
+        raft_term: raft.get().map_or(0, |(status, _)| status.term()),
+    });
+    let (budget, fetch) = (Arc::clone(&handles.budget), Arc::clone(&handles.fetch));
+    let hub = Arc::new(Hub::new(store.reader(), loops.inbox(), header, watch, budget, fetch));
 
-impl Assembly {
-    pub(crate) fn new(
-        reader: Reader,
-        dependencies: Dependencies,
-        loops: usize,
-        election: Duration,
-        membership: ClusterOptions,
-        watch: WatchOptions,
-    ) -> Assembly {
-        let loops = Loops::prepare(loops).on_demand().replacing_blocked_threads();
-        let handles = Handles::new(reader.clone(), dependencies, loops.completions(), election, membership);
-        let Handles { cluster_id, member_id, .. } = handles;
-        let status = Arc::new(OnceLock::<replication::Status>::new());
-        let term_of = Arc::clone(&status);
-        let header = move |revision| ResponseHeader {
-            cluster_id,
-            member_id,
-            revision,
-            raft_term: term_of.get().map_or(0, replication::Status::term),
-        };
-        let hub = Hub::new(reader, loops.inbox(), Box::new(header), watch)
-            .with_budget(&handles.budget)
-            .with_fetch_threads(&handles.fetch);
-        Assembly { loops, hub: Arc::new(hub), status, proposer: Arc::default(), handles }
-    }
-
-    /// Also returns the monitor of the database's writes.
-    pub(crate) fn applier(
-        &self,
-        store: Store,
-        maintenance: maintenance::Options,
-        learner_limits_file: Option<PathBuf>,
-    ) -> Result<(Applier, wal::SyncMonitor)> {
-        let maintainer =
-            self.handles.start_maintainer(maintenance).context("cannot start the maintenance thread")?;
-        // Without entries to apply, each few MiB of background work would otherwise wait for a tick.
-        let proposer = Arc::clone(&self.proposer);
-        maintainer.on_done(move || {
-            if let Some(proposer) = proposer.get() {
-                proposer.request_maintenance();
-            }
-        });
-        let database_writes = maintainer.stats().writes.clone();
-        let mut applier = Applier::open(store, &self.handles, maintainer, Box::new(Arc::clone(&self.hub)))?;
-        if let Some(file) = learner_limits_file {
-            applier.open_learner_limits(file.clone()).with_context(|| {
-                format!(
-                    "cannot read {}; delete it, and start with the previous --max-learners",
-                    base::files::shown(&file)
-                )
-            })?;
+    let maintainer = handles.start_maintainer(maintenance).context("cannot start the maintenance thread")?;
+    // Without entries to apply, each few MiB of background work would otherwise wait for a tick.
+    let raft = Arc::clone(&running);
+    maintainer.on_done(move || {
+        if let Some((_, proposer)) = raft.get() {
+            proposer.request_maintenance();
         }
-        Ok((applier, database_writes))
+    });
+    let database_writes = maintainer.stats().writes.clone();
+    let mut applier = Applier::open(store, &handles, maintainer, Box::new(Arc::clone(&hub)))?;
+    if let Some(file) = learner_limits_file {
+        applier.open_learner_limits(file.clone()).with_context(|| {
+            let file = base::files::shown(&file);
+            format!("cannot read {file}; delete it, and start with the previous --max-learners")
+        })?;
     }
 
-    pub(crate) fn finish(
-        self,
-        raft: RaftHandles,
-        limits: RequestLimits,
-        environment: Box<dyn Environment>,
-    ) -> (Member, PreparedLoops) {
-        self.status.set(raft.status.clone()).expect("set once, here");
-        self.proposer.get_or_init(|| raft.proposer.clone());
-        let member = Member::new(self.handles, raft, self.hub, &self.loops.inbox(), limits, environment);
-        (member, self.loops)
-    }
+    let (raft, raft_handles) = start_raft(applier, &handles)?;
+    running.get_or_init(|| (raft_handles.status.clone(), raft_handles.proposer.clone()));
+    let member = Member::new(handles, raft_handles, hub, &loops.inbox(), limits, environment);
+    Ok(AssembledMember { member: Arc::new(member), raft, loops, database_writes })
 }

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::threads;
@@ -90,26 +90,11 @@ pub(crate) trait WitnessHost: Send + Sync {
 }
 
 /// The environment of a server. Its futures must run on a tokio runtime.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct ServerEnvironment {
-    peers: Arc<OnceLock<Peers>>,
-    witness_host: Option<Arc<dyn WitnessHost>>,
-    max_read_threads: Option<usize>,
-}
-
-impl ServerEnvironment {
-    pub(crate) fn with_witness_host(host: Arc<dyn WitnessHost>) -> ServerEnvironment {
-        ServerEnvironment { peers: Arc::default(), witness_host: Some(host), max_read_threads: None }
-    }
-
-    pub(crate) fn with_max_read_threads(self, max_read_threads: Option<usize>) -> ServerEnvironment {
-        ServerEnvironment { max_read_threads, ..self }
-    }
-
-    /// Sets the transport, also for all clones. Peers are unreachable until then.
-    pub(crate) fn connect(&self, peers: Peers) {
-        assert!(self.peers.set(peers).is_ok(), "a member has one transport");
-    }
+    pub(crate) peers: Option<Peers>,
+    pub(crate) witness_host: Option<Arc<dyn WitnessHost>>,
+    pub(crate) max_read_threads: Option<usize>,
 }
 
 impl Environment for ServerEnvironment {
@@ -130,7 +115,7 @@ impl Environment for ServerEnvironment {
     }
 
     fn request(&self, peer: u64, request: Request, limit: Duration) -> BoxFuture<Option<Response>> {
-        let peers = self.peers.get().cloned();
+        let peers = self.peers.clone();
         Box::pin(async move {
             let response = peers?.request(peer, &request, limit).await;
             response
@@ -142,7 +127,7 @@ impl Environment for ServerEnvironment {
     }
 
     fn peers(&self) -> Option<&Peers> {
-        self.peers.get()
+        self.peers.as_ref()
     }
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {

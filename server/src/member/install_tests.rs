@@ -80,7 +80,14 @@ fn watched() -> (Fixture, Client) {
     let fixture = Fixture::with_sink(file, dir, CheckpointPolicy::default(), |store, _| {
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes: 1 << 20 };
-        let made = Arc::new(Hub::new(store.reader(), loops.inbox(), header, options));
+        let made = Arc::new(Hub::new(
+            store.reader(),
+            loops.inbox(),
+            header,
+            options,
+            Arc::default(),
+            Arc::default(),
+        ));
         hub = Some(Arc::clone(&made));
         Box::new(made)
     });

@@ -26,8 +26,6 @@ pub(crate) mod running;
 mod task_queue;
 mod writes;
 
-#[cfg(test)]
-pub(crate) use assembly::Assembly;
 pub(crate) use assembly::{AssembledMember, Options, assemble};
 pub(crate) use cluster::{
     CHECK_FAILED, EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,

@@ -157,11 +157,11 @@ pub(super) fn assemble(
     let clock = Arc::new(Instant::now);
     let fail_stop = hosting.fail_stop_in(&data_dir);
     let dependencies = Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop };
-    let witness_host = ServerWitnessHost::new(config.witness.clone(), &data_dir)?;
-    let max_read_threads = (!config.clients.has_forced_loops).then_some(config.cores.get());
-    let environment = ServerEnvironment::with_witness_host(Arc::new(witness_host));
-    let environment = Box::new(environment.with_max_read_threads(max_read_threads));
-    environment.connect(links.peers.clone());
+    let environment = Box::new(ServerEnvironment {
+        peers: Some(links.peers.clone()),
+        witness_host: Some(Arc::new(ServerWitnessHost::new(config.witness.clone(), &data_dir)?)),
+        max_read_threads: (!config.clients.has_forced_loops).then_some(config.cores.get()),
+    });
     if let Some(name) = crate::transport::stored_form_name(&config.storage.compression) {
         links.peers.set_stored_form(name);
     }

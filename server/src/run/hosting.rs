@@ -4,7 +4,6 @@
 //! program does neither. It stops acknowledging, records the failure, and wakes the thread that stops it (`embedded/`).
 
 use std::error::Error;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -32,7 +31,7 @@ const READERS_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const NO_RESTART_STATUS: i32 = 66;
 
 /// Whether the member has its own process or is embedded.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(super) enum Hosting {
     /// Its own.
     #[default]
@@ -154,12 +153,6 @@ pub(super) struct EmbeddedState {
     resources: Mutex<Resources>,
     /// Every component that reads storage has a [`FailStop`], and each of those has a clone of this.
     storage_users: Arc<()>,
-}
-
-impl fmt::Debug for EmbeddedState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EmbeddedState").field("failure", &self.failure.get()).finish_non_exhaustive()
-    }
 }
 
 impl EmbeddedState {

@@ -71,7 +71,7 @@ use crate::member::StartPhase;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::services::Router;
-use crate::systemd::LivenessProbe;
+use crate::systemd::ServiceManager;
 
 /// A running member.
 pub struct Server {
@@ -89,16 +89,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens the data directory, replays the log, waits for a quorum and serves.
+    /// Opens the data directory, replays the log, waits for a quorum and serves. It calls `on_ready` before the probes or
+    /// the log show that the member is ready.
     ///
     /// # Errors
     /// The error may be [`Removed`].
-    pub fn open(config: &Config) -> Result<Server> {
-        Server::open_with(config, &|| {})
-    }
-
-    /// Like [`Server::open`]. It calls `on_ready` before the probes or the log show that the member is ready.
-    pub fn open_with(config: &Config, on_ready: &dyn Fn()) -> Result<Server> {
+    pub fn open(config: &Config, on_ready: &dyn Fn()) -> Result<Server> {
         let record = RecordedRun::of_process();
         let record_failure = |error: &anyhow::Error| {
             if error.is::<Removed>() {
@@ -138,7 +134,7 @@ impl Server {
         let mut backup_setup = BackupSetup::prepare(config)?;
         let users = DeclaredUsers::read(config)?;
         let authorizer =
-            Authorizer::with_cores(&config.auth, config.clients.loops, config.cores, Arc::new(Instant::now))?;
+            Authorizer::new(&config.auth, config.clients.loops, config.cores, Arc::new(Instant::now))?;
         let client = peer_links::client(config)?;
         hosting.register(|resources| resources.client = Some(client.clone()));
         record.mark_directory_examined();
@@ -248,12 +244,9 @@ impl Server {
         &self.client_addresses
     }
 
-    /// Returns a probe that checks whether the event loops are running.
-    pub fn liveness_probe(&self) -> LivenessProbe {
-        LivenessProbe::new(
-            self.assembled.member.continuations.clone(),
-            self.assembled.links.peers.client().clone(),
-        )
+    /// Pings the unit's watchdog, if it has one, while the event loops are alive.
+    pub fn ping_watchdog(&self, manager: &ServiceManager) {
+        manager.watch(self.assembled.links.peers.client(), self.assembled.member.continuations.clone());
     }
 
     /// Returns a handle that signals the member's removal from the cluster.

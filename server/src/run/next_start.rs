@@ -40,7 +40,7 @@ pub(super) fn check(
         let config = reread.as_ref().and_then(|config| config.as_ref().ok()).unwrap_or(running);
         let has_keys = matches!(config.auth.tokens, AuthTokens::Jwt(_));
         let read_keys =
-            || -> Result<()> { Ok(Authorizer::new(&config.auth, 1, Arc::new(Instant::now)).map(drop)?) };
+            || Ok(Authorizer::new(&config.auth, 1, config.cores, Arc::new(Instant::now)).map(drop)?);
         let users = if config.users_file.is_some() { "users-file" } else { "root-password" };
         let results = [
             ("client-tls", listener_tls::check_clients(config)),

@@ -1,6 +1,5 @@
 //! Stops a member that was removed from its cluster.
 
-use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
@@ -19,11 +18,11 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 pub struct Removed;
 
 /// Signals the member's removal, which comes from the log or from a peer.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Removal {
     removed: Arc<OnceLock<Removed>>,
     member: Arc<OnceLock<Weak<Member>>>,
-    observers: Arc<Observers>,
+    observers: Arc<Mutex<Vec<Observer>>>,
     hosting: Hosting,
 }
 
@@ -35,26 +34,6 @@ pub(super) enum Data {
 }
 
 type Observer = Box<dyn FnOnce() + Send>;
-
-#[derive(Default)]
-struct Observers(Mutex<Vec<Observer>>);
-
-impl Observers {
-    fn call(&self) {
-        let observers = std::mem::take(&mut *lock(&self.0));
-        observers.into_iter().for_each(|observer| observer());
-    }
-}
-
-impl fmt::Debug for Observers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Observers").finish_non_exhaustive()
-    }
-}
-
-// Each value in the fields is set once, so a panic cannot leave them half changed.
-impl std::panic::UnwindSafe for Removal {}
-impl std::panic::RefUnwindSafe for Removal {}
 
 impl Removal {
     pub(super) fn new(hosting: &Hosting) -> Removal {
@@ -69,9 +48,9 @@ impl Removal {
 
     /// Calls `observer` once the member is removed, at once if it already is. The observer must not block.
     pub fn on_removed(&self, observer: impl FnOnce() + Send + 'static) {
-        lock(&self.observers.0).push(Box::new(observer));
+        lock(&self.observers).push(Box::new(observer));
         if self.check().is_err() {
-            self.observers.call();
+            self.call_observers();
         }
     }
 
@@ -92,7 +71,12 @@ Data::Keep => warn!("keep the data directory: if a peer was forced, it may be th
             member.on_removed();
         }
         self.hosting.on_removed();
-        self.observers.call();
+        self.call_observers();
+    }
+
+    fn call_observers(&self) {
+        let observers = std::mem::take(&mut *lock(&self.observers));
+        observers.into_iter().for_each(|observer| observer());
     }
 
     /// Lets `member` reject its clients once it is removed. A member that is removed before this call never serves any.

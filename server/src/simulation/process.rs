@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Result;
+use base::threads::CoreCount;
 use engine::View;
 use net::front::loops::PreparedLoops;
 use replication::{
@@ -268,7 +269,7 @@ fn dependencies(host: &Host, settings: &Settings, port: &Port) -> Result<Depende
     let auth = crate::config::Auth { bcrypt_cost: 4, ..Default::default() };
     Ok(Dependencies {
         identity: Identity { cluster_id: CLUSTER, member_id: host.id },
-        authorizer: Arc::new(Authorizer::new(&auth, 1, host.clock())?),
+        authorizer: Arc::new(Authorizer::new(&auth, 1, CoreCount::detected(), host.clock())?),
         quota: Quota::new(quota.unwrap_or(1 << 30), Arc::clone(&sizes)),
         sizes,
         metrics: Arc::clone(&host.metrics),

@@ -85,32 +85,29 @@ pub(super) struct LoopState {
 }
 
 impl Hub {
-    /// A hub without watchers.
-    pub fn new(reader: Reader, inbox: LoopInbox, header: Box<HeaderOf>, options: WatchOptions) -> Hub {
+    /// A hub without watchers. Large responses wait for `budget`.
+    pub fn new(
+        reader: Reader,
+        inbox: LoopInbox,
+        header: Box<HeaderOf>,
+        options: WatchOptions,
+        budget: Arc<MemoryBudget>,
+        fetch: Arc<FetchThreads>,
+    ) -> Hub {
         let loops = (0..inbox.loops()).map(|_| HubLoop::default()).collect();
-        let counters = WatchCounters::default();
         Hub {
             reader,
             options,
             header,
-            counters,
-            budget: Arc::default(),
-            fetch: Arc::default(),
+            counters: WatchCounters::default(),
+            budget,
+            fetch,
             router: Router::new(&inbox),
             routing: Mutex::default(),
             moving: Mutex::default(),
             loops,
             numbers: AtomicU64::new(0),
         }
-    }
-
-    /// Makes large responses wait for this budget.
-    pub(crate) fn with_budget(self, budget: &Arc<MemoryBudget>) -> Hub {
-        Hub { budget: Arc::clone(budget), ..self }
-    }
-
-    pub(crate) fn with_fetch_threads(self, fetch: &Arc<FetchThreads>) -> Hub {
-        Hub { fetch: Arc::clone(fetch), ..self }
     }
 
     /// Posts a batch to the loops that may watch one of its keys. The apply stage calls this in order, after readers

@@ -49,7 +49,8 @@ impl Harness {
         let store = Store::open(Arc::new(file), engine::Options::default()).expect("a store");
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes };
-        let hub = Arc::new(Hub::new(store.reader(), Loops::prepare(loops).inbox(), header, options));
+        let inbox = Loops::prepare(loops).inbox();
+        let hub = Arc::new(Hub::new(store.reader(), inbox, header, options, Arc::default(), Arc::default()));
         Harness {
             store,
             hub,

@@ -21,7 +21,6 @@ fn argument(flag: &'static Flag) -> Arg {
     let about = match flag.effect {
         Effect::Used => flag.help.to_owned(),
         Effect::Inert => format!("{} Accepted, without effect.", flag.help),
-        Effect::Absent => format!("{} Not supported yet.", flag.help),
     };
     let arg = Arg::new(flag.name).long(flag.name).help(about);
     // Do not suggest flags that have no effect.

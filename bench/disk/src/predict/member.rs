@@ -136,7 +136,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let config = config(arguments)?;
     let failed = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server failed: {error:#}"));
     server::start_log(&config.logging).map_err(|e| failed(&e))?;
-    let server = Server::open(&config).map_err(|error| failed(&server::error_chain(error.as_ref())))?;
+    let server =
+        Server::open(&config, &|| {}).map_err(|error| failed(&server::error_chain(error.as_ref())))?;
     for address in server.client_addresses() {
         print_line(address);
     }
