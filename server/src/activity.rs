@@ -11,11 +11,12 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
 use base::mutants::fault;
+use base::threads::lock;
 use features::usage::wall_ms;
 use tokio::sync::Notify;
 
@@ -52,7 +53,7 @@ impl Activity {
         let now_ms = wall_ms();
         if self.state.swap(RECENT, Ordering::AcqRel) == IDLE {
             let period = self.idle_since_ms.load(Ordering::Relaxed)..now_ms;
-            *self.last_idle_ms.lock().unwrap_or_else(PoisonError::into_inner) = period;
+            *lock(&self.last_idle_ms) = period;
             fault!(ActivityFault::SkipsNotification, return);
             self.resumed.notify_waiters();
         }
@@ -83,7 +84,7 @@ impl Activity {
 
     /// The last completed period without activity, in milliseconds since 1970.
     pub(crate) fn last_idle_ms(&self) -> Range<i64> {
-        self.last_idle_ms.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.last_idle_ms).clone()
     }
 
     /// Sets the thread for [`Activity::unpark`].

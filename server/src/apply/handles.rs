@@ -1,7 +1,7 @@
 //! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base::threads::lock;
@@ -34,12 +34,12 @@ pub(crate) struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
 impl AutoCompactionResult {
     /// Records the result.
     pub(crate) fn set(&self, outcome: Result<(), Status>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+        *lock(&self.0) = Some(outcome);
     }
 
     /// The result, once.
     pub(crate) fn take(&self) -> Option<Result<(), Status>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.0).take()
     }
 }
 

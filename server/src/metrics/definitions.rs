@@ -1,12 +1,10 @@
-//! The table of metrics that other modules update, with etcd's names and help texts. Add a new metric to
-//! `PrivateFamilies`, because a new field of the public struct would break programs that construct it.
+//! The table of metrics that other modules update, with etcd's names and help texts.
 //!
 //! Some of etcd's gauges end in `_total`. The types here are etcd's.
 
 use super::registry::families;
 
 families! {
-    pub struct Families;
 
     cluster_version: IntGaugeVec "etcd_cluster_version" "Which version is running. 1 for 'cluster_version' label with current cluster version" ["cluster_version"] ;
     debugging_auth_revision: IntGauge "etcd_debugging_auth_revision" "The current revision of auth store." [] ;
@@ -119,10 +117,6 @@ families! {
     scrub_last_completed_seconds: IntGauge "graven_scrub_last_completed_seconds" "Unix time at which the last full scrub completed. Resets to 0 on start." [] ;
     wal_probe_median_seconds: GaugeVec "graven_wal_probe_median_seconds" "Median latency of a durable one-block write with each method, measured at the first start on a device." ["method"] ;
     wal_sync_method: IntGaugeVec "graven_wal_sync_method" "Which durable-write method the log uses. 1 for the 'method' label in use." ["method"] ;
-}
-
-families! {
-    pub(crate) struct PrivateFamilies;
 
     build_info: IntGaugeVec "graven_build_info" "Always 1. The labels are Graven's version and the CPU architecture." ["version", "arch"] ;
     peer_clock_drift_seconds: GaugeVec "graven_peer_clock_drift_seconds" "How far a peer's clock is ahead of this member's, at least; negative if it is behind." ["To"] ;

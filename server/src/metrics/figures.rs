@@ -27,7 +27,7 @@ impl Metrics {
             (Figure::LeasesGranted, self.debugging_lease_granted_total.get()),
             (Figure::LeasesExpired, self.debugging_server_lease_expired_total.get()),
             (Figure::BackupFailures, self.backup().map_or(0, |(health, _)| health.failures)),
-            (Figure::AuditDropped, self.private.audit_dropped_lines_total.get()),
+            (Figure::AuditDropped, self.audit_dropped_lines_total.get()),
         ] {
             figures.add(figure, "", value);
         }

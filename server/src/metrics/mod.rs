@@ -3,9 +3,10 @@
 //! There are three kinds: `prometheus` handles that other modules update ([`Families`]), the front end's per-call
 //! [`Counters`], and per-thread request latencies (`Times`). [`Metrics::render`] writes all of them for `/metrics`.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use base::threads::lock;
 use net::front::Counters;
 use net::front::loops::LoopId;
 use prometheus::{Encoder, Registry, TextEncoder};
@@ -24,8 +25,7 @@ mod stages;
 mod traced;
 mod transfers;
 
-pub use definitions::Families;
-use definitions::PrivateFamilies;
+pub(crate) use definitions::Families;
 pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
 pub(crate) use initial_series::{init_for_member, init_for_peer};
 pub(crate) use operations::Operations;
@@ -34,14 +34,13 @@ pub(crate) use registry::gauge_series;
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
 pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
+use traced::Traced;
 pub(crate) use transfers::Transfers;
 
 /// Default of `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
 /// Default of `--warning-unary-request-duration`.
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
-
-use traced::Traced;
 
 type Refresh = Box<dyn Fn(&Families) + Send + Sync>;
 
@@ -50,7 +49,6 @@ type Text = Box<dyn Fn(&mut String) + Send + Sync>;
 /// All metrics of a member.
 pub struct Metrics {
     families: Families,
-    pub(crate) private: PrivateFamilies,
     registry: Registry,
     front: Arc<Counters>,
     /// One for each event loop, and the last for the apply stage.
@@ -83,11 +81,9 @@ impl Metrics {
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
         initial_series::begin(&families);
-        let private = PrivateFamilies::register(&registry);
-        private.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), crate::arch::name()]).set(1);
+        families.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), crate::arch::name()]).set(1);
         Metrics {
             families,
-            private,
             registry,
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| OnceLock::new()).collect(),
@@ -162,18 +158,18 @@ impl Metrics {
 
     /// Calls `refresh` before each scrape, for gauges that are cheaper to sample than to maintain.
     pub(crate) fn on_scrape(&self, refresh: impl Fn(&Families) + Send + Sync + 'static) {
-        self.refresh.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(refresh));
+        lock(&self.refresh).push(Box::new(refresh));
     }
 
     /// Calls `write` at each scrape, to add families in the text format.
     pub(crate) fn on_render(&self, write: impl Fn(&mut String) + Send + Sync + 'static) {
-        self.texts.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(write));
+        lock(&self.texts).push(Box::new(write));
     }
 
     /// Samples the gauges of `on_scrape`.
     pub(crate) fn refresh(&self) {
         self.used_times().iter().for_each(|times| times.reads.report(&self.families));
-        for refresh in &*self.refresh.lock().unwrap_or_else(PoisonError::into_inner) {
+        for refresh in &*lock(&self.refresh) {
             refresh(&self.families);
         }
     }
@@ -190,7 +186,7 @@ impl Metrics {
         self.front.render(&mut text);
         requests::render(&self.used_times(), &mut text);
         process::render(&mut text);
-        for write in &*self.texts.lock().unwrap_or_else(PoisonError::into_inner) {
+        for write in &*lock(&self.texts) {
             write(&mut text);
         }
         if let Some((health, risk)) = self.backup() {

@@ -1,8 +1,8 @@
 //! Counts and logs the writes that get `too many requests`.
 
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use features::diagnosis::Overload;
 use replication::RejectReason;
 
@@ -14,10 +14,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 impl Metrics {
     /// `reason` says why the write does not wait.
     pub(crate) fn write_rejected(&self, cause: Overload, reason: &str, now: Instant) {
-        let rejected = self.private.writes_rejected_total.with_label_values(&[cause.label()]);
+        let rejected = self.writes_rejected_total.with_label_values(&[cause.label()]);
         rejected.inc();
         self.refused_for_memory_total.inc_by(cause.is_of_database().into());
-        let mut logged_at = self.overload_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged_at = lock(&self.overload_logged_at);
         if logged_at[cause as usize].is_none_or(|at| now >= at + LOG_INTERVAL) {
             logged_at[cause as usize] = Some(now);
             drop(logged_at);
@@ -42,7 +42,7 @@ impl Metrics {
 
     /// As the failed requests of a diagnosis.
     pub(crate) fn rejected_writes(&self) -> [(&'static str, &'static str, u64); 4] {
-        let count = |label| self.private.writes_rejected_total.with_label_values(&[label]).get();
+        let count = |label| self.writes_rejected_total.with_label_values(&[label]).get();
         Overload::ALL.map(|cause| (Overload::METHOD, cause.label(), count(cause.label())))
     }
 }

@@ -75,13 +75,14 @@ pub(crate) fn gauge_series<const N: usize>(
 }
 
 macro_rules! families {
-    ($visibility:vis struct $families:ident; $($field:ident: $kind:ident $name:literal $help:literal [$($label:literal),*] $(($start:literal, $factor:literal, $count:literal))?;)+) => {
+    ($($field:ident: $kind:ident $name:literal $help:literal [$($label:literal),*] $(($start:literal, $factor:literal, $count:literal))?;)+) => {
         /// Handles to metrics. Each is cheap to clone.
-        $visibility struct $families {
-            $(#[doc = $help] $visibility $field: prometheus::$kind,)+
+        #[expect(dead_code, reason = "some of etcd's series stay at zero, because Graven has no such work")]
+        pub(crate) struct Families {
+            $(#[doc = $help] pub(crate) $field: prometheus::$kind,)+
         }
 
-        impl $families {
+        impl Families {
             pub(crate) fn register(registry: &prometheus::Registry) -> Self {
                 use super::registry::Family;
                 Self {

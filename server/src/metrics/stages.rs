@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
+
+use base::threads::lock;
 
 use super::process::{ThreadTime, thread_times};
 
@@ -37,7 +39,7 @@ pub(crate) fn count_ending_threads() {
 }
 
 fn thread_totals() -> [Duration; THREADS.len()] {
-    let mut threads = TOTALS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut threads = lock(&TOTALS);
     threads.update(&thread_times());
     threads.totals
 }

@@ -1,9 +1,10 @@
 //! The spans of traced calls whose proposals are in flight, so that apply can add its phases to them.
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use base::threads::lock;
 use net::front::grpc::CallId;
 use net::spans::Span;
 
@@ -17,7 +18,7 @@ pub(crate) struct Traced {
 impl Traced {
     /// Call this before proposing.
     pub(crate) fn add(&self, call: CallId, span: Span) {
-        let mut spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spans = lock(&self.spans);
         spans.insert(call, span);
         self.count.store(spans.len(), Ordering::Relaxed);
     }
@@ -28,7 +29,7 @@ impl Traced {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }
-        let mut spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spans = lock(&self.spans);
         let span = spans.remove(&call);
         self.count.store(spans.len(), Ordering::Relaxed);
         span

@@ -315,19 +315,16 @@ fn connect_compression(
     log: wal::SyncMonitor,
     metrics: &Metrics,
 ) {
-    let families = &metrics.private;
     peers.set_compression(
         filter,
         log.cpu_shortage().clone(),
-        families.peer_uncompressed_bytes_total.clone(),
-        families.peer_compressed_bytes_total.clone(),
+        metrics.peer_uncompressed_bytes_total.clone(),
+        metrics.peer_compressed_bytes_total.clone(),
     );
-    let counters =
-        (families.wal_uncompressed_bytes_total.clone(), families.wal_compressed_bytes_total.clone());
-    metrics.on_scrape(move |_| {
+    metrics.on_scrape(move |families| {
         let (uncompressed, compressed) = log.frame_bytes();
-        advance_counter(&counters.0, uncompressed);
-        advance_counter(&counters.1, compressed);
+        advance_counter(&families.wal_uncompressed_bytes_total, uncompressed);
+        advance_counter(&families.wal_compressed_bytes_total, compressed);
     });
 }
 

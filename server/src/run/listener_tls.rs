@@ -59,16 +59,15 @@ impl ListenerTls {
     pub(super) fn export_expiries(&self, config: &Config, metrics: &Metrics) {
         let witness_files = [config.witness.cert.clone(), config.witness.cacert.clone()];
         let ListenerTls { clients, peers, peer_client } = self.clone();
-        let gauge = metrics.private.certificate_expiry_seconds.clone();
-        metrics.on_scrape(move |_| {
+        metrics.on_scrape(move |families| {
             let of_listeners = clients.iter().chain(&peers).flat_map(|tls| tls.expiries());
             let mut expiries: Vec<_> =
                 of_listeners.chain(peer_client.iter().flat_map(|pair| pair.expiries())).collect();
             expiries.extend(witness_files.iter().flatten().flat_map(|file| CertificateExpiry::of_file(file)));
-            gauge.reset();
+            families.certificate_expiry_seconds.reset();
             for expiry in expiries {
                 let labels = [&*expiry.file.to_string_lossy(), &expiry.common_name, &expiry.serial];
-                gauge.with_label_values(&labels).set(expiry.not_after);
+                families.certificate_expiry_seconds.with_label_values(&labels).set(expiry.not_after);
             }
         });
     }
@@ -79,7 +78,7 @@ impl ListenerTls {
         for (endpoint, port, tls) in
             [(Endpoint::Client, "client", &self.clients), (Endpoint::Peer, "peer", &self.peers)]
         {
-            let counter = member.metrics().private.failed_handshakes_total.with_label_values(&[port]);
+            let counter = member.metrics().failed_handshakes_total.with_label_values(&[port]);
             if let Some(tls) = tls.clone() {
                 listeners.push((endpoint, Arc::clone(&tls)));
                 member.metrics().on_scrape(move |_| advance_counter(&counter, tls.failed_handshakes().total));

@@ -161,7 +161,7 @@ impl Server {
         assembled.member.health.availability().set_start_phase(StartPhase::Starting);
         listener_tls.report_failures(&assembled.member);
         record.attach(config, &assembled.member, &assembled.data_dir);
-        let dropped = assembled.member.metrics().private.audit_dropped_lines_total.clone();
+        let dropped = assembled.member.metrics().audit_dropped_lines_total.clone();
         let audit = audit.map(|file| AuditWriter::start(file, dropped)).transpose()?;
         assembled.attach_audit_log(audit.as_ref());
         let mut server = Server::run_loops(config, assembled, loops, audit, sockets.of_clients(), record)?;

@@ -88,7 +88,7 @@ impl PeerLinks {
             bind_ids: cluster.bind_ids,
         };
         let peers = Peers::new(client, options, crate::transport::meters(metrics), config.cores);
-        peers.report_clock_drift(metrics.private.peer_clock_drift_seconds.clone());
+        peers.report_clock_drift(metrics.peer_clock_drift_seconds.clone());
         let removal = Removal::new(hosting);
         let has_forceable_peer = Arc::new(AtomicBool::new(false));
         let (reported, is_in_doubt) = (removal.clone(), Arc::clone(&has_forceable_peer));

@@ -23,8 +23,8 @@ impl Member {
         metrics.server_quota_backend_bytes.set(self.quota().bytes());
         self.show_membership(id);
         for cause in features::diagnosis::Overload::ALL {
-            metrics.private.writes_delayed_total.with_label_values(&[cause.label()]);
-            metrics.private.writes_rejected_total.with_label_values(&[cause.label()]);
+            metrics.writes_delayed_total.with_label_values(&[cause.label()]);
+            metrics.writes_rejected_total.with_label_values(&[cause.label()]);
         }
         for gate in gates {
             let labels = [gate.name, gate.stage];
@@ -65,11 +65,8 @@ impl Member {
     }
 
     fn show_raft(&self) {
-        let metrics = self.metrics();
         let status = self.status.clone();
-        let dropped = metrics.private.peer_messages_dropped_total.clone();
-        let resent = metrics.private.proposals_resent_total.clone();
-        metrics.on_scrape(move |families| {
+        self.metrics().on_scrape(move |families| {
             families.server_has_leader.set(i64::from(status.leader() != 0));
             families.server_is_leader.set(i64::from(status.is_leader()));
             families.server_is_learner.set(i64::from(status.is_learner()));
@@ -80,29 +77,24 @@ impl Member {
             advance_counter(&families.server_leader_changes_seen_total, status.leader_changes());
             advance_counter(&families.server_heartbeat_send_failures_total, status.late_heartbeats());
             advance_counter(&families.loop_turns_total, status.inline_iterations());
-            advance_counter(&dropped, status.messages_dropped());
-            advance_counter(&resent, status.proposals_resent());
+            advance_counter(&families.peer_messages_dropped_total, status.messages_dropped());
+            advance_counter(&families.proposals_resent_total, status.proposals_resent());
         });
     }
 
     fn show_store(&self) {
-        let metrics = self.metrics();
         let reader = self.reader().clone();
         let fetch = Arc::clone(self.fetch());
         let key_count = CachedRead::default();
         let sizes = Arc::clone(self.sizes());
-        let quota_used_bytes = metrics.private.quota_used_bytes.clone();
-        let compressed_bytes = metrics.private.db_compressed_bytes.clone();
-        let stored_file_bytes = metrics.private.db_file_bytes.clone();
-        let stored_in_use_bytes = metrics.private.db_in_use_bytes.clone();
-        metrics.on_scrape(move |families| {
+        self.metrics().on_scrape(move |families| {
             let (file_bytes, in_use_bytes) = sizes.uncompressed_file_and_in_use_bytes();
             families.mvcc_db_total_size_in_bytes.set(signed(file_bytes));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(in_use_bytes));
-            stored_file_bytes.set(signed(sizes.file_bytes()));
-            stored_in_use_bytes.set(signed(sizes.in_use_bytes()));
-            quota_used_bytes.set(signed(sizes.data_bytes()));
-            compressed_bytes.set(signed(sizes.compressed_bytes()));
+            families.db_file_bytes.set(signed(sizes.file_bytes()));
+            families.db_in_use_bytes.set(signed(sizes.in_use_bytes()));
+            families.quota_used_bytes.set(signed(sizes.data_bytes()));
+            families.db_compressed_bytes.set(signed(sizes.compressed_bytes()));
 
             let view = reader.view();
             families.debugging_mvcc_current_revision.set(view.revision());
@@ -156,11 +148,10 @@ impl Member {
     }
 
     fn show_device_reads(&self) {
-        let families = &self.metrics().private;
-        let counters = [families.db_device_reads_total.clone(), families.db_device_read_bytes_total.clone()];
         let reader = self.reader().clone();
         let seen = Mutex::new([0; 2]);
-        self.metrics().on_scrape(move |_| {
+        self.metrics().on_scrape(move |families| {
+            let counters = [&families.db_device_reads_total, &families.db_device_read_bytes_total];
             let mut seen = lock(&seen);
             let totals: [u64; 2] = reader.view().device_reads().into();
             for ((counter, total), seen) in counters.iter().zip(totals).zip(&mut *seen) {
@@ -173,13 +164,10 @@ impl Member {
 
     fn show_budget(&self) {
         let budget = Arc::clone(self.budget());
-        let families = &self.metrics().private;
-        families.response_memory_limit_bytes.set(signed(budget.limit()));
-        let used = families.response_memory_used_bytes.clone();
-        let waiting = families.response_memory_waiting.clone();
-        self.metrics().on_scrape(move |_| {
-            used.set(signed(budget.used_bytes()));
-            waiting.set(signed(budget.waiting()));
+        self.metrics().response_memory_limit_bytes.set(signed(budget.limit()));
+        self.metrics().on_scrape(move |families| {
+            families.response_memory_used_bytes.set(signed(budget.used_bytes()));
+            families.response_memory_waiting.set(signed(budget.waiting()));
         });
     }
 

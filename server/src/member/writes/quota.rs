@@ -171,7 +171,7 @@ impl Member {
         let request = CompactionRequest { revision, physical: false };
         match self.with_timeout(self.propose_and_wait(Operation::Compaction, &request, None)).await {
             Ok(()) => {
-                self.metrics().private.quota_compactions_total.inc();
+                self.metrics().quota_compactions_total.inc();
                 tracing::warn!(
                     revision,
                     "quota-size-bytes" = quota,

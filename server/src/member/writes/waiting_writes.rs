@@ -203,7 +203,7 @@ impl Member {
         let max_bytes = class.max_waiting_bytes(self.writes.proposer.max_pending_bytes());
         match self.writes.waiting.add(write, cause, max_bytes) {
             Added::Waits(cause) => {
-                self.metrics().private.writes_delayed_total.with_label_values(&[cause.label()]).inc();
+                self.metrics().writes_delayed_total.with_label_values(&[cause.label()]).inc();
                 Ok(wait)
             }
             Added::NoMemory(cause) => {

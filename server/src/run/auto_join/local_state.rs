@@ -8,12 +8,13 @@
 
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use base::files;
 use base::mutants::fault;
+use base::threads::lock;
 use state::data_dir::DataDir;
 use tracing::warn;
 use wal::Directory;
@@ -38,12 +39,12 @@ impl LocalState {
 
     /// From now on, no other directory that takes the path of `data_dir` is marked or moved.
     pub(super) fn bind(&self, data_dir: &DataDir) {
-        *self.locked.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(data_dir.member()));
+        *lock(&self.locked) = Some(Arc::clone(data_dir.member()));
     }
 
     /// Runs `change` with the path that leads to `path` in the locked directory.
     fn change(&self, path: &Path, change: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-        match &*self.locked.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*lock(&self.locked) {
             Some(locked) => change(&locked.resolve(path)?),
             None => change(path),
         }
@@ -94,7 +95,7 @@ impl LocalState {
         fault!(OperatorFault::DeletesRemovedData, return Ok(fs::remove_dir_all(&self.member)?));
         let moved = || {
             // A directory is renamed by its path, so the path must still lead to it.
-            let locked = self.locked.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let locked = lock(&self.locked).take();
             locked.map_or(Ok(()), |locked| locked.check())?;
             files::rename_synced(&self.member, &files::member(dir))?;
             files::sync_parent(&self.member)

@@ -25,13 +25,14 @@ mod restart;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{env, fs, io};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base::files;
 use base::files::{Disk, OsDisk};
 use base::text::since_epoch;
+use base::threads::lock;
 pub(super) use quarantine::size_of_files;
 use quarantine::{Quarantine, Reclaimer};
 pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
@@ -58,7 +59,7 @@ static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 /// Allows this process to re-execute itself when its member's storage is corrupt. Call it only from `main`.
 pub fn allow_repair(config: &Config) {
     restart::restore_process_name();
-    *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = directory(config);
+    *lock(&PROCESS) = directory(config);
 }
 
 /// The `member` directory, if the member may be repaired. With `--force-new-cluster` there is no other copy of the data.
@@ -69,7 +70,7 @@ pub(super) fn directory(config: &Config) -> Option<PathBuf> {
 /// Re-executes the process for a repair. Returns only if the failure is not corruption, or the cluster cannot repair
 /// it.
 pub(super) fn attempt(failure: &(dyn Error + 'static)) {
-    let process = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
+    let process = lock(&PROCESS);
     if process.as_deref().is_some_and(|dir| schedule(dir, failure)) {
         let reason = logging::error_chain(failure);
         error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
@@ -152,9 +153,7 @@ pub(super) fn run_pending(
     hosting: &Hosting,
 ) -> Result<Option<WatchdogPings>> {
     let storage = &config.storage;
-    let Some(dir) =
-        PROCESS.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| !hosting.is_embedded())
-    else {
+    let Some(dir) = lock(&PROCESS).clone().filter(|_| !hosting.is_embedded()) else {
         return quarantine_if_decided(config, metrics).map(|()| None);
     };
     // systemd's watchdog keeps running when a member that was ready re-executes itself.

@@ -80,8 +80,7 @@ fn figures(metrics: &Metrics) -> MemberFacts {
     let count = |gauge: &IntGauge| gauge.get().max(0).cast_unsigned();
     let stall_seconds = metrics.disk_stall_seconds.get().max(metrics.database_stall_seconds.get());
     let (open_files, max_open_files) = open_and_max_files().unwrap_or_default();
-    let expiries =
-        gauge_series(&metrics.private.certificate_expiry_seconds, ["common_name", "file", "serial"]);
+    let expiries = gauge_series(&metrics.certificate_expiry_seconds, ["common_name", "file", "serial"]);
     let certificates = expiries.into_iter().map(|([common_name, file, _], seconds)| CertificateFacts {
         file,
         common_name,
@@ -94,9 +93,9 @@ fn figures(metrics: &Metrics) -> MemberFacts {
         compact_revision: metrics.debugging_mvcc_compact_revision.get().max(0),
         compacted_at_ms: metrics.debugging_mvcc_db_compaction_last.get().saturating_mul(1000),
         keys: count(&metrics.debugging_mvcc_keys_total),
-        file_bytes: count(&metrics.private.db_file_bytes),
-        in_use_bytes: count(&metrics.private.db_in_use_bytes),
-        quota_used_bytes: count(&metrics.private.quota_used_bytes),
+        file_bytes: count(&metrics.db_file_bytes),
+        in_use_bytes: count(&metrics.db_in_use_bytes),
+        quota_used_bytes: count(&metrics.quota_used_bytes),
         stall_ms: millis(stall_seconds).cast_unsigned(),
         corruptions: metrics.scrub_damage_total.get() + metrics.log_renewals_total.get(),
         repaired_at_ms: metrics.last_repair_seconds.get().saturating_mul(1000),
@@ -115,7 +114,7 @@ fn millis(seconds: f64) -> i64 {
 /// Sorted by the hexadecimal text of their ids, as in the metrics.
 fn peers(member: &Member) -> Vec<PeerFacts> {
     let progress = member.status.peers();
-    let drifts = gauge_series(&member.metrics().private.peer_clock_drift_seconds, ["To"]);
+    let drifts = gauge_series(&member.metrics().peer_clock_drift_seconds, ["To"]);
     let facts_of = |id: u64| {
         let drift = drifts.iter().find(|([to], _)| *to == format!("{id:x}"));
         PeerFacts {

@@ -41,7 +41,7 @@ fn revisions(
 }
 
 fn delayed_and_rejected(member: &Member, cause: &str) -> [u64; 2] {
-    let metrics = &member.metrics().private;
+    let metrics = member.metrics();
     [&metrics.writes_delayed_total, &metrics.writes_rejected_total]
         .map(|all| all.with_label_values(&[cause]).get())
 }
