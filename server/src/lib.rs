@@ -14,57 +14,53 @@
 //! Each layer uses only the layers below it. Connections, gRPC and HTTP are in `net::front`, and etcd's semantics
 //! of keys, leases, users and members in the crate `state`.
 
-pub mod apply;
-mod audit;
-pub mod auth;
-mod gateway;
-pub mod kv;
-pub mod maintenance;
-pub mod member;
-pub mod metrics;
-pub mod services;
-pub mod tasks;
-pub mod watch;
-
 mod activity;
+mod apply;
 mod arch;
+mod audit;
+mod auth;
 mod call_queue;
 mod config;
 mod descriptors;
 #[cfg(test)]
 mod full_stack;
+mod gateway;
+mod kv;
 mod limits;
 mod logging;
+mod maintenance;
+mod member;
+mod metrics;
 mod peer_probe;
 mod run;
+mod services;
 mod signals;
 #[cfg(test)]
 mod simulation;
 mod system_call_probe;
 mod systemd;
+mod tasks;
 mod transport;
 mod version;
 mod wal_method;
+mod watch;
 mod wire;
 mod witness_handle;
 
+pub use apply::ResponseWriter;
 pub use arch::unsupported_arch;
 pub use config::{
-    Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Clients as ClientConfig,
-    Cluster as ClusterConfig, ClusterOptions, Config, ConfigError, ConfigNote, FeatureGate, FlagError, Flags,
-    HttpOptions, InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging,
-    MemberSource, Parsed, Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, Storage as StorageConfig,
-    Tls, flag_table, help,
+    Config, ConfigError, FlagError, Flags, LogFormat, LogOutput, Logging, Parsed, SHADOWED, flag_table, help,
 };
 pub use descriptors::raise_limit as raise_descriptor_limit;
+pub use kv::{Failure, append_range};
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
 use member::running::Member;
 use net::listen::os_error;
 pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
-pub use state::data_dir::{DataDir, DataDirError};
 use state::memory;
 pub use systemd::ServiceManager;
-pub use version::{ETCD_VERSION, version_text};
+pub use version::version_text;
 
 /// For the program `graven` only.
 pub mod program {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-pub use state::cluster::ETCD_VERSION;
+pub(crate) use state::cluster::ETCD_VERSION;
 use state::cluster::{EtcdRelease, GRAVEN_HEADER};
 
 /// Whether the program was started through a link named `etcd`.

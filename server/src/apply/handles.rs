@@ -25,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::witness_handle::WitnessHandle;
 
 /// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
-pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
+pub(crate) type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
 /// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
 #[derive(Debug, Default)]
@@ -146,7 +146,7 @@ type ProposalResult = Result<(), Status>;
 ///
 /// Shared by the state machine and the member. Notifying never blocks.
 #[derive(Debug, Default)]
-pub struct TaskNotifier {
+pub(crate) struct TaskNotifier {
     pending: Mutex<HashMap<u64, oneshot::Sender<ProposalResult>>>,
     leadership: watch::Sender<Leadership>,
 }

@@ -39,7 +39,7 @@ use crate::maintenance::DefragmentCalls;
 const ARENA_CHUNK_BYTES: usize = 4 << 10;
 
 /// A member's replicated state machine.
-pub struct Applier {
+pub(crate) struct Applier {
     machine: StateMachine,
     /// The ids and the term for every response. Its revision is not used.
     header: ResponseHeader,
@@ -143,7 +143,7 @@ impl Applier {
     }
 
     /// The store, for tests and for shutdown.
-    pub fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         self.machine.store()
     }
 

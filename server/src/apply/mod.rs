@@ -39,11 +39,10 @@ mod tests;
 #[cfg(test)]
 mod transcript;
 
-pub(crate) use handles::{AutoCompactionResult, Dependencies, Handles};
-pub use handles::{FailStop, TaskNotifier};
+pub(crate) use handles::{AutoCompactionResult, Dependencies, FailStop, Handles, TaskNotifier};
 pub(crate) use host::ChangeSink;
-pub use machine::Applier;
+pub(crate) use machine::Applier;
 pub(crate) use prefetch::{fetch_write, uncached_write};
 pub use responses::ResponseWriter;
 pub(crate) use responses::{corruption_status, rejection};
-pub use ticket::{InternalProposal, Ticket, Waiter};
+pub(crate) use ticket::{InternalProposal, Ticket, Waiter};

@@ -9,7 +9,7 @@ use crate::metrics::Request;
 
 /// The local caller of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ticket {
+pub(crate) enum Ticket {
     /// A client's call.
     Call(CallId),
     /// A client's call that exceeds the quota. It fails after the NOSPACE alarm is applied.
@@ -54,7 +54,7 @@ impl Ticket {
 
 /// A proposal that the member makes on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InternalProposal {
+pub(crate) enum InternalProposal {
     /// Revoke an expired lease.
     ExpireLease,
     /// A proposal that a task awaits under this id in [`TaskNotifier`](super::TaskNotifier).
@@ -67,7 +67,7 @@ pub enum InternalProposal {
 
 /// A local caller, with the data for its latency metrics.
 #[derive(Clone, Copy, Debug)]
-pub struct Waiter {
+pub(crate) struct Waiter {
     /// The caller.
     pub ticket: Ticket,
     /// The kind of request.

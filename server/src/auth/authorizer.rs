@@ -36,7 +36,7 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 
 /// Authenticates and authorizes requests on any thread. Apply publishes the policy, and a request reads it through an
 /// atomic pointer.
-pub struct Authorizer {
+pub(crate) struct Authorizer {
     is_on: AtomicBool,
     revocations: AtomicU64,
     /// The policy's auth revision. It is stored first, so it never lags behind the policy.
@@ -59,7 +59,7 @@ enum Kind {
 
 /// The token and certificate name that came with a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Credentials<'a> {
+pub(crate) struct Credentials<'a> {
     metadata: &'a Metadata,
     common_name: Option<&'a str>,
     at: LoopId,
@@ -68,13 +68,13 @@ pub struct Credentials<'a> {
 
 impl<'a> Credentials<'a> {
     /// The credentials of a call.
-    pub fn of(call: &Call<'a>) -> Credentials<'a> {
+    pub(crate) fn of(call: &Call<'a>) -> Credentials<'a> {
         let Call { metadata, common_name, id, now, .. } = *call;
         Credentials { metadata, common_name, at: id.loop_id(), now }
     }
 
     /// Credentials for requests made on behalf of `metadata`.
-    pub fn new(
+    pub(crate) fn new(
         metadata: &'a Metadata,
         common_name: Option<&'a str>,
         at: LoopId,
@@ -86,7 +86,7 @@ impl<'a> Credentials<'a> {
 
 /// An admitted caller. Anonymous if the request needed no authorization.
 #[derive(Clone, Debug, Default)]
-pub struct Caller(Option<Identified>);
+pub(crate) struct Caller(Option<Identified>);
 
 #[derive(Clone, Debug)]
 struct Identified {
@@ -131,7 +131,12 @@ impl Caller {
 
 impl Authorizer {
     /// Loads the JWT keys, if any. Authentication is disabled until a policy is published.
-    pub fn new(config: &Auth, loops: usize, cores: CoreCount, clock: Clock) -> Result<Authorizer, KeyError> {
+    pub(crate) fn new(
+        config: &Auth,
+        loops: usize,
+        cores: CoreCount,
+        clock: Clock,
+    ) -> Result<Authorizer, KeyError> {
         let kind = match &config.tokens {
             AuthTokens::Simple => Kind::Simple,
             AuthTokens::Jwt(options) => Kind::Jwt(Box::new(Jwt::open(options)?)),

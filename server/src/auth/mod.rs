@@ -18,7 +18,6 @@ mod login_limiter;
 mod passwords;
 mod tokens;
 
-pub use authorizer::{Authorizer, Caller, Credentials};
-pub use jwt::KeyError;
+pub(crate) use authorizer::{Authorizer, Caller, Credentials};
 pub(crate) use login_limiter::{LoginDecision, LoginWaiter};
 pub(crate) use passwords::{LoginRequest, check_password, without_password};

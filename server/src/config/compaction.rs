@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use state::compaction::AutoCompaction;
+use state::compaction::AutoCompaction;
 
 use super::command_line::Flags;
 use super::{ConfigError, reject};

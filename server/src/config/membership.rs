@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use state::cluster::ClusterOptions;
+use state::cluster::ClusterOptions;
 
 use super::command_line::Flags;
 use super::gates::{FeatureGate, is_on};

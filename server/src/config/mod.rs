@@ -6,7 +6,7 @@
 //! ```
 //!
 //! All validation happens before any socket or file is touched, except the configuration file. Errors in flags that
-//! matter only to a new member are deferred until it is known to be new: see [`Bootstrap`].
+//! matter only to a new member are deferred until it is known to be new: see `bootstrap.rs`.
 
 mod auth;
 mod auto_join;
@@ -36,27 +36,26 @@ mod values;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub(crate) use auth::RootPassword;
-pub use auth::{Auth, AuthTokens, JwtOptions};
+pub(crate) use auth::{Auth, AuthTokens, JwtOptions, RootPassword};
 pub(crate) use auto_join::{AutoJoinSettings, FoundingRecordLocation};
-pub use backup::Backup;
+pub(crate) use backup::Backup;
 use base::text;
 use base::threads::CoreCount;
-pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
-pub use clients::{AllowList, Clients, HttpOptions};
-pub use cluster::Cluster;
+pub(crate) use bootstrap::{InitialCluster, InitialMember, MemberSource};
+pub(crate) use clients::{Clients, HttpOptions};
+pub(crate) use cluster::Cluster;
 pub use command_line::{FlagError, Flags, Parsed, SHADOWED, help};
-pub use compaction::AutoCompaction;
 pub(crate) use embedded::EmbeddedFlags;
-pub use gates::FeatureGate;
-pub(crate) use logging::AuditSettings;
-pub use logging::{LogFormat, LogOutput, Logging, Rotation, SlowThresholds};
-pub use membership::ClusterOptions;
+pub(crate) use gates::FeatureGate;
+pub(crate) use logging::{AuditSettings, Rotation, SlowThresholds};
+pub use logging::{LogFormat, LogOutput, Logging};
 pub(crate) use membership::reported_version;
-pub use notes::ConfigNote;
-pub use storage::Storage;
-pub use tls::{SelfSigned, Tls};
-pub use urls::{Address, Listener, Security};
+use notes::ConfigNote;
+use state::cluster::ClusterOptions;
+pub(crate) use state::compaction::AutoCompaction;
+pub(crate) use storage::Storage;
+pub(crate) use tls::Tls;
+pub(crate) use urls::{Address, Listener, Security};
 
 /// An invalid flag value. The text names the flag, as etcd's does.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

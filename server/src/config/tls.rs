@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, Version};
-pub use net::listen::SelfSigned;
+use net::listen::SelfSigned;
 
 use super::command_line::Flags;
 use super::urls::{Listener, Security};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::AutoCompaction;
+use crate::config::AutoCompaction;
 use api::etcdserverpb::kv_client::KvClient;
 
 use super::member::{Running, Setup, put, run};

@@ -18,7 +18,7 @@ use crate::kv::request_log::warn_if_slow_maintenance;
 use crate::metrics::Metrics;
 
 /// The queue of Defragment calls from the event loops to the driver.
-pub struct DefragmentRequests {
+pub(crate) struct DefragmentRequests {
     completions: Completions,
     queued: Mutex<Queued>,
 }
@@ -32,7 +32,7 @@ struct Queued {
 
 impl DefragmentRequests {
     /// An empty queue.
-    pub fn new(completions: Completions) -> DefragmentRequests {
+    pub(crate) fn new(completions: Completions) -> DefragmentRequests {
         DefragmentRequests { completions, queued: Mutex::default() }
     }
 
@@ -47,7 +47,7 @@ impl DefragmentRequests {
     }
 
     /// For shutdown: fails all waiting calls, and stops a run in progress.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let calls = {
             let mut queued = lock(&self.queued);
             queued.closed = true;

@@ -21,7 +21,7 @@ use crate::activity::QUIET_PERIOD;
 
 /// Which writes are watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writes {
+pub(crate) enum Writes {
     /// Durable writes of the log.
     Log,
     /// Writes and syncs of the database, for checkpoints and history.
@@ -29,7 +29,7 @@ pub enum Writes {
 }
 
 /// One kind of writes to watch, and its stall counter.
-pub struct WatchedDisk {
+pub(crate) struct WatchedDisk {
     /// The kind of writes.
     pub writes: Writes,
     /// Observes the writes.
@@ -40,7 +40,7 @@ pub struct WatchedDisk {
 
 /// A write that exceeds the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stall {
+pub(crate) enum Stall {
     /// Still in flight after this long. Reported at the limit, and again each time the duration doubles.
     Lasting(Duration),
     /// The slowest write that finished since the last poll.
@@ -48,20 +48,20 @@ pub enum Stall {
 }
 
 /// Called on the watchdog thread. It must not wait for the log.
-pub type OnStall = Arc<dyn Fn(Writes, Stall) + Send + Sync>;
+pub(crate) type OnStall = Arc<dyn Fn(Writes, Stall) + Send + Sync>;
 
 /// The bounds of the polling interval, which is also the maximum delay of a warning.
 const CHECKS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
 /// The watchdog thread. Dropping this stops it.
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     stop: Arc<AtomicBool>,
     pub(crate) thread: Option<JoinHandle<()>>,
 }
 
 impl Watchdog {
     /// Logs and counts writes that take longer than `limit`, and calls `on_stall` for them.
-    pub fn start(
+    pub(crate) fn start(
         watched: Vec<WatchedDisk>,
         limit: Duration,
         clock: Clock,

@@ -3,6 +3,5 @@
 mod defragment;
 mod disk_watchdog;
 
-pub(crate) use defragment::DefragmentCalls;
-pub use defragment::DefragmentRequests;
-pub use disk_watchdog::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
+pub(crate) use defragment::{DefragmentCalls, DefragmentRequests};
+pub(crate) use disk_watchdog::{OnStall, Stall, Watchdog, WatchedDisk, Writes};

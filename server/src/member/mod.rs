@@ -35,13 +35,10 @@ pub(crate) use continuation::Continuations;
 #[cfg(test)]
 pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};
-pub use health::LogDisk;
-pub(crate) use health::{LEARNER_NOT_READY, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER};
+pub(crate) use health::{LEARNER_NOT_READY, LogDisk, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER};
 pub(crate) use idle::IDLE_INTERVAL;
-pub use reads::SnapshotSlots;
 pub(crate) use reads::{
-    AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, Start, read_rejection,
+    AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, SnapshotSlots, Start, read_rejection,
 };
-pub(crate) use running::RaftHandles;
-pub use running::RequestLimits;
+pub(crate) use running::{RaftHandles, RequestLimits};
 pub(crate) use writes::Puts;

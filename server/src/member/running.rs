@@ -276,7 +276,7 @@ impl Member {
 
 /// Limits on client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestLimits {
+pub(crate) struct RequestLimits {
     /// `--max-request-bytes`, which applies to the encoded proposal.
     pub max_request_bytes: usize,
     /// `--max-txn-ops`.
@@ -289,7 +289,11 @@ pub struct RequestLimits {
 
 impl RequestLimits {
     /// Derives the timeout and the minimum TTL from the election timeout, as etcd does.
-    pub fn new(max_request_bytes: usize, max_txn_ops: usize, election_timeout: Duration) -> RequestLimits {
+    pub(crate) fn new(
+        max_request_bytes: usize,
+        max_txn_ops: usize,
+        election_timeout: Duration,
+    ) -> RequestLimits {
         RequestLimits {
             max_request_bytes,
             max_txn_ops,

@@ -31,8 +31,7 @@ pub(crate) use initial_series::{init_for_member, init_for_peer};
 pub(crate) use operations::Operations;
 pub(crate) use process::open_and_max_files;
 pub(crate) use registry::gauge_series;
-pub use requests::Request;
-pub(crate) use requests::{ReadTimes, Times};
+pub(crate) use requests::{ReadTimes, Request, Times};
 pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
 use traced::Traced;
 pub(crate) use transfers::Transfers;
@@ -47,7 +46,7 @@ type Refresh = Box<dyn Fn(&Families) + Send + Sync>;
 type Text = Box<dyn Fn(&mut String) + Send + Sync>;
 
 /// All metrics of a member.
-pub struct Metrics {
+pub(crate) struct Metrics {
     families: Families,
     registry: Registry,
     front: Arc<Counters>,
@@ -76,7 +75,7 @@ impl std::ops::Deref for Metrics {
 
 impl Metrics {
     /// Creates all metrics at zero, for `loops` event loops. `server_version` is etcd's, for example `3.7.1`.
-    pub fn new(loops: usize, server_version: &str) -> Metrics {
+    pub(crate) fn new(loops: usize, server_version: &str) -> Metrics {
         let registry = Registry::new();
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
@@ -175,7 +174,7 @@ impl Metrics {
     }
 
     /// Renders all metrics in the text format, version 0.0.4.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         self.refresh();
         let mut text = Vec::with_capacity(128 << 10);
         TextEncoder::new()
@@ -197,10 +196,10 @@ impl Metrics {
     }
 
     /// The content type of `render`.
-    pub const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
+    pub(crate) const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
     /// The front end's counters.
-    pub fn front(&self) -> Arc<Counters> {
+    pub(crate) fn front(&self) -> Arc<Counters> {
         Arc::clone(&self.front)
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use features::usage::{Figure, Figures};
 use net::front::loops::LoopId;
-pub use state::metrics::Request;
+pub(crate) use state::metrics::Request;
 
 use super::Metrics;
 use super::latencies::{self, Latencies};

@@ -33,6 +33,6 @@ mod witness_admin;
 #[cfg(test)]
 pub(crate) use access_table::PAGES;
 pub(crate) use http::METRICS;
-pub use peer_http::PeerHttpHandler;
+pub(crate) use peer_http::PeerHttpHandler;
 pub(crate) use probes::ConversionProbes;
-pub use router::Router;
+pub(crate) use router::Router;

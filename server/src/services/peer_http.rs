@@ -30,7 +30,7 @@ const PROMOTE: &str = "/members/promote/";
 type Page = Result<HttpResponse, HttpResponse>;
 
 /// Handles the HTTP endpoints of a peer listener.
-pub struct PeerHttpHandler(Weak<Member>);
+pub(crate) struct PeerHttpHandler(Weak<Member>);
 
 impl PeerHttpHandler {
     /// Keeps a weak reference, because the member owns the transport that owns this handler.

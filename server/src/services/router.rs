@@ -35,7 +35,7 @@ use crate::config::HttpOptions;
 
 /// A member's services, as the front end calls them.
 #[derive(Clone)]
-pub struct Router {
+pub(crate) struct Router {
     pub(super) member: Arc<Member>,
     pub(super) http_options: Arc<HttpOptions>,
     pub(super) console: Option<Arc<features::console::Site>>,

@@ -29,7 +29,7 @@ const DIVERGED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a member that has started must not serve clients.
 #[derive(Debug, thiserror::Error)]
-pub enum StartupCheckError {
+pub(crate) enum StartupCheckError {
     /// Its history differs from a peer's.
     #[error("{0:x} found data inconsistency with peers")]
     Inconsistent(u64),

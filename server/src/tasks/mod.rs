@@ -28,7 +28,6 @@ use api::membershippb::Attributes;
 use auto_compaction::AutoCompactor;
 use base::threads::{Kind, Pool};
 pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
-pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
 use leases::{LeaseExpiry, checkpoint_leases};
@@ -49,7 +48,7 @@ use crate::logging::events;
 use crate::member::IDLE_INTERVAL;
 
 /// The running background tasks. Dropping this stops them.
-pub struct BackgroundTasks {
+pub(crate) struct BackgroundTasks {
     lessor: Arc<Lessor>,
     _cluster_thread: ClusterThread,
 }

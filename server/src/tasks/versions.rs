@@ -10,7 +10,8 @@ use peers::Request;
 use state::cluster::{GRAVEN_HEADER, Version};
 use state::kv::Operation;
 
-use super::{StartupCheckError, next_leader_tick};
+use super::corruption_check::StartupCheckError;
+use super::next_leader_tick;
 use crate::Member;
 use crate::logging::events;
 

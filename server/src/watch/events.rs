@@ -22,13 +22,13 @@ const MAX_UNSHARED_BYTES: usize = 1 << 10;
 
 /// The events of one applied batch, in revision order.
 #[derive(Debug)]
-pub struct EventBatch {
+pub(crate) struct EventBatch {
     changes: Vec<Change>,
 }
 
 impl EventBatch {
     /// `None` if there are no changes, so a batch always has a first and a last revision.
-    pub fn new(changes: impl Iterator<Item = Change>) -> Option<EventBatch> {
+    pub(crate) fn new(changes: impl Iterator<Item = Change>) -> Option<EventBatch> {
         let changes: Vec<_> = changes.collect();
         debug_assert!(changes.is_sorted_by_key(|change| change.revision.main));
         (!changes.is_empty()).then_some(EventBatch { changes })
@@ -38,13 +38,8 @@ impl EventBatch {
         &self.changes
     }
 
-    /// Main revision of the first event.
-    pub fn first(&self) -> i64 {
-        self.changes[0].revision.main
-    }
-
     /// Main revision of the last event.
-    pub fn last(&self) -> i64 {
+    pub(crate) fn last(&self) -> i64 {
         self.changes[self.changes.len() - 1].revision.main
     }
 }

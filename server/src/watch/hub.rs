@@ -20,7 +20,7 @@ use crate::call_queue::FetchThreads;
 
 /// The hub's settings.
 #[derive(Clone, Copy, Debug)]
-pub struct WatchOptions {
+pub(crate) struct WatchOptions {
     /// Time between two progress notifications of a stream.
     pub progress_interval: Duration,
     /// The encoded size at which a response is split, for watchers that requested fragments.
@@ -28,11 +28,11 @@ pub struct WatchOptions {
 }
 
 /// Builds this member's response header for a revision.
-pub type HeaderOf = dyn Fn(i64) -> ResponseHeader + Send + Sync;
+pub(crate) type HeaderOf = dyn Fn(i64) -> ResponseHeader + Send + Sync;
 
 /// Counters for the metrics.
 #[derive(Debug, Default)]
-pub struct WatchCounters {
+pub(crate) struct WatchCounters {
     /// Open watch streams.
     pub streams: AtomicI64,
     /// Open watchers.
@@ -44,7 +44,7 @@ pub struct WatchCounters {
 }
 
 /// All watchers of this member.
-pub struct Hub {
+pub(crate) struct Hub {
     pub(super) reader: Reader,
     pub(super) options: WatchOptions,
     pub(super) header: Box<HeaderOf>,
@@ -86,7 +86,7 @@ pub(super) struct LoopState {
 
 impl Hub {
     /// A hub without watchers. Large responses wait for `budget`.
-    pub fn new(
+    pub(crate) fn new(
         reader: Reader,
         inbox: LoopInbox,
         header: Box<HeaderOf>,
@@ -112,7 +112,7 @@ impl Hub {
 
     /// Posts a batch to the loops that may watch one of its keys. The apply stage calls this in order, after readers
     /// can see the batch.
-    pub fn publish(&self, batch: EventBatch) {
+    pub(crate) fn publish(&self, batch: EventBatch) {
         self.routing(|router| router.route(batch));
     }
 
@@ -123,17 +123,17 @@ impl Hub {
 
     /// A snapshot or a very large batch has advanced the store to `revision`, so watchers read their missing events from
     /// its history. The apply thread calls this in order with the batches.
-    pub fn installed(&self, revision: i64) {
+    pub(crate) fn installed(&self, revision: i64) {
         self.routing(|router| router.installed(revision));
     }
 
     /// Wakes every stream that has watchers, so that they are authorized again.
-    pub fn permissions_changed(&self) {
+    pub(crate) fn permissions_changed(&self) {
         self.routing(Router::permissions_changed);
     }
 
     /// Whether any loop has watchers. If not, the events of an already published batch need not be built.
-    pub fn has_watchers(&self) -> bool {
+    pub(crate) fn has_watchers(&self) -> bool {
         self.router.has_watchers()
     }
 
@@ -246,7 +246,7 @@ impl Hub {
     }
 
     /// Counters for the metrics. Each call updates `events`.
-    pub fn counters(&self) -> &WatchCounters {
+    pub(crate) fn counters(&self) -> &WatchCounters {
         let events = self.loops.iter().map(|hub_loop| hub_loop.events.load(Ordering::Relaxed)).sum();
         self.counters.events.fetch_max(events, Ordering::Relaxed);
         &self.counters

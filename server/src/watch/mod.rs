@@ -77,6 +77,6 @@ mod watcher;
 // For `router`, which `schedule_tests` compiles against other atomics.
 use std::sync::atomic;
 
-pub use events::EventBatch;
-pub use hub::{HeaderOf, Hub, WatchCounters, WatchOptions};
+pub(crate) use events::EventBatch;
+pub(crate) use hub::{Hub, WatchOptions};
 pub(crate) use stream::WatchStream;

@@ -109,7 +109,7 @@ fn read_part<T: for<'de> Deserialize<'de>>(text: &str) -> Option<T> {
 
 /// Why the keys cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum KeyError {
+pub(crate) enum KeyError {
     /// The signing method is unknown.
     #[error("auth: invalid auth options")]
     Unsupported,

@@ -18,7 +18,7 @@ pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAIT
 use health_history::{HealthHistory, HealthSettings};
 use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
-pub use write_stalls::LogDisk;
+pub(crate) use write_stalls::LogDisk;
 use write_stalls::WriteStalls;
 
 use crate::call_queue::CachedRead;

@@ -76,14 +76,14 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Observes the log's writes from another thread, because the writing thread may be blocked.
 #[derive(Clone)]
-pub struct LogDisk {
+pub(crate) struct LogDisk {
     log: wal::SyncMonitor,
     clock: Clock,
 }
 
 impl LogDisk {
     /// Observes the log that has the same `log` in its options.
-    pub fn new(log: wal::SyncMonitor, clock: Clock) -> LogDisk {
+    pub(crate) fn new(log: wal::SyncMonitor, clock: Clock) -> LogDisk {
         LogDisk { log, clock }
     }
 

@@ -99,7 +99,7 @@ impl ReadState {
 
 /// Counts the client snapshots in progress.
 #[derive(Clone, Debug, Default)]
-pub struct SnapshotSlots(Arc<AtomicUsize>);
+pub(crate) struct SnapshotSlots(Arc<AtomicUsize>);
 
 /// Counts as one snapshot in progress until it is dropped.
 pub(crate) struct SnapshotPermit(SnapshotSlots);
