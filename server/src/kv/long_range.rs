@@ -280,8 +280,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
     }
 
     async fn sort(&self) -> Result<Sorted<'v>, engine::Error> {
-        let mut collector =
-            Collector::new(self.view, self.request, self.at, self.projection).without_decompressing();
+        let mut collector = Collector::new(self.view, self.request, self.at, self.projection);
         collector.reserve(self.rows);
         let mut slice = Slice::default();
         while collector.step()? {

@@ -21,9 +21,9 @@ pub(crate) use long_range::{LongRange, SortedKeys};
 use net::front::grpc::{Frame, Status};
 pub(crate) use piece_sender::{PieceMemory, PieceSender, READ_TOO_SLOWLY, SENDER_BYTES};
 pub use range::append_range;
-pub(crate) use range::{append_one, append_within, effective_revision};
+pub(crate) use range::{HEADER, KVS, RangeSummary, append_one, append_within, effective_revision};
 pub(crate) use read::{KeyRead, Layout, LongResponse};
-pub(crate) use record::{Projection, append_key, append_record};
+pub(crate) use record::{Projection, append_key};
 pub(crate) use sorted::{limit_of, passes_filters};
 pub(crate) use write_reads::WriteReads;
 

@@ -151,7 +151,7 @@ fn append_sorted(
     out: &mut BytesMut,
 ) -> Result<RangeSummary, Failure> {
     let projection = Projection::of(request);
-    let mut collector = Collector::new(view, request, at, projection).without_decompressing();
+    let mut collector = Collector::new(view, request, at, projection);
     while collector.step()? {
         allowance.visit_key()?;
         threads::pace_item(0);

@@ -4,7 +4,7 @@ use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use api::varint;
 use bytes::BytesMut;
-use engine::{Contents, Head, Item, KeyRange};
+use engine::{Head, Item};
 use prost::encoding::WireType;
 
 use crate::wire;
@@ -43,19 +43,7 @@ impl Projection {
         }
     }
 
-    /// Iterates over a range. Records are not prefetched if the response needs none.
-    pub(crate) fn keys<'v>(self, view: Contents<'v>, range: &KeyRange, at: i64) -> engine::Range<'v> {
-        let keys = view.range(range, at);
-        if self == Projection::Key { keys.heads_only() } else { keys }
-    }
-
-    /// Empty if the response does not need the record.
-    #[inline]
-    pub(crate) fn record_of<'v>(self, item: &Item<'_, 'v>) -> Result<&'v [u8], engine::Error> {
-        if self == Projection::Key { Ok(&[]) } else { item.record() }
-    }
-
-    /// Like [`Projection::record_of`], but a compressed value is decompressed into `buffer` and not kept in the view.
+    /// Empty if the response does not need the record. A compressed value is decompressed into `buffer`.
     #[inline]
     pub(crate) fn read_record<'b>(
         self,
@@ -113,15 +101,10 @@ fn split_at_value(record: &[u8]) -> Option<AroundValue<'_>> {
     None
 }
 
-/// Appends a stored record as field `tag`.
-pub(crate) fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
-    wire::bytes(out, tag, record);
-}
-
 /// Appends a stored record as field `tag`, without its value.
 pub(crate) fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     let Some(AroundValue { before, after }) = split_at_value(record) else {
-        return append_record(out, tag, record);
+        return wire::bytes(out, tag, record);
     };
     wire::begin_bytes(out, tag, before.len() + after.len());
     out.extend_from_slice(before);
@@ -174,7 +157,7 @@ mod tests {
             let kv = record(value, lease);
             let bytes = kv.encode_to_vec();
             let mut out = BytesMut::new();
-            append_record(&mut out, 2, &bytes);
+            wire::bytes(&mut out, 2, &bytes);
             append_without_value(&mut out, 2, &bytes);
             let head = Head { create: 2, modified: 300, sub: 0, version: 1, lease };
             append_key(&mut out, 2, b"k", &head);

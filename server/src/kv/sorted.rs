@@ -26,7 +26,7 @@ pub(crate) struct Row<'v> {
     /// The stored record; empty if the response does not need it.
     pub(crate) record: &'v [u8],
     value: &'v [u8],
-    /// Stands for `record` after [`Collector::without_decompressing`].
+    /// Stands for `record` if its value is compressed, so that it takes no memory until [`Row::read_record`].
     compressed: Option<Box<Compressed<'v>>>,
 }
 
@@ -37,7 +37,7 @@ struct Compressed<'v> {
 }
 
 impl<'v> Row<'v> {
-    /// The record, which is decompressed into `buffer` if the collector has not done that.
+    /// The record. A compressed one is decompressed into `buffer`.
     pub(crate) fn read_record<'b>(
         &'b self,
         view: Contents<'_>,
@@ -128,7 +128,6 @@ pub(crate) struct Collector<'r, 'v> {
     /// `None` before the first step.
     keys: Option<engine::Range<'v>>,
     visited: usize,
-    decompresses: bool,
     rows: Vec<Row<'v>>,
     /// Set once the rows are sorted and limited.
     summary: Option<RangeSummary>,
@@ -153,17 +152,11 @@ impl<'r, 'v> Collector<'r, 'v> {
             projection,
             keys: None,
             visited: 0,
-            decompresses: true,
             rows: Vec::new(),
             summary: None,
             read_rows: 0,
             bytes: 0,
         }
-    }
-
-    /// Leaves [`Row::record`] empty for compressed values, so that they take no memory until [`Row::read_record`].
-    pub(crate) fn without_decompressing(self) -> Self {
-        Collector { decompresses: false, ..self }
     }
 
     /// Preallocates room for this many rows.
@@ -193,10 +186,7 @@ impl<'r, 'v> Collector<'r, 'v> {
         let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
         let sorts_by_value = request.sort_target == SortTarget::Value as i32;
         let needs_record_now = sorts_by_value || (projection != Projection::Key && !reads_late);
-        if self.decompresses {
-            row.record = projection.record_of(&item)?;
-            row.value = if sorts_by_value { item.value()? } else { &[] };
-        } else if needs_record_now {
+        if needs_record_now {
             row.read(&item, sorts_by_value)?;
         }
 
@@ -241,7 +231,6 @@ impl<'r, 'v> Collector<'r, 'v> {
         self.request.limit > 0
             && self.request.sort_target != SortTarget::Value as i32
             && self.projection != Projection::Key
-            && !self.decompresses
     }
 
     fn sort_and_limit(&mut self) -> Result<RangeSummary, engine::Error> {
@@ -276,7 +265,9 @@ pub(crate) fn keys_of<'v>(
     projection: Projection,
 ) -> engine::Range<'v> {
     let max_records = keys_to_visit(request).min(rows_to_keep(request));
-    let mut keys = projection.keys(view, &range_of(request), at).with_record_limit(max_records);
+    let keys = view.range(&range_of(request), at);
+    let keys = if projection == Projection::Key { keys.heads_only() } else { keys };
+    let mut keys = keys.with_record_limit(max_records);
     if has_revision_filters(request) {
         keys = keys.with_records_in(
             bounds(request.min_create_revision, request.max_create_revision),

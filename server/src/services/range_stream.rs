@@ -30,8 +30,8 @@ use super::admission::Handler;
 use super::tracing_spans;
 use crate::auth::Caller;
 use crate::kv::{
-    Failure, LongRange, SortedKeys, append_key, append_one, append_range, append_record, build_frame,
-    effective_revision, limit_of,
+    Failure, HEADER, KVS, LongRange, RangeSummary, SortedKeys, append_key, append_one, append_range,
+    build_frame, effective_revision, limit_of,
 };
 use crate::member::Start;
 use crate::metrics::Operations;
@@ -41,12 +41,8 @@ const FIRST_CHUNK_KEYS: usize = 10;
 /// A chunk ends at this many times `--max-request-bytes`, or at a quarter of the memory budget.
 const MAX_CHUNK_FACTOR: usize = 16;
 
-// Fields of RangeStreamResponse and RangeResponse.
+// Field of RangeStreamResponse.
 const RANGE_RESPONSE: u32 = 1;
-const HEADER: u32 = 1;
-const KVS: u32 = 2;
-const MORE: u32 = 3;
-const COUNT: u32 = 4;
 
 pub(crate) struct RangeStream {
     member: Arc<Member>,
@@ -248,12 +244,6 @@ struct Cursor {
     sorted: Option<(SortedKeys, Reservation)>,
 }
 
-/// The totals that the last chunk carries.
-struct End {
-    more: bool,
-    count: i64,
-}
-
 struct Chunk {
     frame: Frame,
     last: bool,
@@ -324,10 +314,9 @@ impl Cursor {
                     false => self.append_sorted(view, at, max_bytes, out)?,
                 };
                 last = end.is_some();
-                if let Some(End { more, count }) = end {
+                if let Some(summary) = end {
                     wire::message(out, HEADER, &header);
-                    wire::bool(out, MORE, more);
-                    wire::int64(out, COUNT, count);
+                    summary.append(out);
                 }
                 Ok(())
             })?;
@@ -344,7 +333,7 @@ impl Cursor {
         at: i64,
         max_bytes: usize,
         out: &mut BytesMut,
-    ) -> Result<Option<End>, Failure> {
+    ) -> Result<Option<RangeSummary>, Failure> {
         let range = KeyRange::from_etcd(self.request.key.clone(), self.request.range_end.clone());
         let mut chunk = self.chunk.min(self.wanted);
         let mut sent = 0;
@@ -363,7 +352,7 @@ impl Cursor {
             if self.request.keys_only {
                 append_key(out, KVS, item.key, &item.head);
             } else {
-                append_record(out, KVS, item.read_record(&mut buffer)?);
+                wire::bytes(out, KVS, item.read_record(&mut buffer)?);
             }
             threads::pace_item(out.len() - before);
             sent += 1;
@@ -383,7 +372,7 @@ impl Cursor {
             let rest = KeyRange::from_etcd(self.request.key.clone(), self.request.range_end.clone());
             count += view.count(&rest, at)?.cast_signed();
         }
-        Ok(Some(End { more, count }))
+        Ok(Some(RangeSummary { more, count }))
     }
 
     /// Like `append`, for a result that is not in key order.
@@ -393,7 +382,7 @@ impl Cursor {
         at: i64,
         max_bytes: usize,
         out: &mut BytesMut,
-    ) -> Result<Option<End>, Failure> {
+    ) -> Result<Option<RangeSummary>, Failure> {
         let (sorted, _) = self.sorted.as_mut().expect("the keys are sorted before the first chunk");
         for key in sorted.keys.by_ref().take(self.chunk) {
             let before = out.len();
@@ -403,7 +392,7 @@ impl Cursor {
                 break;
             }
         }
-        Ok((sorted.keys.len() == 0).then_some(End { more: sorted.more, count: sorted.count }))
+        Ok((sorted.keys.len() == 0).then_some(RangeSummary { more: sorted.more, count: sorted.count }))
     }
 
     /// Adjusts the keys per chunk after a chunk of `size` bytes.
