@@ -25,10 +25,7 @@ impl Host for ServerHost {
     }
 
     fn invalidate_tokens(&self, user: Option<&str>) {
-        match user {
-            Some(user) => self.0.authorizer.invalidate_tokens_of(user),
-            None => self.0.authorizer.invalidate_all_tokens(),
-        }
+        self.0.authorizer.invalidate_tokens(user);
     }
 
     fn has_room_for_puts(&self, puts: usize) -> bool {

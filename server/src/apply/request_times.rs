@@ -107,7 +107,7 @@ impl RequestTimer {
         for group in batch.waiting.drain(..) {
             let took = now.duration_since(group.since);
             self.metrics.applying().request(group.kind, true, took, group.count);
-            if took > self.metrics.slow_request() {
+            if took > self.metrics.slow_request {
                 slow += group.count;
                 oldest = oldest.filter(|oldest| oldest.since <= group.since).or(Some(group));
             }
@@ -132,7 +132,7 @@ impl RequestTimer {
         drop(waiter.ticket.caller().and_then(|call| self.metrics.traced.take(call)));
         let took = (self.clock)().duration_since(waiter.since);
         self.metrics.applying().request(waiter.kind, may_have_committed, took, 1);
-        if took > self.metrics.slow_request()
+        if took > self.metrics.slow_request
             && let Some(id) = waiter.ticket.caller()
             && self.rejection_lines.allow_line(waiter.since + took).is_some()
         {

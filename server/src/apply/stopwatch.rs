@@ -151,7 +151,7 @@ impl Stopwatch {
             }
         }
         let AppliedWrite { entry, response, waiter } = oldest;
-        if took > self.metrics.slow_apply() || waiter.is_some_and(|waiter| self.is_slowest(&waiter, now)) {
+        if took > self.metrics.slow_apply || waiter.is_some_and(|waiter| self.is_slowest(&waiter, now)) {
             let proposal = Proposal::decode(entry).expect("a simple write is a proposal");
             let caller = waiter.and_then(|waiter| waiter.ticket.caller());
             let response = caller.map(|_| response.encode(&mut BytesMut::new()));
@@ -206,7 +206,7 @@ impl Stopwatch {
     }
 
     fn is_slowest(&self, waiter: &Waiter, now: Instant) -> bool {
-        now.duration_since(waiter.since) > self.metrics.slow_request()
+        now.duration_since(waiter.since) > self.metrics.slow_request
             && self.batch.slowest.as_ref().is_none_or(|slowest| waiter.since < slowest.group.since)
     }
 
@@ -226,7 +226,7 @@ impl Stopwatch {
                 &request,
                 response_of(result).as_ref().map(Option::as_ref).map_err(|status| *status),
                 took,
-                self.metrics.slow_apply(),
+                self.metrics.slow_apply,
             );
         }
         if let Some(waiter) = waiter.filter(|waiter| self.is_slowest(waiter, now)) {

@@ -323,12 +323,12 @@ impl Authorizer {
         token
     }
 
-    pub(crate) fn invalidate_tokens_of(&self, user: &str) {
-        self.tokens.revoke_user(user);
-    }
-
-    pub(crate) fn invalidate_all_tokens(&self) {
-        self.tokens.revoke_all();
+    /// Those of one user, or else all.
+    pub(crate) fn invalidate_tokens(&self, user: Option<&str>) {
+        match user {
+            Some(user) => self.tokens.revoke_user(user),
+            None => self.tokens.revoke_all(),
+        }
     }
 
     /// Removes expired tokens and login failures. Call it periodically.

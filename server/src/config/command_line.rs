@@ -57,7 +57,7 @@ pub struct Flags {
     /// Settings under former names, until they are resolved.
     pub(super) former: Vec<FormerSetting>,
     /// The configuration file, if the values come from one.
-    pub(super) file: Option<PathBuf>,
+    pub(crate) file: Option<PathBuf>,
     /// `GOMAXPROCS`, if it is valid. It also holds beside a configuration file.
     pub(super) go_max_procs: Option<CoreCount>,
     pub(crate) root_password: Option<RootPassword>,
@@ -205,11 +205,6 @@ impl Flags {
     /// `--version`.
     pub fn asks_for_version(&self) -> bool {
         self.bool("version")
-    }
-
-    /// The configuration file, if the values come from one.
-    pub(crate) fn file(&self) -> Option<&std::path::Path> {
-        self.file.as_deref()
     }
 
     /// The flags that differ from their defaults, without passwords and tokens.

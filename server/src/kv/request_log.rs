@@ -235,7 +235,7 @@ impl RequestStats {
         slow_requests: u64,
     ) {
         let path = method_path(kind);
-        self.warn_of_rpc(path, client, phases, metrics.slow_request(), slow_requests);
+        self.warn_of_rpc(path, client, phases, metrics.slow_request, slow_requests);
         let Some(caller) = caller else { return };
         let [queue_us, sync_us, apply_us, send_us] =
             [phases.queue, phases.sync, phases.apply, phases.send].map(|phase| phase.as_micros() as u64);
@@ -276,7 +276,7 @@ pub(crate) fn warn_if_slow_maintenance(
     completions: &Completions,
     metrics: &Metrics,
 ) {
-    let (apply, expected) = (received_at.elapsed(), metrics.slow_request());
+    let (apply, expected) = (received_at.elapsed(), metrics.slow_request);
     if apply > expected {
         let phases = Phases { queue: Duration::ZERO, sync: Duration::ZERO, apply, send: Duration::ZERO };
         let client = completions.client_address(id, received_at);

@@ -8,7 +8,7 @@
 //! | `cluster/` | leadership, membership, lease renewals, replicas and the witness | `peer_requests.rs` |
 //! | `health/` | availability, metrics, and the facts for `gravenctl doctor` | `availability.rs` |
 //!
-//! Each folder has one struct for its state, whose fields are private to it. An operation that needs several parts is a
+//! Each folder has one struct for its state. An operation that needs several parts is a
 //! method of `Member`, in the folder of its subject. The other files say where and when work runs: on an event loop
 //! (`continuation.rs`), as a task (`task_queue.rs`, `idle.rs`), and with which clock and peers (`environment.rs`).
 //! `continuation.rs` ends the work of a call whose client has left.

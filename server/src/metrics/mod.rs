@@ -59,8 +59,10 @@ pub(crate) struct Metrics {
     pub(crate) statistics: Arc<features::usage::Statistics>,
     pub(crate) transfers: Transfers,
     backup: OnceLock<feature_series::BackupReader>,
-    slow_apply: Duration,
-    slow_request: Duration,
+    /// `--warning-apply-duration`.
+    pub(crate) slow_apply: Duration,
+    /// `--warning-unary-request-duration`.
+    pub(crate) slow_request: Duration,
     refresh: Mutex<Vec<Refresh>>,
     texts: Mutex<Vec<Text>>,
 }
@@ -98,23 +100,10 @@ impl Metrics {
         }
     }
 
-    /// Sets `--warning-apply-duration` and `--warning-unary-request-duration`.
-    pub(crate) fn with_warnings(self, slow_apply: Duration, slow_request: Duration) -> Metrics {
-        Metrics { slow_apply, slow_request, ..self }
-    }
-
     /// Enables `--metrics extensive`.
     pub(crate) fn extensive(self) -> Metrics {
         let front = Arc::new(Counters::new(self.times.len() - 1).with_durations());
         Metrics { front, ..self }
-    }
-
-    pub(crate) fn slow_apply(&self) -> Duration {
-        self.slow_apply
-    }
-
-    pub(crate) fn slow_request(&self) -> Duration {
-        self.slow_request
     }
 
     /// The version of the cluster, for example `3.7.0`; the label shows `3.7`.

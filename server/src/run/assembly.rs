@@ -259,7 +259,7 @@ pub(super) fn assemble(
     let cpu_monitor = CpuMonitor::new(log_watch.clone(), config.cores);
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
     let force_requests = ForceRequests::new(config, &data_dir, links.peers.client().clone(), hosting)?;
-    let audit = force_requests.audit();
+    let audit = Arc::clone(&force_requests.audit);
     // A diverged replica stays so without its flag.
     let replica_file = ReplicaFile::load(replica_path, &member);
     if config.is_replica {

@@ -73,7 +73,7 @@ impl RecordedRun {
     pub(super) fn new(flags: Option<&Flags>) -> Arc<RecordedRun> {
         Arc::new(RecordedRun {
             record: Arc::new(DiagnosticRecord::new(flags.map(Flags::changed_settings).as_deref())),
-            config_file: flags.and_then(Flags::file).map(Path::to_owned),
+            config_file: flags.and_then(|flags| flags.file.clone()),
             has_examined_directory: AtomicBool::new(false),
         })
     }

@@ -78,7 +78,7 @@ pub(super) struct ForceRequests {
     client: peers::Client,
     config: Config,
     /// Set once the audit log has started, if there is one.
-    audit: Arc<OnceLock<AuditHandle>>,
+    pub(super) audit: Arc<OnceLock<AuditHandle>>,
     is_embedded: bool,
     leaderless_since: Option<Instant>,
 }
@@ -98,10 +98,6 @@ impl ForceRequests {
             is_embedded: hosting.is_embedded(),
             leaderless_since: None,
         })
-    }
-
-    pub(super) fn audit(&self) -> Arc<OnceLock<AuditHandle>> {
-        Arc::clone(&self.audit)
     }
 
     /// Call it regularly. It blocks while it serves a request, and does not return if the member is forced.

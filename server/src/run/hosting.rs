@@ -189,7 +189,7 @@ impl EmbeddedState {
         }
         if let Some(member) = self.member() {
             // Fails the proposals and linearizable reads in progress, and all later ones.
-            member.writes.proposer().report_removal();
+            member.writes.proposer.report_removal();
         }
         let reason = error_chain(error);
         error!(error = reason, "the member has failed, and stops");

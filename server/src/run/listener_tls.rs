@@ -12,8 +12,8 @@ use crate::metrics::{Metrics, advance_counter};
 
 #[derive(Clone, Default)]
 pub(super) struct ListenerTls {
-    clients: Option<Arc<Tls>>,
-    peers: Option<Arc<Tls>>,
+    pub(super) clients: Option<Arc<Tls>>,
+    pub(super) peers: Option<Arc<Tls>>,
     peer_client: Option<Arc<ClientCertificateMonitor>>,
 }
 
@@ -85,14 +85,6 @@ impl ListenerTls {
             }
         }
         member.health.set_tls_listeners(listeners);
-    }
-
-    pub(super) fn clients(&self) -> Option<&Arc<Tls>> {
-        self.clients.as_ref()
-    }
-
-    pub(super) fn peers(&self) -> Option<&Arc<Tls>> {
-        self.peers.as_ref()
     }
 }
 

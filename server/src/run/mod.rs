@@ -46,6 +46,7 @@ use continuous_backup::BackupSetup;
 use diagnostic_record::RecordedRun;
 pub use diagnostic_record::{begin_record, record_invalid_flags};
 pub use embedded::{EmbeddedError, EmbeddedServer};
+use features::console::Site;
 use hosting::Hosting;
 use listener_tls::ListenerTls;
 use net::front::loops::{Loops, Options, PreparedLoops};
@@ -139,8 +140,8 @@ impl Server {
         hosting.register(|resources| resources.client = Some(client.clone()));
         record.mark_directory_examined();
         let config = &*takeover::prepare(config, &client, (&sockets, &listener_tls), hosting)?;
-        let metrics = Metrics::new(config.clients.loops, &config.membership.version)
-            .with_warnings(config.slow.apply, config.slow.request);
+        let mut metrics = Metrics::new(config.clients.loops, &config.membership.version);
+        (metrics.slow_apply, metrics.slow_request) = (config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         let limit = response_memory_limit(config.clients.response_memory_bytes, memory::bytes());
         metrics.front().budget().set_limit(limit);
@@ -158,7 +159,7 @@ impl Server {
         listener_tls.export_expiries(config, &metrics);
         let (assembled, loops) =
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
-        assembled.member.health.availability().set_start_phase(StartPhase::Starting);
+        assembled.member.health.availability.set_start_phase(StartPhase::Starting);
         listener_tls.report_failures(&assembled.member);
         record.attach(config, &assembled.member, &assembled.data_dir);
         let dropped = assembled.member.metrics().audit_dropped_lines_total.clone();
@@ -186,7 +187,7 @@ impl Server {
         server.assembled.member.record_serving();
         on_ready();
         // The readiness probes pass from here on.
-        server.assembled.member.health.availability().set_start_phase(StartPhase::Serving);
+        server.assembled.member.health.availability.set_start_phase(StartPhase::Serving);
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
@@ -205,8 +206,9 @@ impl Server {
     ) -> Result<Server> {
         let mut router = Router::new(Arc::clone(&assembled.member), config.clients.http.clone());
         router.call_log = audit::call_log(audit.as_ref(), Arc::clone(assembled.member.authorizer()));
-        let services =
-            Arc::new(if config.clients.console { router.with_console(&config.clients) } else { router });
+        let hosts =
+            config.clients.advertise_urls.iter().map(String::as_str).chain(config.clients.http.hosts.names());
+        router.console = config.clients.console.then(|| Arc::new(Site::new(hosts)));
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
                 let (tracer, exporter) =
@@ -224,7 +226,7 @@ impl Server {
             Some(turns) => loops.moving_connections(turns),
             None => loops.following_load(),
         };
-        let loops = loops.start(options, Vec::new(), services, assembled.member.metrics().front())?;
+        let loops = loops.start(options, Vec::new(), Arc::new(router), assembled.member.metrics().front())?;
         Ok(Server {
             loops,
             audit,
@@ -263,7 +265,7 @@ impl Server {
             }
         }
         info!("closing etcd server");
-        self.assembled.member.writes.proposer().report_stopping();
+        self.assembled.member.writes.proposer.report_stopping();
         crate::tasks::clear_checkpoints_before_stop(&self.assembled.member);
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.

@@ -107,7 +107,7 @@ impl PeriodicThread {
 impl Attached {
     fn step_and_sleep(&mut self, stopped: &AtomicBool) {
         self.updater.step();
-        self.member.reads.space().follow(self.member.reader(), self.member.metrics().front());
+        self.member.reads.space.follow(self.member.reader(), self.member.metrics().front());
         self.cpu_monitor.step();
         self.failed_starts.warn();
         self.trimmer.step(self.member.activity().is_idle());

@@ -81,11 +81,11 @@ pub(super) fn wait(
         if let Some(accept) =
             accept_clients.take_if(|_| receives_long_snapshot(member) && links.is_learner(member))
         {
-            member.health.availability().set_start_phase(StartPhase::ReceivesSnapshot);
+            member.health.availability.set_start_phase(StartPhase::ReceivesSnapshot);
             accept()?;
         }
         if let Some(accept) = accept_clients.take_if(|_| may_serve_early && waits_for_peer(member)) {
-            member.health.availability().set_start_phase(waiting_phase(config, member));
+            member.health.availability.set_start_phase(waiting_phase(config, member));
             accept()?;
         }
         if warned.elapsed() > timeout {

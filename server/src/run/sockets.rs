@@ -93,7 +93,7 @@ impl Sockets {
     /// uses another member. Sockets that wait for a self-signed certificate are left out.
     pub(super) fn share_for_probes(&self, listener_tls: &ListenerTls) -> io::Result<Vec<loops::Listener>> {
         let serves_probes = |bound: &&BoundListener| {
-            let can_open = bound.security == Security::Plain || listener_tls.clients().is_some();
+            let can_open = bound.security == Security::Plain || listener_tls.clients.is_some();
             bound.audience != Audience::Peers && bound.serves.http && can_open
         };
         let share = |bound: &BoundListener| bound.duplicate(Protocols::HTTP, listener_tls);
@@ -138,8 +138,8 @@ impl BoundListener {
     fn open(self, listener_tls: &ListenerTls) -> loops::Listener {
         let BoundListener { socket, security, audience, serves, .. } = self;
         let tls = || {
-            let tls = if audience == Audience::Peers { listener_tls.peers() } else { listener_tls.clients() };
-            Arc::clone(tls.expect("opened if a listener needs it"))
+            let tls = if audience == Audience::Peers { &listener_tls.peers } else { &listener_tls.clients };
+            Arc::clone(tls.as_ref().expect("opened if a listener needs it"))
         };
         loops::Listener {
             socket,

@@ -26,7 +26,7 @@ pub(super) fn start(
     }
     let path = data_dir.member().resolve(&data_dir.member().path().join(REVISION_TIMES))?;
     let file = (path, [member.cluster_id(), member.member_id()]);
-    let reads = member.reads.raft_reads().clone();
+    let reads = member.reads.raft_reads.clone();
     let read_index = Box::new(move || start_read_index(&reads));
     let activity = Arc::clone(member.activity());
     let last_idle = Box::new(move || activity.last_idle_ms());

@@ -114,7 +114,7 @@ impl DeclaredUsers {
 }
 
 fn must_stop(member: &Member, hosting: &Hosting) -> bool {
-    member.health.availability().is_removed() || hosting.check().is_err()
+    member.health.availability.is_removed() || hosting.check().is_err()
 }
 
 /// Whether authentication is certain to be off, so that the start can fail before it has created anything.

@@ -267,7 +267,7 @@ impl States {
     /// Takes no lock.
     #[inline]
     fn of(member: &Member, metadata: &Metadata) -> States {
-        let start = match member.health.availability().start_phase() {
+        let start = match member.health.availability.start_phase() {
             StartPhase::Serving => NO_OTHER,
             StartPhase::Starting => STARTING,
             StartPhase::ReceivesSnapshot => RECEIVES_SNAPSHOT,

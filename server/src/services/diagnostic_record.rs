@@ -30,8 +30,7 @@ pub(super) fn read(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Reco
     let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
     member.respond_from_task(call.id, async move |member| {
         let readable = member.authorizer().readable(&admitted.caller)?;
-        let readable =
-            if member.health.availability().may_show_names() { readable } else { Some(Vec::new()) };
+        let readable = if member.health.availability.may_show_names() { readable } else { Some(Vec::new()) };
         let root_token = token.as_deref().filter(|_| readable.is_none());
         let members = records(&member, &admitted.request, &Scope::new(readable), root_token).await;
         member.authorizer().confirm(&admitted.caller)?;
@@ -114,7 +113,7 @@ async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMe
     RecordedMember {
         id: member.member_id(),
         start_checks: checks,
-        backup_flags: recording.backup_flags().to_vec(),
+        backup_flags: recording.backup_flags.clone(),
         ..record.flatten().unwrap_or_else(|| missing("it could not read its record in time".to_owned()))
     }
 }

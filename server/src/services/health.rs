@@ -47,8 +47,8 @@ pub(crate) struct HealthWatch {
 
 impl HealthWatch {
     pub(super) fn new(member: &Arc<Member>, waker: StreamWaker) -> HealthWatch {
-        let id = member.writes.ids().next();
-        member.health.availability().listen(id, waker);
+        let id = member.writes.ids.next();
+        member.health.availability.listen(id, waker);
         HealthWatch { member: Arc::clone(member), id, sent: None }
     }
 
@@ -96,7 +96,7 @@ impl Handler<HealthCheckRequest> for HealthWatch {
 
 impl Drop for HealthWatch {
     fn drop(&mut self) {
-        self.member.health.availability().forget(self.id);
+        self.member.health.availability.forget(self.id);
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use features::console::{Site, security_headers};
+use features::console::security_headers;
 use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::Protocols;
 use serde_json::json;
 
 use super::access_table::{Page, Visitors};
 use super::{Router, probes};
-use crate::config::{Clients, HttpOptions};
+use crate::config::HttpOptions;
 use crate::metrics::Metrics;
 use crate::{Member, descriptors, gateway};
 
@@ -84,10 +84,6 @@ pub(super) fn rejection(options: &HttpOptions, request: &HttpRequest) -> Option<
     Some(plain_error(421, &unknown_host(&host)))
 }
 
-fn is_auth_enabled(member: &Member) -> bool {
-    member.authorizer().policy().enabled
-}
-
 fn host(request: &HttpRequest) -> String {
     let given = String::from_utf8_lossy(request.header("host").unwrap_or_default()).into_owned();
     // An IPv6 address with a port is in brackets.
@@ -137,7 +133,7 @@ fn cors(options: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, Stri
 }
 
 fn serve_endpoint(member: &Arc<Member>, page: Page, request: &HttpRequest) -> HttpOutcome {
-    if page.visitors() == Visitors::WithoutAuth && is_auth_enabled(member) {
+    if page.visitors() == Visitors::WithoutAuth && member.authorizer().policy().enabled {
         return HttpResponse::not_found().into();
     }
     match (page, request.path.as_str(), request.method.as_str()) {
@@ -192,15 +188,6 @@ fn debug_vars(member: &Member) -> String {
 
 /// The console on the client port. Its calls are those of the JSON gateway, so they are admitted like all others.
 impl Router {
-    pub(crate) fn with_console(self, clients: &Clients) -> Router {
-        let advertised = clients.advertise_urls.iter().map(String::as_str);
-        self.with_site(Site::new(advertised.chain(clients.http.hosts.names())))
-    }
-
-    pub(crate) fn with_site(self, site: Site) -> Router {
-        Router { console: Some(Arc::new(site)), ..self }
-    }
-
     /// The RPC that a call of the console's page maps to, if it is allowed.
     pub(super) fn console_rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         let path = self.console.as_ref()?.gateway_path(head)?;

@@ -30,7 +30,7 @@ pub(super) fn time_to_live_access(request: &LeaseTimeToLiveRequest) -> Access<'_
 pub(super) fn grant(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<LeaseGrantRequest>) -> Outcome {
     let mut request = admitted.request;
     if request.id == 0 {
-        request.id = member.writes.ids().next_lease();
+        request.id = member.writes.ids.next_lease();
     }
     tracing_spans::begin(call.metadata.span(), "lease_grant", || tracing_spans::lease_grant(&request));
     let grant = Grant { ttl: request.ttl.max(member.limits.min_lease_ttl), id: request.id, is_final: true };

@@ -31,7 +31,7 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
     let leader = member.status.leader();
     let membership = member.members().get();
     let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
-    let is_unready_learner = member.health.availability().is_unready_learner();
+    let is_unready_learner = member.health.availability.is_unready_learner();
     let not_ready = is_unready_learner.then(|| crate::member::LEARNER_NOT_READY.message.into_owned());
     let alarms = member.alarms().get();
     let (file_bytes, in_use_bytes) = member.sizes().uncompressed_file_and_in_use_bytes();
@@ -117,7 +117,7 @@ pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ala
 pub(super) fn defragment(member: &Arc<Member>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
     match member.defragments().enqueue(call.id, call.now) {
         Ok(()) => {
-            member.writes.proposer().request_maintenance();
+            member.writes.proposer.request_maintenance();
             Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT })
         }
         Err(status) => status.into(),
@@ -160,10 +160,10 @@ fn in_background(
     call: Call<'_>,
     work: impl FnOnce(&Member, ResponseHeader) -> Result<Frame, Failure> + Send + 'static,
 ) -> Outcome {
-    if member.reads.hash_jobs().waiting() >= MAX_WAITING_HASHES {
+    if member.reads.hash_jobs.waiting() >= MAX_WAITING_HASHES {
         return grpc::REQUEST_TOO_MANY_REQUESTS.into();
     }
-    let (jobs, member) = (member.reads.hash_jobs(), Arc::clone(member));
+    let (jobs, member) = (&member.reads.hash_jobs, Arc::clone(member));
     let (Call { id, method, now, .. }, header) = (call, member.header(0));
     jobs.run(Some(id), move || {
         let response = work(&member, header).map_err(|failure| member.status_of(failure));

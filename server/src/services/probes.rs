@@ -181,12 +181,12 @@ struct Awaited {
 
 /// The metrics port responds during the start. The member may then have a leader, while its clients still wait.
 fn check_started(member: &Member) -> Result<(), String> {
-    let is_serving = member.health.availability().start_phase() == StartPhase::Serving;
+    let is_serving = member.health.availability.start_phase() == StartPhase::Serving;
     if is_serving { Ok(()) } else { Err(STARTING.into()) }
 }
 
 fn check_available(member: &Member) -> Result<(), String> {
-    member.health.log_disk().check()?;
+    member.health.log_disk.check()?;
     member.unavailable().map_or_else(|| member.check_write_progress(), |why| Err(why.to_string()))
 }
 
@@ -276,7 +276,7 @@ fn check_read(member: &Member, id: CallId) -> Result<(), String> {
     member.metrics().report_operations(Operations { ranges: 1, ..Operations::default() });
     let caller = ReadCaller { id, kind: Some(Request::Range), received_at: member.now() };
     let get = |contents: engine::Contents<'_>| contents.get(b"health", 0).map(drop);
-    let read = || match member.health.probe_read().run(member.reader(), member.fetch(), get) {
+    let read = || match member.health.probe_read.run(member.reader(), member.fetch(), get) {
         Some(Ok(())) | None => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
         Some(Err(error)) => Err(member.status_of(error)),
     };

@@ -38,7 +38,7 @@ use crate::config::HttpOptions;
 pub(crate) struct Router {
     pub(super) member: Arc<Member>,
     pub(super) http_options: Arc<HttpOptions>,
-    pub(super) console: Option<Arc<features::console::Site>>,
+    pub(crate) console: Option<Arc<features::console::Site>>,
     pub(crate) call_log: Option<grpc::CallLog>,
 }
 
@@ -195,7 +195,7 @@ impl Services for Router {
     }
 
     fn work_alone(&self, here: bool) -> bool {
-        self.member.writes.proposer().run_inline_or_wake(here)
+        self.member.writes.proposer.run_inline_or_wake(here)
     }
 
     /// Only a member without peers writes on a loop. Any other just steps raft there.

@@ -85,7 +85,7 @@ impl SnapshotStream {
     }
 
     fn begin(&self, view: View, end: StreamEnd) -> Result<Receiver<Chunk>, Status> {
-        let running = self.member.reads.snapshots().begin().ok_or_else(|| {
+        let running = self.member.reads.snapshots.begin().ok_or_else(|| {
             let text = format!("etcdserver: no further snapshot: {MAX_SNAPSHOTS} are being sent");
             Status::new(Code::ResourceExhausted, text)
         })?;
@@ -118,7 +118,7 @@ impl Handler<SnapshotRequest> for SnapshotStream {
         let end = StreamEnd::default();
         match self.begin(view.clone(), Arc::clone(&end)) {
             Ok(chunks) => {
-                let permits = self.member.reads.snapshots().clone();
+                let permits = self.member.reads.snapshots.clone();
                 self.sending = Some(Sending::new(chunks, end, view, permits, out.now()));
             }
             Err(status) => return out.finish(status),

@@ -72,7 +72,7 @@ pub(super) fn usage_slow_requests(
         Ok(pb::SlowRequestsResponse {
             header: Some(member.header_now()),
             requests: member.metrics().statistics.slow_requests(request.limit, scope),
-            threshold_us: member.metrics().slow_request().as_micros() as u64,
+            threshold_us: member.metrics().slow_request.as_micros() as u64,
         })
     })
 }
@@ -108,7 +108,7 @@ async fn space(member: &Member, request: pb::SpaceRequest, caller: &Caller) -> R
     let ((sender, result), waiting) = (oneshot::channel(), Arc::new(()));
     let respond = Box::new(move |result| _ = sender.send(result));
     let source = (member.reader(), member.metrics().front());
-    member.reads.space().submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
+    member.reads.space.submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
     let result = result.await.map_err(|_| grpc::STOPPED)?;
     let (revision, response) = result.map_err(|error| member.status_of(error))?;
     encode_for(member, caller, &pb::SpaceResponse { header: Some(member.header(revision)), ..response })

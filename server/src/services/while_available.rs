@@ -38,8 +38,8 @@ impl WhileAvailable {
         if !is_watch && !requires_leader {
             return Ok(stream);
         }
-        let availability = member.health.availability();
-        let id = member.writes.ids().next();
+        let availability = &member.health.availability;
+        let id = member.writes.ids.next();
         // Listen before the check, so that no change is missed.
         availability.listen(id, waker);
         let (member, leader_losses) = (Arc::clone(member), availability.leader_losses());
@@ -51,7 +51,7 @@ impl WhileAvailable {
 impl Condition {
     /// The error with which the stream must end now, if any.
     fn rejection(&self) -> Option<Status> {
-        if self.requires_leader && self.member.health.availability().leader_losses() != self.leader_losses {
+        if self.requires_leader && self.member.health.availability.leader_losses() != self.leader_losses {
             return Some(grpc::NO_LEADER);
         }
         self.is_watch.then(|| self.member.watch_rejection(self.requires_leader))?
@@ -91,6 +91,6 @@ impl Stream for WhileAvailable {
 
 impl Drop for Condition {
     fn drop(&mut self) {
-        self.member.health.availability().forget(self.id);
+        self.member.health.availability.forget(self.id);
     }
 }

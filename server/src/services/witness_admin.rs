@@ -42,7 +42,7 @@ pub(super) fn status(
     admitted: Admitted<WitnessStatusRequest>,
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
-        let awaits_auth = member.health.availability().start_phase() == StartPhase::WaitsToEnableAuth;
+        let awaits_auth = member.health.availability.start_phase() == StartPhase::WaitsToEnableAuth;
         let mut response = member.witness_status(admitted.request.local).await;
         if awaits_auth
             || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_err()

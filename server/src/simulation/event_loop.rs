@@ -130,9 +130,9 @@ impl OpenRpc {
 /// Runs `work`, and also returns the ids that it has taken for proposals. No task runs meanwhile, so they are all for
 /// clients.
 fn with_proposal_ids<T>(member: &Member, work: impl FnOnce() -> T) -> (T, Range<u64>) {
-    let before = member.writes.ids().next();
+    let before = member.writes.ids.next();
     let result = work();
-    (result, before + 1..member.writes.ids().next())
+    (result, before + 1..member.writes.ids.next())
 }
 
 fn router(member: &Arc<Member>) -> Router {

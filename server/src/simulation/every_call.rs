@@ -55,7 +55,8 @@ pub(super) enum Answer {
 
 pub(super) fn answers(member: &Arc<Member>) -> BTreeMap<Question, Answer> {
     let options = HttpOptions { gateway: true, ..HttpOptions::default() };
-    let router = Router::new(Arc::clone(member), options).with_site(Site::new([]));
+    let mut router = Router::new(Arc::clone(member), options);
+    router.console = Some(Arc::new(Site::new([])));
     let mut answers = BTreeMap::new();
     for caller in [Caller::Anonymous, Caller::WrongToken, Caller::Guest, Caller::Root] {
         let over_grpc = grpc_paths().map(|path| (path.to_owned(), grpc_head(&router, path, caller)));

@@ -59,9 +59,9 @@ fn propose(member: &Member, revision: i64) {
     let operation = Operation::Compaction;
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
     let caller = member.authorizer().internal_caller();
-    let proposal = Proposal::wrap(caller.header(member.writes.ids().next()), operation, &request);
+    let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
     let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
-    if let Err(rejected) = member.writes.proposer().propose(proposal, ticket, operation.space_effect()) {
+    if let Err(rejected) = member.writes.proposer.propose(proposal, ticket, operation.space_effect()) {
         member.compactions().set(Err(rejection(rejected.why)));
     }
 }

@@ -250,12 +250,12 @@ fn revoke(member: &Member, expired: ExpiredLease) {
     let operation = Operation::LeaseRevoke;
     let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
     let caller = member.authorizer().internal_caller();
-    let proposal = Proposal::wrap(caller.header(member.writes.ids().next()), operation, &request);
+    let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
     // No client waits for this proposal. With this ticket, the state machine reports the result to the lessor.
     let waiter = member.waiter(Ticket::Internal(InternalProposal::ExpireLease), operation);
     let space_effect = operation.space_effect();
     if let Err(rejected) =
-        member.writes.proposer().propose_in_term(proposal, waiter, space_effect, expired.term)
+        member.writes.proposer.propose_in_term(proposal, waiter, space_effect, expired.term)
     {
         member.lessor().revocation_ended(Err(rejection(rejected.why).message.into()));
     }

@@ -178,7 +178,7 @@ impl Task<'_> {
         // The rest of the log may add a witness.
         if self.write(|host| host.set_two_copies(false)).await && member.status.has_applied_initial_log() {
             handle.request_checkpoint(member.reader().view().applied().index);
-            member.writes.proposer().request_maintenance();
+            member.writes.proposer.request_maintenance();
             handle.wait_until(|| !handle.wants_checkpoint() || !has_no_witness()).await;
             if !has_no_witness() || self.set_format(false).await {
                 return;

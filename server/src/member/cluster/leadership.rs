@@ -69,7 +69,7 @@ impl Member {
         self.upload_backup().await;
         let started = self.now();
         events::cluster::transfer_starting(to);
-        self.writes.proposer().transfer_leader(to);
+        self.writes.proposer.transfer_leader(to);
         while !is_done(self.status.leader()) {
             if self.elapsed(started) > limit {
                 return Err(TRANSFER_TOO_LONG);
@@ -90,7 +90,7 @@ impl Member {
             "transferee-member-id" = format!("{to:x}"),
             "handing over leadership: the disk stalls"
         );
-        self.writes.proposer().transfer_leader(to);
+        self.writes.proposer.transfer_leader(to);
     }
 
     /// Ends the streams with `require-leader` when there has been no leader for a while.
@@ -102,7 +102,7 @@ impl Member {
             let elections = if self.is_replica() { 1 } else { LEADER_LOSS_ELECTIONS };
             let limit = elections * self.members().options().election;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
-                self.health.availability().report_leader_loss();
+                self.health.availability.report_leader_loss();
             }
         }
     }

@@ -183,7 +183,7 @@ impl Member {
         let operation = Operation::LeaseCheckpoint;
         let request = LeaseCheckpointRequest { checkpoints }.encode_to_vec();
         let propose = |id: u64, waiter| {
-            self.writes.proposer().propose_in_term(
+            self.writes.proposer.propose_in_term(
                 Proposal::wrap(id, operation, &request),
                 waiter,
                 space_effect,

@@ -96,7 +96,7 @@ impl Member {
         match removed {
             _ if id != self.member_id() => removed,
             // A peer may report this member's removal before the entry is applied here.
-            Err(_) if self.health.availability().is_removed() => Ok(()),
+            Err(_) if self.health.availability.is_removed() => Ok(()),
             Err(status) if status == grpc::NO_LEADER && leads_with_witness() => Err(REMOVES_LEADER_ALONE),
             _ => removed,
         }
@@ -187,7 +187,7 @@ impl Member {
             return Err(grpc::REQUEST_TOO_LARGE);
         }
         let MembershipChange { kind, member_id, .. } = change;
-        let proposer = self.writes.proposer();
+        let proposer = &self.writes.proposer;
         let caller_id = OnceLock::new();
         let propose = |id, waiter: Waiter| {
             caller_id.get_or_init(|| waiter.ticket.caller_id());

@@ -139,7 +139,7 @@ impl Member {
         let mut leadership = self.notifier().leadership();
         let attempts = async {
             loop {
-                if self.health.availability().is_removed() {
+                if self.health.availability.is_removed() {
                     return Err(grpc::STOPPED);
                 }
                 let leader = leadership.borrow_and_update().leader;

@@ -48,21 +48,6 @@ impl Default for Replica {
 }
 
 impl Replica {
-    /// The member has `--replica`.
-    pub(super) fn enable(&self, renewals: RenewalQueue) {
-        self.renewals.get_or_init(|| renewals);
-    }
-
-    #[inline]
-    fn is_enabled(&self) -> bool {
-        self.renewals.get().is_some()
-    }
-
-    /// `None` without `--replica`.
-    pub(super) fn renewals(&self) -> Option<&RenewalQueue> {
-        self.renewals.get()
-    }
-
     fn staleness_ms(&self, environment: &dyn Environment) -> Option<u64> {
         let complete_at = self.complete_at_ms.load(Ordering::Acquire);
         (complete_at != NEVER).then(|| clock_ms(environment).abs_diff(complete_at) + 1)
@@ -70,16 +55,6 @@ impl Replica {
 
     fn mark_complete_at(&self, ms: i64) {
         self.complete_at_ms.fetch_max(ms, Ordering::Release);
-    }
-
-    #[inline]
-    fn is_diverged(&self) -> bool {
-        self.is_diverged.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether that is a change.
-    fn set_diverged(&self, is_diverged: bool) -> bool {
-        self.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged
     }
 }
 
@@ -96,24 +71,24 @@ impl Member {
 
     #[inline]
     pub(crate) fn is_replica(&self) -> bool {
-        self.status.is_learner() && self.cluster.replica.is_enabled()
+        self.status.is_learner() && self.cluster.replica.renewals.get().is_some()
     }
 
     /// Whether this member serves only what a learner of etcd serves.
     #[inline]
     pub(crate) fn is_plain_learner(&self) -> bool {
         fault!(ReplicaFault::RejectsClients, return self.status.is_learner());
-        self.status.is_learner() && !self.cluster.replica.is_enabled()
+        self.status.is_learner() && self.cluster.replica.renewals.get().is_none()
     }
 
     /// Whether this is a replica whose hash differs from those of the voters.
     #[inline]
     pub(crate) fn is_diverged(&self) -> bool {
-        self.status.is_learner() && self.cluster.replica.is_diverged()
+        self.status.is_learner() && self.cluster.replica.is_diverged.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_diverged(&self, is_diverged: bool) {
-        if self.cluster.replica.set_diverged(is_diverged) {
+        if self.cluster.replica.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged {
             self.activity().record();
         }
     }
@@ -164,7 +139,7 @@ impl Member {
             is_diverged: self.is_diverged(),
             learners: self.measure_learners(),
             is_over_quota: is_replica && !self.quota().has_capacity(1),
-            receives_snapshot: self.health.availability().start_phase() == StartPhase::ReceivesSnapshot,
+            receives_snapshot: self.health.availability.start_phase() == StartPhase::ReceivesSnapshot,
         }
     }
 }
@@ -230,7 +205,7 @@ const OPEN_CONNECTIONS: usize = 4;
 
 type Waiting = (i64, oneshot::Sender<Option<i64>>);
 
-pub(super) struct RenewalQueue {
+struct RenewalQueue {
     sender: mpsc::UnboundedSender<Waiting>,
     /// The last term whose leader was etcd.
     unsupported_term: AtomicU64,
@@ -240,7 +215,7 @@ impl Member {
     /// Makes this member a replica for as long as it is a learner.
     pub(crate) fn enable_replica(self: &Arc<Self>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        self.cluster.replica.enable(RenewalQueue { sender, unsupported_term: 0.into() });
+        self.cluster.replica.renewals.get_or_init(|| RenewalQueue { sender, unsupported_term: 0.into() });
         self.tasks.spawn(Arc::clone(self).collect_renewals(receiver));
     }
 
@@ -262,7 +237,7 @@ impl Member {
 
     /// The new TTL, or 0 if the lease does not exist.
     pub(super) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
-        let queue = self.cluster.replica.renewals()?;
+        let queue = self.cluster.replica.renewals.get()?;
         if !self.is_replica() || queue.unsupported_term.load(Ordering::Relaxed) == self.status.term() {
             return None;
         }
@@ -282,7 +257,7 @@ impl Member {
             _ = leadership.changed() => None,
         };
         let Some(response) = response else { return };
-        let Some(queue) = self.cluster.replica.renewals() else { return };
+        let Some(queue) = self.cluster.replica.renewals.get() else { return };
         if response.status == 404 {
             queue.unsupported_term.store(known.term, Ordering::Relaxed);
         }

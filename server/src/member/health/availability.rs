@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::threads::lock;
@@ -13,7 +13,7 @@ use net::front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use state::cluster::Membership;
 
-use super::{AtomicStartPhase, LogDisk, StartPhase};
+use super::{LogDisk, StartPhase};
 use crate::Member;
 use crate::logging::events;
 
@@ -74,7 +74,8 @@ impl Unavailable {
 pub(crate) struct Availability {
     is_removed: AtomicBool,
     is_stalled: AtomicBool,
-    start_phase: AtomicStartPhase,
+    /// The default is [`StartPhase::Serving`], for a member that is assembled without a start.
+    start_phase: AtomicU8,
     /// Whether the watch streams without `require-leader` end.
     ends_plain_watches: AtomicBool,
     /// Whether those with it end.
@@ -109,12 +110,15 @@ impl Availability {
     }
 
     pub(crate) fn set_start_phase(&self, phase: StartPhase) {
-        self.start_phase.set(phase);
+        self.start_phase.store(phase as u8, Ordering::Release);
     }
 
     #[inline]
     pub(crate) fn start_phase(&self) -> StartPhase {
-        self.start_phase.get()
+        use StartPhase::*;
+        const BY_NUMBER: [StartPhase; 5] =
+            [Serving, Starting, ReceivesSnapshot, WaitsForPeer, WaitsToEnableAuth];
+        BY_NUMBER[usize::from(self.start_phase.load(Ordering::Acquire))]
     }
 
     pub(crate) fn is_unready_learner(&self) -> bool {
@@ -175,7 +179,7 @@ impl Member {
     pub(crate) fn on_removed(&self) {
         self.health.availability.is_removed.store(true, Ordering::Relaxed);
         self.activity().record();
-        self.writes.proposer().report_removal();
+        self.writes.proposer.report_removal();
     }
 
     pub(crate) async fn wait_until_available(&self) {

@@ -45,9 +45,9 @@ pub(super) struct HealthHistory {
     settings: OnceLock<HealthSettings>,
     readings: Mutex<Readings>,
     /// The sum of all pauses.
-    paused_us: AtomicU64,
+    pub(super) paused_us: AtomicU64,
     /// The sum of the shorter delays, such as those of a CPU quota.
-    cpu_wait_us: AtomicU64,
+    pub(super) cpu_wait_us: AtomicU64,
     /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
     disk_query: Arc<Semaphore>,
 }
@@ -69,27 +69,10 @@ impl HealthHistory {
         self.settings.get().cloned().unwrap_or_default()
     }
 
-    pub(super) fn paused_us(&self) -> u64 {
-        self.paused_us.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn cpu_wait_us(&self) -> u64 {
-        self.cpu_wait_us.load(Ordering::Relaxed)
-    }
-
     fn add_reading(&self, now: Instant, counters: Counters, failures: FailureCounts, term: u64) {
         let mut readings = lock(&self.readings);
         readings.record(now, counters, term);
         readings.failures.push_back((now, failures));
-    }
-
-    fn add_pause(&self, now: Instant, pause: Duration) {
-        lock(&self.readings).pauses.push_back((now, pause));
-        self.paused_us.fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
-    }
-
-    fn add_cpu_wait(&self, wait: Duration) {
-        self.cpu_wait_us.fetch_add(wait.as_micros() as u64, Ordering::Relaxed);
     }
 
     /// The free and total bytes of the member's fullest file system.
@@ -217,11 +200,14 @@ impl Member {
 
     /// A sleep has ended `delay` too late. A pause counts as activity, so that short steps measure the next ones.
     pub(crate) fn record_delay(&self, delay: Duration) {
+        let (history, micros) = (&self.health.history, delay.as_micros() as u64);
         if delay >= STEP {
-            self.health.history.add_pause(self.now(), delay);
+            let pause = (self.now(), delay);
+            lock(&history.readings).pauses.push_back(pause);
+            history.paused_us.fetch_add(micros, Ordering::Relaxed);
             self.activity().record();
         } else if delay >= MIN_CPU_WAIT {
-            self.health.history.add_cpu_wait(delay);
+            history.cpu_wait_us.fetch_add(micros, Ordering::Relaxed);
         }
     }
 

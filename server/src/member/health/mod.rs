@@ -10,7 +10,6 @@ mod metrics_scrape;
 mod recording;
 mod write_stalls;
 
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use availability::Availability;
@@ -25,9 +24,9 @@ use crate::call_queue::CachedRead;
 
 /// Whether the member can serve, and what it has observed about itself.
 pub(crate) struct HealthState {
-    availability: Availability,
-    log_disk: LogDisk,
-    probe_read: CachedRead,
+    pub(crate) availability: Availability,
+    pub(crate) log_disk: LogDisk,
+    pub(crate) probe_read: CachedRead,
     write_stalls: WriteStalls,
     history: HealthHistory,
     recording: OnceLock<Recording>,
@@ -45,19 +44,6 @@ impl HealthState {
             recording: OnceLock::new(),
             tls_listeners: OnceLock::new(),
         }
-    }
-
-    #[inline]
-    pub(crate) fn availability(&self) -> &Availability {
-        &self.availability
-    }
-
-    pub(crate) fn log_disk(&self) -> &LogDisk {
-        &self.log_disk
-    }
-
-    pub(crate) fn probe_read(&self) -> &CachedRead {
-        &self.probe_read
     }
 
     pub(crate) fn settings(&self) -> HealthSettings {
@@ -98,22 +84,4 @@ pub(crate) enum StartPhase {
     WaitsForPeer,
     /// Like `WaitsForPeer`. Authentication is off, and the member will turn it on when it has a leader.
     WaitsToEnableAuth,
-}
-
-/// The default is [`StartPhase::Serving`], for a member that is assembled without a start.
-#[derive(Default)]
-struct AtomicStartPhase(AtomicU8);
-
-impl AtomicStartPhase {
-    fn set(&self, phase: StartPhase) {
-        self.0.store(phase as u8, Ordering::Release);
-    }
-
-    #[inline]
-    fn get(&self) -> StartPhase {
-        use StartPhase::*;
-        const BY_NUMBER: [StartPhase; 5] =
-            [Serving, Starting, ReceivesSnapshot, WaitsForPeer, WaitsToEnableAuth];
-        BY_NUMBER[usize::from(self.0.load(Ordering::Acquire))]
-    }
 }

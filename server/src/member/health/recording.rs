@@ -27,7 +27,7 @@ type LastChecks = Option<(Instant, Vec<StartCheck>)>;
 
 pub(crate) struct Recording {
     record: Arc<DiagnosticRecord>,
-    backup_flags: Vec<Setting>,
+    pub(crate) backup_flags: Vec<Setting>,
     check_start: CheckStart,
     /// Each is held by the thread that uses the files, so that a hung disk blocks no second thread.
     reading: Arc<Semaphore>,
@@ -46,12 +46,6 @@ struct Seen {
     /// The text and the detail of each source of changes.
     states: BTreeMap<&'static str, (String, String)>,
     policy: Option<Arc<AuthPolicy>>,
-}
-
-impl Recording {
-    pub(crate) fn backup_flags(&self) -> &[Setting] {
-        &self.backup_flags
-    }
 }
 
 impl Member {
@@ -155,8 +149,8 @@ impl Member {
             (Figure::RejectedLogins, self.authorizer().passwords.rejected()),
             (Figure::LimitRejections, self.limiter.rejections()),
             (Figure::DeviceReadBytes, view.device_reads().1),
-            (Figure::Paused, self.health.history.paused_us()),
-            (Figure::CpuWait, self.health.history.cpu_wait_us()),
+            (Figure::Paused, self.health.history.paused_us.load(Ordering::Relaxed)),
+            (Figure::CpuWait, self.health.history.cpu_wait_us.load(Ordering::Relaxed)),
             (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),
             (Figure::DataBytes, self.sizes().data_bytes()),
             (Figure::FileBytes, self.sizes().file_bytes()),

@@ -52,7 +52,7 @@ impl Member {
         // With peers, an uncommitted entry may be waiting for them.
         let has_own_work = applied < self.status.commit()
             || (self.can_read_locally()
-                && (self.writes.proposer().pending() > 0 || applied < self.status.last_index()));
+                && (self.writes.proposer.pending() > 0 || applied < self.status.last_index()));
         let overload = memory_overload(self.memory());
         let apply_stall = stalls.apply.sample(has_own_work.then_some(applied), || self.now());
         let memory_stall = stalls.memory.sample(overload.map(|_| self.memory().stops()), || self.now());

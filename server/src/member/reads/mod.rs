@@ -29,12 +29,16 @@ use crate::limits::{MAX_HASHES, MAX_SNAPSHOTS};
 
 /// The reads that wait, and those that run outside of the event loops.
 pub(crate) struct ReadState {
-    raft_reads: Reads,
+    /// For a thread that makes ReadIndex requests without holding the member.
+    pub(crate) raft_reads: Reads,
     waiting_calls: WaitingCalls,
     threads: ReadThreads,
-    space: SpaceWorker,
-    hash_jobs: CallQueue,
-    snapshots: SnapshotSlots,
+    /// Reads keys for `du`.
+    pub(crate) space: SpaceWorker,
+    /// The hashes that clients have asked for.
+    pub(crate) hash_jobs: CallQueue,
+    /// The snapshots that clients download.
+    pub(crate) snapshots: SnapshotSlots,
 }
 
 impl ReadState {
@@ -54,26 +58,6 @@ impl ReadState {
     #[inline]
     pub(crate) fn read_index(&self) -> ReadGate {
         self.raft_reads.read_index()
-    }
-
-    /// For a thread that makes ReadIndex requests without holding the member.
-    pub(crate) fn raft_reads(&self) -> &Reads {
-        &self.raft_reads
-    }
-
-    /// Reads keys for `du`.
-    pub(crate) fn space(&self) -> &SpaceWorker {
-        &self.space
-    }
-
-    /// The hashes that clients have asked for.
-    pub(crate) fn hash_jobs(&self) -> &CallQueue {
-        &self.hash_jobs
-    }
-
-    /// The snapshots that clients download.
-    pub(crate) fn snapshots(&self) -> &SnapshotSlots {
-        &self.snapshots
     }
 
     /// The call was canceled, so it gives back its places in the queues.

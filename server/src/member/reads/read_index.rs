@@ -81,7 +81,7 @@ impl Member {
         let whole = times.ended - times.received_at;
         let read = times.ended - times.started;
         let slow_apply = self.metrics().read(caller.id.loop_id(), kind, response.is_ok(), whole, read);
-        if slow_apply.is_some() || whole > self.metrics().slow_request() {
+        if slow_apply.is_some() || whole > self.metrics().slow_request {
             self.warn_of_read(caller.id, kind, request, response.as_ref(), times, slow_apply);
         }
     }
@@ -100,9 +100,9 @@ impl Member {
         let queue = started.duration_since(received_at);
         let apply = ended.duration_since(started);
         if let Some(took) = slow_apply {
-            request_log::warn_slow_read(kind, request, response, took, apply, self.metrics().slow_apply());
+            request_log::warn_slow_read(kind, request, response, took, apply, self.metrics().slow_apply);
         }
-        if queue + apply > self.metrics().slow_request() {
+        if queue + apply > self.metrics().slow_request {
             let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
             let client = self.completions().client_address(id, received_at);
             let stats = RequestStats::of(request, response.ok());

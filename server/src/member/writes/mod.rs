@@ -29,8 +29,10 @@ use crate::apply::Waiter;
 
 /// The writes that are on their way to raft's queue.
 pub(crate) struct WriteState {
-    proposer: Proposer<Waiter>,
-    ids: RequestIds,
+    /// Raft's queue.
+    pub(crate) proposer: Proposer<Waiter>,
+    /// Generates ids for proposals and leases.
+    pub(crate) ids: RequestIds,
     batches: LoopBatches,
     bounds: WriteBounds,
     waiting: WaitingWrites,
@@ -48,18 +50,6 @@ impl WriteState {
             waiting: WaitingWrites::default(),
             quota_compaction: QuotaCompaction::default(),
         }
-    }
-
-    /// Raft's queue.
-    #[inline]
-    pub(crate) fn proposer(&self) -> &Proposer<Waiter> {
-        &self.proposer
-    }
-
-    /// Generates ids for proposals and leases.
-    #[inline]
-    pub(crate) fn ids(&self) -> &RequestIds {
-        &self.ids
     }
 
     /// Collects the loop's proposals and linearizable reads until [`Member::end_batch`](crate::Member::end_batch).

@@ -39,7 +39,7 @@ impl AutoJoin {
 
     async fn shrink(&self, member: &Member) -> Result<()> {
         let (started, mut timeout) = (Instant::now(), REPLICAS_TIMEOUT);
-        let is_removed = || member.health.availability().is_removed();
+        let is_removed = || member.health.availability.is_removed();
         while !is_removed() {
             let step = async {
                 let count = self.wanted_count().await?;

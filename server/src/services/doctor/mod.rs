@@ -67,7 +67,7 @@ async fn collect(
     admitted: Admitted<DiagnoseRequest>,
 ) -> (DiagnoseResponse, Vec<MemberDetails>, Vec<Trouble>) {
     let is_root = || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_ok();
-    let was_root = is_root() && member.health.availability().may_show_names();
+    let was_root = is_root() && member.health.availability.may_show_names();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
     let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
     let ((mut members, mut details), mut records) = tokio::join!(

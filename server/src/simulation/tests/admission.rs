@@ -152,7 +152,7 @@ fn restart_alone(cluster: &mut Scenario, id: u64, phase: StartPhase) {
     cluster.restart(&[id]);
     cluster.run_until("the replay", |cluster| cluster.status(id).applied() >= cluster.status(id).commit());
     assert!(phase != StartPhase::Serving || can_serve_alone(&member(cluster, id)));
-    member(cluster, id).health.availability().set_start_phase(phase);
+    member(cluster, id).health.availability.set_start_phase(phase);
 }
 
 /// Makes the change, and brings the member into the state.

@@ -501,7 +501,7 @@ fn a_write_that_is_canceled_while_it_resumes_does_not_wait_on() {
 fn a_canceled_hash_leaves_the_queue() {
     let cluster = &mut cluster(1);
     let member = Arc::clone(&cluster.world.process(1).member);
-    let jobs = member.reads.hash_jobs();
+    let jobs = &member.reads.hash_jobs;
     let gate = Arc::new(RwLock::new(()));
     let _closed = gate.write().unwrap();
     // These belong to the same connection as the hashes, so they start first.

@@ -137,7 +137,7 @@ fn the_deadline_of_the_client_sets_how_long_a_write_waits() -> Result {
 fn waiting_writes_have_bounded_memory_and_leave_some_to_deletions() {
     let cluster = &mut cluster(1);
     let member = fill_memory(cluster, 1, Overfull, 9000);
-    member.writes.proposer().set_process_memory(64 << 20);
+    member.writes.proposer.set_process_memory(64 << 20);
     let rejected = (0..(8 << 20) / 6000)
         .find_map(|_| Some(put(cluster, 1, "key")).filter(|put| cluster.has_result(put)));
     assert_eq!(cluster.wait(rejected.unwrap()), Err(grpc::REQUEST_TOO_MANY_REQUESTS));

@@ -51,7 +51,7 @@ fn a_learner_that_is_not_ready_serves_only_what_endpoint_status_shows() -> Resul
     let learner = cluster.add_learner();
     cluster.start(learner);
     cluster.run_until_idle();
-    cluster.world.process(learner).member.health.availability().set_start_phase(StartPhase::ReceivesSnapshot);
+    cluster.world.process(learner).member.health.availability.set_start_phase(StartPhase::ReceivesSnapshot);
 
     let admitted = admitted_methods(&mut cluster, learner, &LEARNER_NOT_READY);
     assert_eq!(admitted, ["About/Version", "Replica/Status"]);
@@ -62,7 +62,7 @@ fn a_learner_that_is_not_ready_serves_only_what_endpoint_status_shows() -> Resul
 #[test]
 fn a_member_that_waits_for_its_peer_serves_only_its_diagnosis() -> Result {
     let mut cluster = cluster(1);
-    cluster.world.process(1).member.health.availability().set_start_phase(StartPhase::WaitsForPeer);
+    cluster.world.process(1).member.health.availability.set_start_phase(StartPhase::WaitsForPeer);
 
     let expected = [
         "About/Version",
@@ -83,7 +83,7 @@ fn a_member_that_waits_for_its_peer_serves_only_its_diagnosis() -> Result {
 #[test]
 fn a_member_that_has_yet_to_enable_authentication_serves_only_its_status() -> Result {
     let mut cluster = cluster(1);
-    cluster.world.process(1).member.health.availability().set_start_phase(StartPhase::WaitsToEnableAuth);
+    cluster.world.process(1).member.health.availability.set_start_phase(StartPhase::WaitsToEnableAuth);
 
     let expected = ["About/Version", "Replica/Status", "Witness/Failover", "Witness/Status"];
     assert_eq!(admitted_methods(&mut cluster, 1, &WAITS_FOR_PEER), expected);
