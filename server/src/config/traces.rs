@@ -17,11 +17,10 @@ pub(super) fn from_flags(
     // etcd's spelling.
     let invalid = |why: &str| reject(format!("distributed tracing configurition is not valid: ({why})"));
     let rate = flags.int("distributed-tracing-sampling-rate");
-    let samples_per_million = match u32::try_from(rate) {
-        Ok(_) if rate > MILLION => return invalid("tracing sampling rate must be less than 1000000"),
-        Ok(rate) => rate,
-        Err(_) if rate < 0 => return invalid("tracing sampling rate must be positive"),
-        Err(_) => return invalid("tracing sampling rate must be less than 1000000"),
+    let samples_per_million = match rate {
+        ..0 => return invalid("tracing sampling rate must be positive"),
+        0..=MILLION => rate as u32,
+        _ => return invalid("tracing sampling rate must be less than 1000000"),
     };
     let given = flags.text("distributed-tracing-address");
     let address = given.strip_prefix("http://").unwrap_or(given).trim_end_matches('/');

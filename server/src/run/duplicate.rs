@@ -57,7 +57,7 @@ pub(super) fn check(
 ) -> Result<(), DuplicateError> {
     decide(identity.member_id, members, name, advertised, |urls| {
         let request = peers.with_process(Request::get("/members"));
-        let replies = peer_queries::all_with(peers.client(), urls, &request, QUERY_TIMEOUT, |response| {
+        let replies = peer_queries::all(peers.client(), urls, &request, QUERY_TIMEOUT, |response| {
             let remote = RemoteCluster::from_response(response);
             let remote = remote.filter(|remote| remote.cluster_id == identity.cluster_id)?;
             Some((remote.members, peers.is_from_duplicate(response)))

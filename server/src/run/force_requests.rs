@@ -223,7 +223,7 @@ impl ForceRequests {
         let failure = match self.files.write_marker(&assessment.options, &assessment.loss) {
             Ok(()) => {
                 warn!(loss = assessment.loss, "the member restarts to force a cluster of its own");
-                let error = anyhow::Error::from(repair::exec_after(|| self.end_run(status)));
+                let error = anyhow::Error::from(repair::exec(|| self.end_run(status)));
                 let note = if self.audit.get().is_some() { ", and its audit log has stopped" } else { "" };
                 error.context(format!("cannot restart the member{note}; use --force-new-cluster"))
             }

@@ -24,23 +24,10 @@ enum DefaultQuota {
 }
 
 impl DefaultQuota {
-    const TEXTS: [(DefaultQuota, &str); 2] =
-        [(DefaultQuota::Enforced, "holds\n"), (DefaultQuota::Lifted, "lifted\n")];
-
     fn text(self) -> &'static str {
-        Self::TEXTS[self as usize].1
-    }
-
-    /// Decides from the file's contents and the store's size.
-    fn of(stored_text: Option<&str>, is_larger: bool) -> DefaultQuota {
-        let stored_text = Self::TEXTS
-            .iter()
-            .find(|(_, text)| stored_text == Some(text))
-            .map(|(stored_text, _)| *stored_text);
-        match stored_text {
-            Some(DefaultQuota::Enforced) => DefaultQuota::Enforced,
-            _ if is_larger => DefaultQuota::Lifted,
-            _ => DefaultQuota::Enforced,
+        match self {
+            DefaultQuota::Enforced => "holds\n",
+            DefaultQuota::Lifted => "lifted\n",
         }
     }
 }
@@ -57,7 +44,8 @@ pub(super) struct QuotaDecision {
 impl QuotaDecision {
     fn decide(path: PathBuf, is_larger: bool) -> QuotaDecision {
         let stored_text = fs::read_to_string(&path).ok();
-        let default = DefaultQuota::of(stored_text.as_deref(), is_larger);
+        let was_enforced = stored_text.as_deref() == Some(DefaultQuota::Enforced.text());
+        let default = if is_larger && !was_enforced { DefaultQuota::Lifted } else { DefaultQuota::Enforced };
         QuotaDecision { is_stored: stored_text.as_deref() == Some(default.text()), path, default, flag: None }
     }
 

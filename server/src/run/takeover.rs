@@ -174,7 +174,7 @@ fn peers_of_joiner(
 
 /// The cluster version, if a peer responds and knows it.
 fn release_of_peers(client: &peers::Client, urls: &[String], limit: Duration) -> Option<Release> {
-    let replies = peer_queries::all(client, urls, "/version", limit, |response| {
+    let replies = peer_queries::all(client, urls, &peers::Request::get("/version"), limit, |response| {
         let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
         Some(Release::parse(body["etcdcluster"].as_str()?))
     });

@@ -86,13 +86,9 @@ pub(super) fn http_version(member: &Member) -> HttpResponse {
     let (membership, server) = (member.members().get(), &member.members().options().version);
     let cluster = membership.cluster_version.as_deref().unwrap_or("not_decided");
     let storage = membership.storage_version().unwrap_or_else(|| "unknown".to_owned());
-    let body = serde_json::json!({ "etcdserver": server, "etcdcluster": cluster, "storage": storage });
+    let [server, cluster, storage] = [server.as_str(), cluster, &storage].map(serde_json::Value::from);
     // serde_json sorts the keys, and etcd uses another order.
-    let text = format!(
-        r#"{{"etcdserver":{},"etcdcluster":{},"storage":{}}}"#,
-        body["etcdserver"], body["etcdcluster"], body["storage"]
-    );
-    HttpResponse::json(text)
+    HttpResponse::json(format!(r#"{{"etcdserver":{server},"etcdcluster":{cluster},"storage":{storage}}}"#))
 }
 
 /// The query parameter `exclude` names alarms to ignore.
@@ -221,17 +217,12 @@ fn run_checks(
             }
             Check::NonLearner | Check::Witness => Ok(()),
         };
-        match result {
-            Ok(()) => {
-                note_check(member, kind, *check, true);
-                lines += &format!("[+]{} ok\n", check.name());
-            }
-            Err(reason) => {
-                healthy = false;
-                note_check(member, kind, *check, false);
-                lines += &format!("[-]{} failed: {reason}\n", check.name());
-            }
-        }
+        note_check(member, kind, *check, result.is_ok());
+        healthy &= result.is_ok();
+        lines += &match result {
+            Ok(()) => format!("[+]{} ok\n", check.name()),
+            Err(reason) => format!("[-]{} failed: {reason}\n", check.name()),
+        };
     }
     // etcd has no such check, so it has no metric, and no line once it passes. It cannot be excluded.
     if kind == "readyz"

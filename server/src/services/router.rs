@@ -97,12 +97,12 @@ impl Router {
     }
 
     /// A lock or election call. Its inner requests are authorized individually.
-    fn steps<M: Decode + 'static>(
+    fn steps<M: Decode + 'static, F: Future<Output = Result<(), Status>> + 'static>(
         &self,
         admission: StreamAdmission,
         call: &Call<'_>,
         waker: StreamWaker,
-        begin: Begin<M>,
+        begin: Begin<M, F>,
     ) -> Result<Box<dyn Stream>, Status> {
         Ok(admission.wrap(
             no_validation,

@@ -50,7 +50,8 @@ use crate::member::IDLE_INTERVAL;
 /// The running background tasks. Dropping this stops them.
 pub(crate) struct BackgroundTasks {
     lessor: Arc<Lessor>,
-    _cluster_thread: ClusterThread,
+    /// The thread `graven-cluster`. Dropping this cancels all its tasks.
+    _cluster_thread: StopOnDrop<oneshot::Sender<()>, ()>,
 }
 
 impl BackgroundTasks {
@@ -63,7 +64,28 @@ impl BackgroundTasks {
         member.reads.start_thread()?;
         let lessor = Arc::clone(member.lessor());
         let leases = LocalTasks::new(&member, retention, lessor.now());
-        Ok(BackgroundTasks { lessor, _cluster_thread: ClusterThread::start(member, attributes, leases)? })
+        let lease_thread = Pool::new(Kind::Leases, 1);
+        lease_thread.keep(1)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (stop, stopped) = oneshot::channel();
+        let thread = base::threads::spawn(Kind::Cluster, move || {
+            let mut tasks = member.tasks.take_receiver();
+            runtime.spawn(async move {
+                while let Some(task) = tasks.recv().await {
+                    tokio::spawn(task);
+                }
+            });
+            runtime.block_on(async {
+                tokio::select! {
+                    () = run_periodic_tasks(&member, attributes) => {}
+                    () = leases.run(&member, &lease_thread) => {}
+                    _ = stopped => {}
+                }
+            });
+            drop(runtime);
+            lease_thread.join();
+        })?;
+        Ok(BackgroundTasks { lessor, _cluster_thread: StopOnDrop(Some((stop, thread))) })
     }
 }
 
@@ -128,40 +150,6 @@ impl LocalTasks {
             && member.status.is_leader() == member.lessor().is_primary()
             && member.lessor().time_to_next_expiry().is_none_or(is_distant)
             && is_distant(self.compactor.time_to_next_check(now))
-    }
-}
-
-/// The thread `graven-cluster`. Dropping this cancels all its tasks.
-type ClusterThread = StopOnDrop<oneshot::Sender<()>, ()>;
-
-impl ClusterThread {
-    fn start(
-        member: Arc<Member>,
-        attributes: Attributes,
-        leases: LocalTasks,
-    ) -> std::io::Result<ClusterThread> {
-        let lease_thread = Pool::new(Kind::Leases, 1);
-        lease_thread.keep(1)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (stop, stopped) = oneshot::channel();
-        let thread = base::threads::spawn(Kind::Cluster, move || {
-            let mut tasks = member.tasks.take_receiver();
-            runtime.spawn(async move {
-                while let Some(task) = tasks.recv().await {
-                    tokio::spawn(task);
-                }
-            });
-            runtime.block_on(async {
-                tokio::select! {
-                    () = run_periodic_tasks(&member, attributes) => {}
-                    () = leases.run(&member, &lease_thread) => {}
-                    _ = stopped => {}
-                }
-            });
-            drop(runtime);
-            lease_thread.join();
-        })?;
-        Ok(StopOnDrop(Some((stop, thread))))
     }
 }
 

@@ -133,7 +133,7 @@ impl AutoJoin {
             return;
         }
         warn!("the member was removed, and restarts to join the cluster again under a new id");
-        let error = super::repair::exec();
+        let error = super::repair::exec(|| {});
         error!(%error, "cannot restart; the next start joins the cluster");
     }
 

@@ -208,7 +208,8 @@ impl Waiting<'_> {
         let wanted = &self.join.listed[..self.runtime.block_on(self.join.wanted_count())?];
         ensure!(!wanted.is_empty(), "the StatefulSet has no replicas");
         let urls = self.urls_of_others();
-        let replies = peer_queries::all(self.client, &urls, CANDIDATE_PATH, QUERY_TIMEOUT, |response| {
+        let request = Request::get(CANDIDATE_PATH);
+        let replies = peer_queries::all(self.client, &urls, &request, QUERY_TIMEOUT, |response| {
             serde_json::from_slice::<Candidate>(&response.body).ok()
         });
         for (position, InitialMember { name, peer_urls }) in self.join.listed.iter().enumerate().skip(1) {

@@ -153,7 +153,8 @@ fn describe(remote: &RemoteCluster) -> String {
 /// The cluster version must be decided, and not higher than this member's. In a downgrade the leader lowers it before
 /// any member is replaced.
 fn is_compatible(config: &Config, client: &peers::Client, urls: &[String]) -> bool {
-    let replies = peer_queries::all(client, urls, "/version", config.cluster.request_timeout(), |response| {
+    let request = peers::Request::get("/version");
+    let replies = peer_queries::all(client, urls, &request, config.cluster.request_timeout(), |response| {
         Version::parse(
             serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["etcdcluster"].as_str()?,
         )

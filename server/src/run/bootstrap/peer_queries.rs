@@ -40,7 +40,7 @@ pub(in crate::run) fn remotes(
     urls: &[String],
     limit: Duration,
 ) -> Vec<Reply<RemoteCluster>> {
-    all(client, urls, "/members", limit, RemoteCluster::from_response)
+    all(client, urls, &Request::get("/members"), limit, RemoteCluster::from_response)
 }
 
 /// Decodes a member list in etcd's JSON. `None` if it is empty or has an id of 0.
@@ -51,17 +51,6 @@ pub(in crate::run) fn members_from_json(list: &[u8]) -> Option<Vec<MemberRecord>
 
 /// Queries all URLs concurrently, so that a peer that is down delays no other.
 pub(in crate::run) fn all<T>(
-    client: &Client,
-    urls: &[String],
-    path: &'static str,
-    limit: Duration,
-    read: impl Fn(&Response) -> Option<T>,
-) -> Vec<Reply<T>> {
-    all_with(client, urls, &Request::get(path), limit, read)
-}
-
-/// Like [`all`], for a `GET` with headers.
-pub(in crate::run) fn all_with<T>(
     client: &Client,
     urls: &[String],
     request: &Request,

@@ -35,7 +35,7 @@ use base::text::since_epoch;
 use base::threads::lock;
 pub(super) use quarantine::size_of_files;
 use quarantine::{Quarantine, Reclaimer};
-pub(super) use restart::{check_executable, exec, exec_after, open_pipe, read_flags};
+pub(super) use restart::{check_executable, exec, open_pipe, read_flags};
 use rustix::io::Errno;
 use state::data_dir::{DataDir, has_wal};
 use state::storage::StorageError;
@@ -74,7 +74,7 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
     if process.as_deref().is_some_and(|dir| schedule(dir, failure)) {
         let reason = logging::error_chain(failure);
         error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
-        let error = restart::exec();
+        let error = restart::exec(|| {});
         error!(%error, "cannot restart; the next start repairs the member");
     }
 }

@@ -19,13 +19,9 @@ use crate::config::{AuditSettings, Flags, LogOutput, Logging, Parsed};
 const RUNNING_PROGRAM: &str = "/proc/self/exe";
 
 /// Returns only if the program cannot be executed by its path, through `/proc`, or by the name that started it.
-pub(in crate::run) fn exec() -> io::Error {
-    exec_after(|| {})
-}
-
-/// Like [`exec`], but calls `end_run` first. The named pipes of the logs stay open throughout, because a reader usually
-/// exits once its pipe has no writer.
-pub(in crate::run) fn exec_after(end_run: impl FnOnce()) -> io::Error {
+/// It calls `end_run` first. The named pipes of the logs stay open throughout, because a reader usually exits once its
+/// pipe has no writer.
+pub(in crate::run) fn exec(end_run: impl FnOnce()) -> io::Error {
     let paths = log_paths().unwrap_or_default();
     let _pipes: Vec<OwnedFd> = paths.iter().filter_map(|path| open_pipe(path).ok()?).collect();
     end_run();

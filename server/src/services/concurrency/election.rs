@@ -12,7 +12,6 @@ use api::v3electionpb::{
 use bytes::Bytes;
 use net::front::grpc::{Code, Method, Status};
 
-use super::Steps;
 use super::local_client::LocalClient;
 use super::waiters::{self, found, if_created, is_deletion, oldest, revision, single_key};
 
@@ -20,39 +19,41 @@ const NO_LEADER: Status = Status::fixed(Code::Unknown, "election: no leader");
 const NOT_LEADER: Status = Status::fixed(Code::Unknown, "election: not leader");
 const NO_KEY: Status = Status::fixed(Code::Unknown, "\"leader\" field must be provided");
 
-pub(in super::super) fn campaign(client: Rc<LocalClient>, request: CampaignRequest) -> Steps {
-    Box::pin(async move {
-        let CampaignRequest { name, lease, value } = request;
-        let lease = waiters::lease(&client, lease).await?;
-        let prefix = waiters::prefix(&name);
-        let key = waiters::waiter_key(&prefix, lease);
-        let enqueue = vec![waiters::put(&key, &value, lease)];
-        let read = vec![Request::RequestRange(single_key(&key))];
-        let reply: TxnResponse = client.call(Method::Txn, &if_created(&key, 0, enqueue, read)).await?;
-        let before = found(&reply, 0);
-        let rev = before.map_or(revision(reply.header.as_ref()), |existing| existing.create_revision);
-        client.on_cancel(Method::Txn, &waiters::dequeue(&key, rev));
-        if before.is_some_and(|existing| existing.value != value) {
-            put_if_leader(&client, &key, rev, &value, lease).await?;
-        }
-        if waiters::wait_for_predecessors(&client, &prefix, &key, rev).await?.is_none() {
-            return Err(NOT_LEADER);
-        }
-        client.clear_cleanup();
-        let leader = Some(LeaderKey { name, key, rev, lease });
-        client.respond(&CampaignResponse { header: reply.header, leader });
-        Ok(())
-    })
+pub(in super::super) async fn campaign(
+    client: Rc<LocalClient>,
+    request: CampaignRequest,
+) -> Result<(), Status> {
+    let CampaignRequest { name, lease, value } = request;
+    let lease = waiters::lease(&client, lease).await?;
+    let prefix = waiters::prefix(&name);
+    let key = waiters::waiter_key(&prefix, lease);
+    let enqueue = vec![waiters::put(&key, &value, lease)];
+    let read = vec![Request::RequestRange(single_key(&key))];
+    let reply: TxnResponse = client.call(Method::Txn, &if_created(&key, 0, enqueue, read)).await?;
+    let before = found(&reply, 0);
+    let rev = before.map_or(revision(reply.header.as_ref()), |existing| existing.create_revision);
+    client.on_cancel(Method::Txn, &waiters::dequeue(&key, rev));
+    if before.is_some_and(|existing| existing.value != value) {
+        put_if_leader(&client, &key, rev, &value, lease).await?;
+    }
+    if waiters::wait_for_predecessors(&client, &prefix, &key, rev).await?.is_none() {
+        return Err(NOT_LEADER);
+    }
+    client.clear_cleanup();
+    let leader = Some(LeaderKey { name, key, rev, lease });
+    client.respond(&CampaignResponse { header: reply.header, leader });
+    Ok(())
 }
 
-pub(in super::super) fn proclaim(client: Rc<LocalClient>, request: ProclaimRequest) -> Steps {
-    Box::pin(async move {
-        let LeaderKey { key, rev, lease, .. } = request.leader.ok_or(NO_KEY)?;
-        let lease = waiters::lease(&client, lease).await?;
-        let header = put_if_leader(&client, &key, rev, &request.value, lease).await?;
-        client.respond(&ProclaimResponse { header });
-        Ok(())
-    })
+pub(in super::super) async fn proclaim(
+    client: Rc<LocalClient>,
+    request: ProclaimRequest,
+) -> Result<(), Status> {
+    let LeaderKey { key, rev, lease, .. } = request.leader.ok_or(NO_KEY)?;
+    let lease = waiters::lease(&client, lease).await?;
+    let header = put_if_leader(&client, &key, rev, &request.value, lease).await?;
+    client.respond(&ProclaimResponse { header });
+    Ok(())
 }
 
 /// Updates the leader's value, if its key still exists.
@@ -68,36 +69,30 @@ async fn put_if_leader(
     if reply.succeeded { Ok(reply.header) } else { Err(NOT_LEADER) }
 }
 
-pub(in super::super) fn resign(client: Rc<LocalClient>, request: ResignRequest) -> Steps {
-    Box::pin(async move {
-        let LeaderKey { key, rev, .. } = request.leader.ok_or(NO_KEY)?;
-        // Resigning without being leader is not an error.
-        let reply: TxnResponse = client.call(Method::Txn, &waiters::dequeue(&key, rev)).await?;
-        client.respond(&ResignResponse { header: reply.header });
-        Ok(())
-    })
+pub(in super::super) async fn resign(client: Rc<LocalClient>, request: ResignRequest) -> Result<(), Status> {
+    let LeaderKey { key, rev, .. } = request.leader.ok_or(NO_KEY)?;
+    // Resigning without being leader is not an error.
+    let reply: TxnResponse = client.call(Method::Txn, &waiters::dequeue(&key, rev)).await?;
+    client.respond(&ResignResponse { header: reply.header });
+    Ok(())
 }
 
-pub(in super::super) fn leader(client: Rc<LocalClient>, request: LeaderRequest) -> Steps {
-    Box::pin(async move {
-        let RangeResponse { header, kvs, .. } =
-            client.call(Method::Range, &oldest(&waiters::prefix(&request.name))).await?;
-        let kv = Some(kvs.into_iter().next().ok_or(NO_LEADER)?);
-        client.respond(&LeaderResponse { header, kv });
-        Ok(())
-    })
+pub(in super::super) async fn leader(client: Rc<LocalClient>, request: LeaderRequest) -> Result<(), Status> {
+    let RangeResponse { header, kvs, .. } =
+        client.call(Method::Range, &oldest(&waiters::prefix(&request.name))).await?;
+    let kv = Some(kvs.into_iter().next().ok_or(NO_LEADER)?);
+    client.respond(&LeaderResponse { header, kv });
+    Ok(())
 }
 
 /// Runs until the client leaves. As in etcd, a failed read ends the stream without an error.
-pub(in super::super) fn observe(client: Rc<LocalClient>, request: LeaderRequest) -> Steps {
-    Box::pin(async move {
-        let prefix = waiters::prefix(&request.name);
-        loop {
-            if follow(&client, &prefix).await.is_err() {
-                return Ok(());
-            }
+pub(in super::super) async fn observe(client: Rc<LocalClient>, request: LeaderRequest) -> Result<(), Status> {
+    let prefix = waiters::prefix(&request.name);
+    loop {
+        if follow(&client, &prefix).await.is_err() {
+            return Ok(());
         }
-    })
+    }
 }
 
 /// Sends the current leader and each of its values, until its key is deleted.

@@ -19,7 +19,6 @@ mod local_client;
 mod lock;
 mod waiters;
 
-use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -43,11 +42,11 @@ use crate::member::NOT_PROPOSED;
 
 type Steps = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
 
-pub(super) type Begin<M> = fn(Rc<LocalClient>, M) -> Steps;
+pub(super) type Begin<M, F> = fn(Rc<LocalClient>, M) -> F;
 
 /// Drives the future of one lock or election call.
 pub(super) struct MultiStepCall<M> {
-    begin: Begin<M>,
+    begin: Box<dyn Fn(Rc<LocalClient>, M) -> Steps>,
     context: CallContext,
     client: Rc<LocalClient>,
     steps: Option<Steps>,
@@ -83,12 +82,15 @@ impl CallContext {
 }
 
 impl<M> MultiStepCall<M> {
-    pub(super) fn new(
+    pub(super) fn new<F: Future<Output = Result<(), Status>> + 'static>(
         router: &Router,
         call: &Call<'_>,
         waker: StreamWaker,
-        begin: Begin<M>,
-    ) -> MultiStepCall<M> {
+        begin: Begin<M, F>,
+    ) -> MultiStepCall<M>
+    where
+        M: 'static,
+    {
         let context = CallContext {
             router: router.clone(),
             id: call.id,
@@ -96,6 +98,7 @@ impl<M> MultiStepCall<M> {
             common_name: call.common_name.map(str::to_owned),
             waker,
         };
+        let begin = Box::new(move |client, request| Box::pin(begin(client, request)) as Steps);
         MultiStepCall { begin, context, client: Rc::default(), steps: None, pending: None, watch: None }
     }
 
@@ -162,9 +165,7 @@ impl<M> MultiStepCall<M> {
             self.watch = None;
         }
     }
-}
 
-impl<M> MultiStepCall<M> {
     /// Deletes the key of an abandoned call. A member that rejects writes does so once it has caught up.
     fn run_cleanup(&self) {
         let Some((method, request)) = self.client.take_cleanup() else { return };
