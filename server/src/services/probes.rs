@@ -14,6 +14,7 @@ use state::alarm::AlarmName;
 
 use crate::Member;
 use crate::logging::events;
+use crate::logging::events::health::Unhealthy;
 use crate::member::{NOT_PROPOSED, ReadCaller, StartPhase};
 use crate::metrics::{Metrics, Operations, Request};
 
@@ -98,27 +99,27 @@ fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let counts = |kind: &i32| !excluded.contains(&AlarmName(*kind).to_string());
     if let Some(kind) = alarms.all().iter().map(|alarm| alarm.alarm).find(counts) {
         let known = AlarmType::try_from(kind).is_ok();
-        let reason = if known { format!("ALARM {}", AlarmName(kind)) } else { "ALARM UNKNOWN".into() };
-        return health(member, Err(reason)).into();
+        let name = if known { AlarmName(kind).to_string() } else { "UNKNOWN".into() };
+        return health(member, Err(Unhealthy::Alarm(name))).into();
     }
     // A full disk raises no alarm, but has the same effect.
     if member.status.is_out_of_space() && counts(&(AlarmType::Nospace as i32)) {
-        return health(member, Err("no disk space left: requests that add data are rejected".into())).into();
+        return health(member, Err(Unhealthy::NoDiskSpace)).into();
     }
     let serializable = request.query_values("serializable").first().is_some_and(|value| value == "true");
     if serializable {
-        return health(member, check_read(member, request.id)).into();
+        return health(member, check_read(member, request.id).map_err(Unhealthy::Other)).into();
     }
     if member.status.leader() == 0 {
-        return health(member, Err("RAFT NO LEADER".into())).into();
+        return health(member, Err(Unhealthy::NoLeader)).into();
     }
     if let Err(reason) = check_available(member).and_then(|()| check_started(member)) {
-        return health(member, Err(reason)).into();
+        return health(member, Err(Unhealthy::Other(reason))).into();
     }
     let id = request.id;
     after_read_index(member, id, move |member, read_index| {
         let read = read_index.map_err(reason_of).and_then(|()| check_read(member, id));
-        health(member, read.map_err(|reason| format!("RANGE ERROR:{reason}")))
+        health(member, read.map_err(Unhealthy::Range))
     })
 }
 
@@ -245,7 +246,7 @@ fn run_checks(
     response
 }
 
-fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
+fn health(member: &Member, result: Result<(), Unhealthy>) -> HttpResponse {
     match result {
         Ok(()) => {
             member.metrics().server_health_success.inc();
@@ -253,7 +254,7 @@ fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
         }
         Err(reason) => {
             member.metrics().server_health_failures.inc();
-            let quoted = serde_json::Value::from(reason.as_str());
+            let quoted = serde_json::Value::from(reason.to_string());
             let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
             events::health::unhealthy(&reason, &body);
             let mut response = HttpResponse::text(503, body);

@@ -9,16 +9,34 @@ use tracing::{error, info, warn};
 
 const UNAVAILABLE: u16 = 503;
 
-/// `/health` responds with this reason.
-pub(crate) fn unhealthy(reason: &str, body: &str) {
-    if let Some(alarm) = reason.strip_prefix("ALARM ") {
-        warn!(name: "starting", alarm, reason, "serving /health false due to an alarm");
-    } else if reason == "RAFT NO LEADER" {
-        warn!(name: "starting", reason, "serving /health false; no leader");
-    } else if let Some(error) = reason.strip_prefix("RANGE ERROR:") {
-        warn!(name: "starting", error, reason, "serving /health false; Range fails");
-    } else {
-        warn!(name: "starting", reason, "serving /health false");
+/// Why `/health` fails. The texts are the reasons in its response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unhealthy {
+    #[error("ALARM {0}")]
+    Alarm(String),
+    #[error("no disk space left: requests that add data are rejected")]
+    NoDiskSpace,
+    #[error("RAFT NO LEADER")]
+    NoLeader,
+    #[error("RANGE ERROR:{0}")]
+    Range(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+pub(crate) fn unhealthy(why: &Unhealthy, body: &str) {
+    let reason = why.to_string();
+    match why {
+        Unhealthy::Alarm(alarm) => {
+            warn!(name: "starting", alarm, reason, "serving /health false due to an alarm")
+        }
+        Unhealthy::NoLeader => warn!(name: "starting", reason, "serving /health false; no leader"),
+        Unhealthy::Range(error) => {
+            warn!(name: "starting", error, reason, "serving /health false; Range fails")
+        }
+        Unhealthy::NoDiskSpace | Unhealthy::Other(_) => {
+            warn!(name: "starting", reason, "serving /health false")
+        }
     }
     warn!(name: "starting", output = body.trim_end(), status_code = UNAVAILABLE, "/health error");
 }
