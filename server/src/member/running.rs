@@ -140,6 +140,10 @@ impl Member {
         self.authorizer().passwords.join_threads();
     }
 
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.members().options().election
+    }
+
     /// The timeout of a call that waits for the log or for other members.
     pub(crate) fn request_timeout(&self) -> Timeout {
         Timeout { limit: self.limits.request_timeout, late: grpc::TIMEOUT }

@@ -62,7 +62,7 @@ impl HealthWatch {
     /// The member only samples its state, so it may not report the end of a short outage.
     fn schedule_check(&self, out: &mut StreamOut<'_>) {
         if self.sent == Some(ServingStatus::NotServing) {
-            out.wake_at(out.now() + self.member.members().options().election);
+            out.wake_at(out.now() + self.member.election_timeout());
         }
     }
 }

@@ -137,7 +137,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
         }
     }
     let verbose = request.query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
-    let kind = if checks_livez(&request.path) { "livez" } else { "readyz" };
+    let kind = if request.path.starts_with("/livez") { "livez" } else { "readyz" };
     let (id, reads) = (request.id, kept.contains(&Check::LinearizableRead));
     let asks_leader =
         kept.contains(&Check::Witness) && ![0, member.member_id()].contains(&member.status.leader());
@@ -326,10 +326,6 @@ fn check_path(path: &str) -> Option<&'static [Check]> {
             Some(&checks[at..=at])
         }
     }
-}
-
-fn checks_livez(path: &str) -> bool {
-    path.strip_prefix("/livez").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 const REASON: &str = "converting etcd's data";

@@ -101,8 +101,7 @@ pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
     };
     let leader = Arc::clone(member);
     member.tasks.wait_for(async move {
-        let versions =
-            leader.request_voters(&Request::get("/version"), leader.members().options().election).await;
+        let versions = leader.request_voters(&Request::get("/version"), leader.election_timeout()).await;
         clear_checkpoints_beside_etcd(&leader, term, versions).await;
     });
 }
@@ -111,8 +110,7 @@ pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
 pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member, to: u64) {
     let is_peer = leader.members().get().others(leader.member_id()).any(|peer| peer.id == to);
     let Some(term) = term_with_checkpoints(leader).filter(|_| is_peer) else { return };
-    let version =
-        leader.request_peer(to, Request::get("/version"), leader.members().options().election).await;
+    let version = leader.request_peer(to, Request::get("/version"), leader.election_timeout()).await;
     clear_checkpoints_beside_etcd(leader, term, vec![(to, version)]).await;
 }
 
@@ -125,10 +123,7 @@ async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64, versions: Vec
     }
     if leader.members().has_etcd(|_| true) {
         leader
-            .within(
-                leader.members().options().election,
-                update_checkpoints(leader, CheckpointMode::Cleared, term),
-            )
+            .within(leader.election_timeout(), update_checkpoints(leader, CheckpointMode::Cleared, term))
             .await;
     }
 }

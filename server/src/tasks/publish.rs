@@ -40,7 +40,7 @@ pub(super) async fn publish(member: &Member, attributes: Attributes) {
                 )
             }
         }
-        member.sleep(member.members().options().election / 2).await;
+        member.sleep(member.election_timeout() / 2).await;
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -33,8 +32,6 @@ struct RaftTransportState {
     disk_catch_up: DiskCatchUp,
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
-    /// The driver has the flusher. A wrapper of this transport need not pass it on.
-    has_flusher: AtomicBool,
     /// Set later, because the driver needs its transport to start.
     member: OnceLock<(replication::PeerInbox<Received>, Reader)>,
 }
@@ -58,7 +55,6 @@ impl RaftTransport {
             disk_catch_up,
             metrics,
             fail_stop,
-            has_flusher: AtomicBool::new(false),
             member: OnceLock::new(),
         }))
     }
@@ -117,15 +113,11 @@ impl RaftTransport {
 
 impl Transport<View> for RaftTransport {
     fn send(&mut self, messages: Vec<Message>) {
-        if self.0.has_flusher.load(Ordering::Relaxed) {
-            self.0.peers.queue(messages);
-        } else {
-            self.0.peers.send(messages);
-        }
+        // The driver sends them through its flusher.
+        self.0.peers.queue(messages);
     }
 
     fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
-        self.0.has_flusher.store(true, Ordering::Relaxed);
         Some(Arc::new(self.0.peers.clone()))
     }
 

@@ -9,7 +9,7 @@ use api::etcdserverpb::WatchResponse;
 use base::mutants::fault;
 use bytes::Bytes;
 use engine::{ChangeKind, Contents, Revision, View};
-use net::front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
+use net::front::grpc::{Claim, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use state::watch_index::Index;
 
 use super::events::StoredEvent;
@@ -336,7 +336,7 @@ pub(super) fn cancel(
     index.unregister(&watcher.range, watcher.registration);
     hub.forget(stream.loop_id, &watcher.range);
     hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
-    let frame = response::plain(&WatchResponse { canceled: true, ..reply }, out.buffer());
+    let frame = Frame::encode(&WatchResponse { canceled: true, ..reply }, out.buffer());
     out.send(frame);
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::WatchResponse;
 use bytes::{Bytes, BytesMut};
 use engine::View;
-use net::front::grpc::{LARGE_RESPONSE_BYTES, StreamOut};
+use net::front::grpc::{Frame, LARGE_RESPONSE_BYTES, StreamOut};
 
 use super::catch_up::COPIES;
 use super::events::LoopBatch;
@@ -148,7 +148,7 @@ impl Progress {
         let header = Some((hub.header)(seen));
         let notify = |watch_id, out: &mut StreamOut<'_>| {
             let reply = WatchResponse { header, watch_id, ..WatchResponse::default() };
-            let frame = response::plain(&reply, out.buffer());
+            let frame = Frame::encode(&reply, out.buffer());
             out.send(frame);
         };
         if requested_at.is_some() {

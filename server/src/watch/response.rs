@@ -15,10 +15,6 @@ pub(super) const NO_WATCHER: i64 = -1;
 const WATCH_ID_FIELD: u32 = 2;
 const FRAGMENT_FIELD: [u8; 2] = [7 << 3, 1];
 
-pub(super) fn plain(response: &WatchResponse, buffer: &mut BytesMut) -> Frame {
-    Frame::encode(response, buffer)
-}
-
 /// Sends events, each already a tagged field, in one response or in fragments of less than `limit` bytes.
 pub(super) fn send_events(
     header: &ResponseHeader,

@@ -9,14 +9,13 @@ use api::etcdserverpb::WatchResponse;
 use base::mutants::fault;
 use engine::ChangeKind;
 use net::front::LogRateLimiter;
-use net::front::grpc::{Claim, Status, StreamOut, StreamWaker};
+use net::front::grpc::{Claim, Frame, Status, StreamOut, StreamWaker};
 use net::front::loops::LoopId;
 use state::watch_index::FoldedMultiply;
 
 use super::events::LoopBatch;
 use super::fetch::HistoryFetch;
 use super::large_revision::LargeRevision;
-use super::response;
 use super::watcher::Watcher;
 
 pub(super) struct StreamState {
@@ -109,7 +108,7 @@ impl StreamState {
             return;
         }
         for reply in std::mem::take(&mut self.held_replies) {
-            let frame = response::plain(&reply, out.buffer());
+            let frame = Frame::encode(&reply, out.buffer());
             out.send(frame);
         }
     }

@@ -56,7 +56,7 @@ impl Member {
             return events::cluster::transfer_skipped(&self.status, self.members().get().voters().count());
         };
         let member = Arc::clone(self);
-        let limit = 2 * self.members().options().election;
+        let limit = 2 * self.election_timeout();
         let task = async move {
             member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id()).await
         };
@@ -100,7 +100,7 @@ impl Member {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
             // A replica takes no part in elections, and has already waited for one.
             let elections = if self.is_replica() { 1 } else { LEADER_LOSS_ELECTIONS };
-            let limit = elections * self.members().options().election;
+            let limit = elections * self.election_timeout();
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
                 self.health.availability.report_leader_loss();
             }
@@ -125,7 +125,7 @@ impl Member {
         let Some(upload) = self.start_backup_upload() else { return };
         let started = self.now();
         while !upload.has_ended() {
-            if self.elapsed(started) > self.members().options().election {
+            if self.elapsed(started) > self.election_timeout() {
                 return tracing::warn!("giving up leadership before the backup has the last changes");
             }
             sleep(RETRY_INTERVAL).await;

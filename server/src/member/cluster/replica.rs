@@ -96,7 +96,7 @@ impl Member {
     /// False also if the peer does not say.
     pub(super) async fn is_peer_diverged(&self, id: u64) -> bool {
         let request = Request::get(REPLICA_STATUS_PATH);
-        let response = self.request_peer(id, request, self.members().options().election).await;
+        let response = self.request_peer(id, request, self.election_timeout()).await;
         let Some(response) = response.filter(|response| response.status == 200) else { return false };
         ReplicaStatusResponse::decode(response.body).is_ok_and(|peer| peer.is_diverged)
     }
@@ -115,7 +115,7 @@ impl Member {
     /// Returns when this member is a voter.
     pub(crate) async fn measure_staleness(&self) {
         let mut leadership = self.notifier().leadership();
-        let interval = MAX_CONFIRM_INTERVAL.min(self.members().options().election / 2);
+        let interval = MAX_CONFIRM_INTERVAL.min(self.election_timeout() / 2);
         while !self.is_voter() {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
             let started = clock_ms(&*self.environment);
@@ -253,7 +253,7 @@ impl Member {
         let known = *leadership.borrow_and_update();
         let response = tokio::select! {
             biased;
-            response = self.request_peer(known.leader, request, self.members().options().election) => response,
+            response = self.request_peer(known.leader, request, self.election_timeout()) => response,
             _ = leadership.changed() => None,
         };
         let Some(response) = response else { return };

@@ -104,7 +104,7 @@ impl Member {
     }
 
     async fn check_peer_release(&self, peer: u64) -> Result<(), Status> {
-        let timeout = 2 * self.members().options().election;
+        let timeout = 2 * self.election_timeout();
         let response = self.request_peer(peer, Request::get(WITNESS_VIEW_PATH), timeout).await;
         let reason = match response.map(|response| response.status) {
             Some(200) => return Ok(()),
@@ -124,7 +124,7 @@ impl Member {
         let started = self.now();
         self.tasks.wait_for(async move {
             let status = &member.status;
-            let limit = if status.is_leader() { RETURN_TIMEOUT } else { member.members().options().election };
+            let limit = if status.is_leader() { RETURN_TIMEOUT } else { member.election_timeout() };
             let is_behind = || status.leader() != 0 && !status.is_leader() && status.commit() < last;
             while (status.witness().can_return || is_behind()) && member.elapsed(started) < limit {
                 member.sleep(RETRY_INTERVAL).await;

@@ -86,15 +86,14 @@ impl Member {
         // Google accepts one write a second for each object.
         let is_google = self.members().witness()?.url.starts_with("gs:");
         let throttle = if is_google { Duration::from_secs(1) } else { Duration::ZERO };
-        Some(self.members().options().election + access.read_time + write_time + write_time.max(throttle))
+        Some(self.election_timeout() + access.read_time + write_time + write_time.max(throttle))
     }
 
     /// The longer of both members' times, in milliseconds. `None` unless both have one.
     pub(crate) async fn longest_failover_ms(&self) -> Option<u64> {
         let own = self.witness_failover_time()?;
         let request = Request::get(WITNESS_FAILOVER_PATH);
-        let (_, response) =
-            self.request_all_peers(&request, self.members().options().election).await.pop()?;
+        let (_, response) = self.request_all_peers(&request, self.election_timeout()).await.pop()?;
         let of_peer: u64 = str::from_utf8(&response?.body).ok()?.parse().ok()?;
         (of_peer > 0).then(|| of_peer.max(own.as_millis() as u64))
     }
@@ -127,7 +126,7 @@ impl Member {
     pub(crate) async fn witness_views(&self) -> Vec<WitnessView> {
         let request = Request::get(WITNESS_VIEW_PATH);
         let membership = self.members().get();
-        let responses = self.request_all_peers(&request, self.members().options().election).await;
+        let responses = self.request_all_peers(&request, self.election_timeout()).await;
         let of_peers = responses.into_iter().map(|(member_id, response)| {
             let response = response.filter(|response| response.status == 200);
             let view = response.and_then(|response| WitnessView::decode(response.body).ok());

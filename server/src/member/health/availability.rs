@@ -184,14 +184,14 @@ impl Member {
 
     pub(crate) async fn wait_until_available(&self) {
         while self.unavailable().is_some() {
-            self.sleep(self.members().options().election / SAMPLES_PER_ELECTION).await;
+            self.sleep(self.election_timeout() / SAMPLES_PER_ELECTION).await;
         }
     }
 
     /// Detects a hung log disk, samples the lag of learners, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
         let availability = &self.health.availability;
-        let election = self.members().options().election;
+        let election = self.election_timeout();
         let mut unavailable_since = None;
         loop {
             let interval = election / SAMPLES_PER_ELECTION;
