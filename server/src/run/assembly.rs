@@ -1,16 +1,20 @@
 //! Assembles a server's member (`member/assembly.rs`) from its files and configuration, and starts its threads.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use api::membershippb::Attributes;
+use features::usage;
+use net::front::grpc::MemoryBudget;
 use net::front::loops::{Listener, PreparedLoops};
-use replication::{Apply as _, Driver, LogOpener};
+use replication::{Apply as _, Driver, LogOpener, Proposer, ReadGate, Reads};
 use state::data_dir::DataDir;
 use state::kv::{StoreSizes, entry_filter};
 use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts};
+use state::memory::{self, MemoryFollower};
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
@@ -26,11 +30,11 @@ use super::warm_up::WarmUpThread;
 use super::witness_host::ServerWitnessHost;
 use super::{force, quota, readiness};
 use crate::Member;
-use crate::apply::{Applier, Dependencies, Handles};
+use crate::apply::{Applier, Dependencies, Handles, Waiter};
 use crate::audit::{AuditHandle, AuditWriter};
 use crate::auth::Authorizer;
 use crate::config::Config;
-use crate::limits::GRPC_OVERHEAD_BYTES;
+use crate::limits::{GRPC_OVERHEAD_BYTES, response_memory_limit};
 use crate::maintenance::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
 use crate::member::{self, RaftHandles, RequestLimits, ServerEnvironment};
 use crate::metrics::{Metrics, advance_counter, render_replicas, render_witness};
@@ -176,11 +180,7 @@ pub(super) fn assemble(
         let is_interrupted = hosting.interruption();
         machine.end_waits_when(Box::new(move || is_stopping.load(Ordering::Relaxed) || is_interrupted()));
         let proposer = Arc::<OnceLock<_>>::default();
-        machine.follow_memory(super::memory_limit::follower(
-            config,
-            Arc::clone(&handles.budget),
-            Arc::clone(&proposer),
-        ));
+        machine.follow_memory(memory_follower(config, Arc::clone(&handles.budget), Arc::clone(&proposer)));
         let reject_duplicate = || {
             links
                 .reject_duplicate(&handles.members, &config.name)
@@ -265,7 +265,7 @@ pub(super) fn assemble(
     if config.is_replica {
         crate::tasks::start_replica(&member);
     }
-    let statistics = super::statistics::start(config, &member, &data_dir)?;
+    let statistics = start_statistics(config, &member, &data_dir)?;
     periodic_thread.attach(&member, statistics, force_requests, replica_file, cpu_monitor);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
@@ -393,4 +393,61 @@ fn replay(opener: LogOpener, machine: &mut Applier) -> Result<replication::Log, 
         "read the log and applied what it calls committed"
     );
     Ok(log)
+}
+
+/// Adjusts the member's limits when the memory of its process changes. Those that a flag has set stay.
+/// The caller sets `proposer` once raft runs.
+fn memory_follower(
+    config: &Config,
+    budget: Arc<MemoryBudget>,
+    proposer: Arc<OnceLock<Proposer<Waiter>>>,
+) -> MemoryFollower {
+    let (response_bytes, mut known) = (config.clients.response_memory_bytes, memory::bytes());
+    let mut follower = MemoryFollower::new(move || {
+        let bytes = memory::bytes();
+        if std::mem::replace(&mut known, bytes) != bytes {
+            tracing::info!(bytes, "the memory limit has changed");
+        }
+        budget.change_limit(response_memory_limit(response_bytes, bytes));
+        proposer.get().inspect(|proposer| proposer.set_process_memory(bytes));
+        bytes
+    });
+    follower.sets_checkpoints = config.storage.checkpoint_bytes_is_default;
+    follower
+}
+
+/// In `member/`. No other file refers to it, and it may be deleted.
+const REVISION_TIMES: &str = "revision-times";
+
+/// Starts the statistics of the service `gravenpb.Usage`.
+/// Call this before clients connect, and drop the result before `data_dir`.
+fn start_statistics(
+    config: &Config,
+    member: &Member,
+    data_dir: &DataDir,
+) -> Result<usage::StatisticsUpdater> {
+    let statistics = Arc::clone(&member.metrics().statistics);
+    if !config.clients.count_requests {
+        statistics.stop_counting_requests();
+    }
+    let path = data_dir.member().resolve(&data_dir.member().path().join(REVISION_TIMES))?;
+    let file = (path, [member.cluster_id(), member.member_id()]);
+    let reads = member.reads.raft_reads.clone();
+    let read_index = Box::new(move || start_read_index(&reads));
+    let activity = Arc::clone(member.activity());
+    let last_idle = Box::new(move || activity.last_idle_ms());
+    Ok(usage::StatisticsUpdater::open(statistics, member.reader().clone(), file, read_index, last_idle))
+}
+
+/// Starts a ReadIndex request that confirms the time of a revision. `None` if the member needs no confirmation.
+fn start_read_index(reads: &Reads) -> Option<Receiver<()>> {
+    let ReadGate::Wait(waiter) = reads.read_index() else { return None };
+    let (confirm, response) = channel();
+    waiter.then(move |result| {
+        if result.is_ok() {
+            // The channel is closed only after the statistics have stopped.
+            let _ = confirm.send(());
+        }
+    });
+    Some(response)
 }

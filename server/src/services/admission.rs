@@ -8,11 +8,11 @@ use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
 
 use api::DecodeFlat;
-use api::etcdserverpb::{PutRequest, RangeRequest};
+use api::etcdserverpb::{AlarmType, PutRequest, RangeRequest};
 use bytes::Bytes;
 use engine::{NotCached, Reader, View};
 use features::usage;
-use net::front::grpc::{Call, Outcome, Status};
+use net::front::grpc::{self, Call, Method, Outcome, Status};
 use prost::Message;
 use state::auth::Access;
 use state::kv::{QuotaCost, Txn};
@@ -21,7 +21,6 @@ use state::space::Deletions;
 pub(super) use self::stream::{Handler, PermissionCheck, StreamAdmission};
 use super::access_table::listed_access;
 use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up, retry_after_fetch};
-use super::error_precedence::alarm_error_or;
 use crate::Member;
 use crate::apply::{fetch_write, uncached_write};
 use crate::auth::{Caller, Credentials};
@@ -355,5 +354,36 @@ impl InPlace for PutRequest {
             return ControlFlow::Break(admission.make_room_or_reject(self.clone(), |put| Access::Put(put)));
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// Alarm errors precede permission errors.
+///
+/// etcd checks key permissions only during apply, after the alarms. Graven rejects such a request before proposing it,
+/// but returns the same error.
+///
+/// Returns the error of an active alarm if etcd would return that first, and otherwise `rejection`.
+fn alarm_error_or(member: &Member, method: Method, request: Bytes, rejection: Status) -> Status {
+    let active = member.alarms().get();
+    let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];
+    if active.all().is_empty() || !permission_errors.contains(&rejection) {
+        return rejection;
+    }
+    let adds = match method {
+        Method::Put => true,
+        Method::DeleteRange => false,
+        Method::LeaseRevoke if rejection != grpc::USER_EMPTY => false,
+        Method::Txn => match Txn::decode_request(request) {
+            Ok(txn) if !txn.is_read_only() => txn.cost() > 0,
+            _ => return rejection,
+        },
+        _ => return rejection,
+    };
+    if active.any(AlarmType::Corrupt) {
+        grpc::CORRUPT
+    } else if adds && active.any(AlarmType::Nospace) {
+        grpc::NO_SPACE
+    } else {
+        rejection
     }
 }

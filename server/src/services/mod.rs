@@ -10,7 +10,6 @@ mod cluster;
 mod concurrency;
 mod diagnostic_record;
 mod doctor;
-mod error_precedence;
 mod health;
 mod http;
 mod key_queries;
