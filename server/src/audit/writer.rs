@@ -6,8 +6,7 @@ use std::{io, mem};
 
 use anyhow::Context as _;
 use base::mutants::fault;
-use base::threads;
-use base::threads::lock;
+use base::threads::{self, lock};
 use prometheus::IntCounter;
 
 use super::destination::{Destination, LineSink, Loss};

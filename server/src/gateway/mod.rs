@@ -17,8 +17,7 @@ use api::schema::{CALLS, Call};
 use bytes::{Bytes, BytesMut};
 use net::front::grpc::{Code, Frame, Kind, Metadata, Method, Status};
 use net::front::http::{GatewayCodec, GatewayRpc, HttpRequest, HttpResponse};
-use server_base::protojson;
-use server_base::protojson::{PieceWriter, Values, append_text, escape_for_html};
+use server_base::protojson::{self, PieceWriter, Values, append_text, escape_for_html};
 
 /// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";

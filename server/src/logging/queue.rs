@@ -11,8 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
 use base::mutants::fault;
-use base::threads;
-use base::threads::{Kind, Pool, lock};
+use base::threads::{self, Kind, Pool, lock};
 
 use super::line::Line;
 use super::sinks::Sink;

@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use features::backup::{Backup, Health, Risk};
-use features::diagnosis::WitnessState;
-use features::diagnosis::WitnessState::{Alone, Changed, Refused, Unreachable};
+use features::diagnosis::WitnessState::{self, Alone, Changed, Refused, Unreachable};
 use server_base::admin_api::gravenpb::{
     LearnerLag, LimitStatus, LimitUsage, ReplicaStatusResponse, WitnessView,
 };

@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
-use base::files;
-use base::files::Contents;
+use base::files::{self, Contents};
 use features::usage::DiagnosticRecord;
 use server_base::admin_api::gravenpb::Setting;
 use state::data_dir::DataDir;

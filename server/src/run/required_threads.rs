@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use base::host::Cgroups;
-use base::threads;
-use base::threads::{Hold, Kind, Pool, Reserve};
+use base::threads::{self, Hold, Kind, Pool, Reserve};
 use rustix::process::{Resource, getrlimit};
 use tracing::warn;
 

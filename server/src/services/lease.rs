@@ -8,8 +8,7 @@ use api::etcdserverpb::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     RangeRequest, ResponseHeader,
 };
-use net::front::grpc;
-use net::front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut, StreamWaker};
+use net::front::grpc::{self, Call, Code, Frame, Outcome, Status, StreamOut, StreamWaker};
 use net::spans::Span;
 use prost::Message;
 use state::auth::Access;

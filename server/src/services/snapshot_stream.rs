@@ -20,8 +20,7 @@ use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
 use engine::{ExpiryCause, View, ViewPriority};
 use net::front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
-use state::snapshot;
-use state::snapshot::SnapshotWriter;
+use state::snapshot::{self, SnapshotWriter};
 
 use super::admission::Handler;
 use crate::Member;

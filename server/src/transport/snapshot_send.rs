@@ -13,8 +13,7 @@ use etcd_store::etcd;
 use peers::{Peers, SnapshotForm, SnapshotHeader, SnapshotSink};
 use replication::Snapshot;
 use state::cluster::{Membership, Witness};
-use state::snapshot;
-use state::snapshot::{SnapshotMeta, SnapshotWriter};
+use state::snapshot::{self, SnapshotMeta, SnapshotWriter};
 
 use super::snapshot_stored::prepare_stored;
 use crate::apply::FailStop;

@@ -12,8 +12,7 @@ use net::front::grpc::{Frame, LARGE_RESPONSE_BYTES, StreamOut};
 use super::catch_up::COPIES;
 use super::events::LoopBatch;
 use super::hub::Hub;
-use super::response;
-use super::response::NO_WATCHER;
+use super::response::{self, NO_WATCHER};
 use super::stream_state::{Delivery, StreamState};
 use super::watcher::Watcher;
 

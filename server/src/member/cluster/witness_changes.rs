@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Applied;
-use features::witness;
-use features::witness::{Identity, Location, Problem, Store};
+use features::witness::{self, Identity, Location, Problem, Store};
 use net::front::grpc::{CANCELED, Cancellation, Code, NO_LEADER, Status};
 use peers::Request;
 use replication::Position;

@@ -5,8 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use base::threads;
-use base::threads::lock;
+use base::threads::{self, lock};
 use features::limiter;
 use features::usage::{DiagnosticRecord, Figure, Figures};
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};

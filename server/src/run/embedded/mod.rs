@@ -10,8 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use base::files;
-use base::files::TemporaryDir;
+use base::files::{self, TemporaryDir};
 use supervisor::{Phase, Supervisor};
 
 use super::sockets::Audience;

@@ -7,8 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use base::threads;
-use base::threads::lock;
+use base::threads::{self, lock};
 
 use super::{EmbeddedError, Setup};
 use crate::config::Config;

@@ -29,8 +29,7 @@ use std::sync::{Arc, Mutex};
 use std::{env, fs, io};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use base::files;
-use base::files::{Disk, OsDisk};
+use base::files::{self, Disk, OsDisk};
 use base::text::since_epoch;
 use base::threads::lock;
 pub(super) use quarantine::size_of_files;
