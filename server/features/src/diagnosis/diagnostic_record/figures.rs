@@ -8,6 +8,7 @@ use server_base::admin_api::gravenpb::recorded_series::Kind;
 
 use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
 use super::levels::EXPIRY_REMEDY;
+use super::senders::Failure;
 use super::timeline::Point;
 use super::{GAP_MS, MAX_SINCE, MILD, Symptom, Timeline};
 use crate::diagnosis::words::{OWN_METHODS, amount, remedy_for_rejection};
@@ -311,6 +312,12 @@ impl Reading<'_> {
                 symptom.remedy = remedy_for_rejection(method, code).unwrap_or_default();
             }
         }
+        symptom.failure = match series.label.split_once(' ') {
+            Some((_, "Compacted")) => Some(Failure::Compacted),
+            Some((_, "LeaseNotFound")) => Some(Failure::LeaseNotFound),
+            Some((_, "Unavailable")) => Some(Failure::Unavailable),
+            _ => None,
+        };
         symptom.calls = match figure.series {
             "errors" | "unsuccessful" => series.label.clone(),
             "requests" => format!("{} OK", series.label),

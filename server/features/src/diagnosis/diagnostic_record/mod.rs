@@ -79,6 +79,8 @@ pub(crate) struct Symptom {
     pub(crate) series: &'static str,
     /// The subject for [`sender`].
     pub(crate) calls: String,
+    /// Set if the series counts one kind of failure.
+    pub(crate) failure: Option<senders::Failure>,
     /// The member that `members` could not reach.
     pub(crate) peer: Option<u64>,
     /// Too detailed for `text`.

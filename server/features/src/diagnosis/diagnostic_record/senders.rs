@@ -25,18 +25,37 @@ const CAUSED_BY: [(&str, &str); 9] = [
 ];
 /// These also result from calls that are not sampled.
 const WITH_OTHER_CAUSES: &str = "keys-deleted sent_bytes";
-/// Words in a symptom, and the methods or kinds of events that can lead to it.
-const TRIGGERS: [(&str, &str); 5] = [
-    ("compacted", "Compact"),
-    ("lease not found", "LeaseRevoke"),
-    ("missing leases", "LeaseRevoke"),
-    ("future revision", "start"),
-    ("with Unavailable", "Defragment MoveLeader"),
-];
+
+/// A failure of requests that a call or a start can lead to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Failure {
+    Compacted,
+    LeaseNotFound,
+    FutureRevision,
+    Unavailable,
+}
+
+impl Failure {
+    /// The stored record has the errors of sampled calls and of log lines only as etcd's texts, which a symptom quotes.
+    fn quoted_in(text: &str) -> Option<Failure> {
+        let errors = [
+            ("compacted", Failure::Compacted),
+            ("lease not found", Failure::LeaseNotFound),
+            ("future revision", Failure::FutureRevision),
+        ];
+        errors.into_iter().find_map(|(words, failure)| text.contains(words).then_some(failure))
+    }
+}
 
 /// A call or a start that can lead to the symptom, and first happened when that began.
 pub(crate) fn trigger(timeline: &Timeline<'_>, symptom: &Symptom) -> Option<String> {
-    let (_, names) = TRIGGERS.iter().find(|row| symptom.text.contains(row.0))?;
+    // The methods or kinds of events that can lead to the failure.
+    let names = match symptom.failure.or_else(|| Failure::quoted_in(&symptom.text))? {
+        Failure::Compacted => "Compact",
+        Failure::LeaseNotFound => "LeaseRevoke",
+        Failure::FutureRevision => "start",
+        Failure::Unavailable => "Defragment MoveLeader",
+    };
     timeline.record.events.iter().rev().find_map(|event| {
         let name = event.source.strip_suffix(" OK").unwrap_or(&event.kind);
         let is_near = (-GAP_MS..=LEAD_MS).contains(&(timeline.time(event.time_ms) - symptom.since_ms));
