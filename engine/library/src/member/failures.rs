@@ -51,7 +51,7 @@ impl Paths {
     pub(super) fn of_wal(&self, error: wal::Error) -> Error {
         match &error {
             wal::Error::Io { path, .. }
-            | wal::Error::Poisoned { path, .. }
+            | wal::Error::Poisoned(wal::Poison { path, .. })
             | wal::Error::NoSegment { path, .. } => Error::io(path, &error),
             wal::Error::Damaged(corruption) => corrupt(&corruption.path, &error),
             wal::Error::MissingSegment { path, .. }
