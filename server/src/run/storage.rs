@@ -227,6 +227,7 @@ mod tests {
         drop(begin()?);
 
         prepare_replay(begin()?, &data_dir, &Compression::default(), || anyhow::bail!("a duplicate"))
+            .map(drop)
             .unwrap_err();
         assert_eq!(fs::read_to_string(base::files::marker(dir.path()))?, OLD);
         prepare_replay(begin()?, &data_dir, &Compression::default(), || Ok(()))?;
