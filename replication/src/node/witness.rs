@@ -137,17 +137,17 @@ impl Node {
         let may_take_over = || self.witness.refusing_reads.is_some() && self.is_accepted();
         fault!(WitnessFault::ReadyAfterReturn, let is_reachable = false);
 
-        let mut status = WitnessStatus::default();
-        status.witness = id;
-        status.is_alone = is_alone;
-        status.alone_from_index = if is_alone { lacked() } else { 0 };
-        status.times_alone = times_alone;
-        status.is_locked_out = refuses_both || (leader == 0 && self.is_locked_out());
-        status.refuses_both = refuses_both;
-        status.is_unsettled = self.is_leader() && (self.witness.may_be_named || !self.peer_has_all());
-        status.can_return = self.can_return();
-        status.awaits_return = is_reachable && follows && !may_take_over();
-        status
+        WitnessStatus {
+            witness: id,
+            is_alone,
+            alone_from_index: if is_alone { lacked() } else { 0 },
+            times_alone,
+            is_locked_out: refuses_both || (leader == 0 && self.is_locked_out()),
+            refuses_both,
+            is_unsettled: self.is_leader() && (self.witness.may_be_named || !self.peer_has_all()),
+            can_return: self.can_return(),
+            awaits_return: is_reachable && follows && !may_take_over(),
+        }
     }
 
     /// The next request to the witness, if one is due. Call it after the outputs of each step.
