@@ -166,7 +166,7 @@ pub fn run() -> ExitCode {
 
 fn report_error(error: &Error) -> ExitCode {
     note(format_args!("graven-bench: {error}"));
-    error.exit_code()
+    ExitCode::from(error.exit_code())
 }
 
 /// The commands and flags, for man pages and shell completions.

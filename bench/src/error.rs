@@ -1,7 +1,6 @@
 //! The errors of all measurements. Each message is one line with the problem and a remedy.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Why a measurement did not start or did not finish.
 #[derive(Debug, thiserror::Error)]
@@ -49,11 +48,11 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     /// 2 for a usage error or a lost server, 130 after an interruption, 1 otherwise.
-    pub(crate) fn exit_code(&self) -> ExitCode {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Error::Usage(_) | Error::HasKeys { .. } | Error::ServerLost(_) => ExitCode::from(2),
-            Error::Interrupted | Error::Partial => ExitCode::from(130),
-            _ => ExitCode::from(1),
+            Error::Usage(_) | Error::HasKeys { .. } | Error::ServerLost(_) => 2,
+            Error::Interrupted | Error::Partial => 130,
+            _ => 1,
         }
     }
 

@@ -8,7 +8,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::measure::{Latencies, Mailbox, Received, Stop};
 
 #[derive(Default)]
@@ -119,6 +119,7 @@ fn receive(mailbox: &Mailbox<usize>, into: &mut Vec<usize>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::Error;
 
     fn assert_all_completed(written: &Written, committed: u64) {
         let completed = written.latencies.count();
