@@ -291,13 +291,13 @@ mod tests {
             }
             assert!(!slots.wants_padding());
             for _ in 0..15 {
-                assert_eq!(slots.state().policy.depth(), 2);
+                assert_eq!(lock(&slots.state).policy.depth(), 2);
                 let first = slots.acquire();
                 slots.acquire().finish(overlapped);
                 // This write did not run alone, so it must not raise the baseline.
                 first.finish(overlapped);
             }
-            assert_eq!(slots.state().policy.depth(), depth);
+            assert_eq!(lock(&slots.state).policy.depth(), depth);
             assert_eq!(slots.wants_padding(), depth > 1);
         }
     }

@@ -196,7 +196,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("report.json");
         let document = Document::new(Path::new("/data"), true);
-        document.write(&path).unwrap();
+        write_json(&document, &path).unwrap();
         let found = Document::read(&path).unwrap();
         assert_eq!(format!("{found:?}"), format!("{document:?}"));
 

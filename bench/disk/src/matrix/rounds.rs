@@ -225,10 +225,8 @@ mod tests {
         let dir = harness::test_support::memory_dir();
         let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3));
         // Simulate an extent state that the file system does not support.
-        for (extents, _, test_file) in &mut rounds.files {
-            if *extents == Extents::Unwritten {
-                *test_file = Err("fallocate: Operation not supported".to_owned());
-            }
+        for samples in rounds.cell_samples.iter().filter(|samples| samples.extents == Extents::Unwritten) {
+            rounds.files[samples.test_file] = Err("fallocate: Operation not supported".to_owned());
         }
         rounds.round(0, Duration::from_millis(1), &Stop::default()).unwrap();
         for cell in rounds.results().iter().filter(|cell| cell.extents == Extents::Unwritten) {

@@ -149,11 +149,11 @@ pub(super) fn examine_marks(dir: &Path, findings: &mut Vec<Finding>) -> Vec<Mark
     names.sort();
     let mut marks: Vec<_> = names.iter().filter_map(|name| MarkerFile::from_name(name)).collect();
     marks.sort_by_key(|mark| *mark == MarkerFile::Diverged);
-    findings.extend(marks.iter().filter_map(|mark| finding(dir, *mark)));
+    findings.extend(marks.iter().map(|mark| finding(dir, *mark)));
     marks
 }
 
-fn finding(dir: &Path, mark: MarkerFile) -> Option<Finding> {
+fn finding(dir: &Path, mark: MarkerFile) -> Finding {
     let (severity, reason, remedy) = match mark {
         MarkerFile::Installing(_) => (
             Severity::Note,
@@ -173,7 +173,6 @@ fn finding(dir: &Path, mark: MarkerFile) -> Option<Finding> {
             "the member has another history than its cluster, and may have the only copy of some writes",
             remedy::KEEP_AND_REPLACE,
         ),
-        _ => return None,
     };
-    Some(Finding::new(severity, &dir.join(mark.name()), reason, remedy))
+    Finding::new(severity, &dir.join(mark.name()), reason, remedy)
 }
