@@ -14,6 +14,7 @@ use super::protocol::{Ack, Line, MAX_LINE_BYTES, Run, read_line};
 const MAX_RECENT_ACKS: usize = 16_384;
 
 const MAX_RUNS: usize = 1000;
+const TOO_MANY_RUNS: &str = "there are too many runs in the record";
 
 const NOT_A_RECORD: &str = "is not a witness's record: give the file that the witness wrote with --record";
 
@@ -77,7 +78,7 @@ impl Runs {
         let known = |run: &u64| self.0.get(run).ok_or_else(|| format!("run {run:016x} was not announced"));
         match line {
             Line::Run(run) => match self.0.get(&run.id) {
-                None if self.0.len() == MAX_RUNS => Err("there are too many runs in the record".to_owned()),
+                None if self.0.len() == MAX_RUNS => Err(TOO_MANY_RUNS.to_owned()),
                 None => Ok(LineStatus::New),
                 Some(found) if found.run == *run => Ok(LineStatus::Duplicate),
                 Some(_) => Err(format!("run {:016x} differs from the recorded run with that id", run.id)),
@@ -283,6 +284,10 @@ impl RecordFile {
         if text.is_empty() {
             return Ok(());
         }
+        // The copy lacks the runs that these lines do not name.
+        if self.runs.0.len() + next.0.keys().filter(|id| self.runs.get(**id).is_none()).count() > MAX_RUNS {
+            return Err(TOO_MANY_RUNS.to_owned());
+        }
         if self.length + (text.len() + MAX_LINE_BYTES) as u64 > self.limit {
             return Err("the record has reached --max-record".to_owned());
         }
@@ -335,6 +340,17 @@ mod tests {
         assert!(found.ended && found.lanes[0].last == 4 && found.lanes[11].last == 1);
         assert_eq!(found.lanes[0].ack(3).unwrap().time, 3);
         assert!(found.lanes[0].ack(5).is_none() && found.lanes[1].ack(0).is_none());
+    }
+
+    #[test]
+    fn a_run_beyond_the_limit_is_rejected_and_not_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        let mut record = RecordFile::open(&path, 1 << 20).unwrap();
+        record.append(&(0..MAX_RUNS as u64).map(run).collect::<Vec<_>>()).unwrap();
+        assert_eq!(record.append(&[run(MAX_RUNS as u64)]), Err(TOO_MANY_RUNS.to_owned()));
+        record.append(&[run(0), ack(0, 0, 1)]).unwrap();
+        assert_eq!(read(&path).unwrap().0.iter().count(), MAX_RUNS);
     }
 
     #[test]
