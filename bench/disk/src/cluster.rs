@@ -13,8 +13,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 
+use crate::Outcome;
 use crate::document::{Document, FORMAT, Timeouts, write_json};
-use crate::outcome::Outcome;
 use crate::overtime::Finding;
 
 /// The cost of a request beyond its sync on an ordinary machine, for reports that did not measure it.

@@ -21,13 +21,11 @@ mod disturb;
 mod document;
 mod endurance;
 mod endure;
-mod endure_banner;
 mod environment;
 mod honesty;
 mod matrix;
 mod member_calls;
 mod neighbors;
-mod outcome;
 mod overtime;
 mod phase;
 mod predict;
@@ -44,11 +42,10 @@ mod watch;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use bench::measure;
-use bench::measure::{DirOwner, note};
+use bench::measure::{self, DirOwner, note};
 use clap::{CommandFactory, Parser, Subcommand};
+
 use document::Fitness;
-use outcome::Outcome;
 
 /// Determines the name of the work directory.
 const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
@@ -151,6 +148,17 @@ pub fn can_judge(bytes: &[u8]) -> bool {
 /// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
     Cli::command()
+}
+
+/// Exit codes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The disk is fit, or a command without a verdict succeeded.
+    Fit = 0,
+    Unfit = 1,
+    CouldNotTell = 2,
+    /// A signal stopped the run before the verdict. This is the shell's exit code for SIGINT.
+    Interrupted = 130,
 }
 
 #[cfg(test)]

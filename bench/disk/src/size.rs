@@ -14,8 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::honesty::Plausibility;
-use crate::outcome::Outcome;
-use crate::{OWNER, member_calls};
+use crate::{OWNER, Outcome, member_calls};
 
 const GIB: f64 = (1 << 30) as f64;
 /// The size of a sequential read or write.

@@ -22,7 +22,6 @@
 mod events;
 mod lean;
 mod login;
-mod servers;
 mod target;
 
 pub(crate) use events::{Event, Events, Failure, Outcome, is_token_rejection};
@@ -30,8 +29,7 @@ pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
 pub(crate) use lean::feed;
 pub(crate) use login::{call_unary, find_leader, identify_cluster, log_in};
-pub(crate) use servers::{Servers, tls_config};
-pub(crate) use target::{Credentials, Endpoint, Target};
+pub(crate) use target::{Credentials, Endpoint, Servers, Target, tls_config};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StreamId {

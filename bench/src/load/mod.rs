@@ -7,7 +7,7 @@
 //! is measured from the due time. A stall then shows in the latency of every request that was due during it.
 //!
 //! A [`Workload`](workload::Workload) generates single requests and checks their responses. A [`scenario`] runs
-//! operations, which may span several calls ([`stm`], [`lease`]) or expect events on [`streams`] ([`watching`],
+//! operations, which may span several calls ([`stm`], [`lease`]) or expect events on streams ([`watching`],
 //! [`kubernetes`]). The [`driver`] runs a scenario on one thread and records its [`Stats`](stats::Stats). [`run`] merges
 //! the threads' results into a [`document`], from which the table and the HTML page are rendered.
 
@@ -35,7 +35,6 @@ mod search;
 mod snapshot;
 mod stats;
 mod stm;
-mod streams;
 mod table;
 mod values;
 mod watching;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use wal::{Access, File, Io, Method, OsIo};
 
+use super::direct_io::{AlignedBuffer, BLOCK};
 use crate::error::{Error, Result};
-use crate::measure::aligned::{AlignedBuffer, BLOCK};
 use crate::measure::latencies::Latencies;
 use crate::measure::stop::Stop;
 

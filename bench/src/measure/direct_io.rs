@@ -12,10 +12,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{AtFlags, OFlags, StatxFlags, fcntl_getfl, fcntl_setfl, fstatfs, statx};
 
+use super::device_counter::DeviceCounter;
+use super::storage::Storage;
 use crate::error::{Error, Result};
-use crate::measure::aligned::{AlignedBuffer, BLOCK};
-use crate::measure::device_counter::DeviceCounter;
-use crate::measure::storage::Storage;
 
 const PROBE_BYTES: usize = 16 * BLOCK;
 const PROBE_READS: usize = 4;
@@ -104,4 +103,36 @@ fn reported_alignments(file: &File) -> Option<[u32; 2]> {
     let reported = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
     let is_known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
     is_known.then_some([reported.stx_dio_mem_align, reported.stx_dio_offset_align])
+}
+
+/// The alignment of buffers and the size of a probe write, in bytes.
+pub const BLOCK: usize = 4096;
+
+/// A zeroed buffer that starts at a multiple of [`BLOCK`].
+pub struct AlignedBuffer {
+    memory: Box<[u8]>,
+    start: usize,
+    length: usize,
+}
+
+impl AlignedBuffer {
+    /// Allocates `length` bytes.
+    pub fn new(length: usize) -> AlignedBuffer {
+        let mut memory = vec![0; length + BLOCK].into_boxed_slice();
+        // On btrfs, the page cache answers a direct read into pages that were never written.
+        std::hint::black_box(&mut memory).fill(0);
+        let start = memory.as_ptr().align_offset(BLOCK);
+        assert!(start < BLOCK, "bytes can be aligned to a block");
+        AlignedBuffer { memory, start, length }
+    }
+
+    /// The contents.
+    pub fn as_slice(&self) -> &[u8] {
+        &self.memory[self.start..self.start + self.length]
+    }
+
+    /// The contents, mutable.
+    pub fn as_mut_slice(&mut self) -> &mut [u8] {
+        &mut self.memory[self.start..self.start + self.length]
+    }
 }

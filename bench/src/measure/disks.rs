@@ -9,8 +9,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::measure::mount::Mount;
-use crate::measure::overlay::upper_file_system;
+use super::mount::{Mount, upper_file_system};
 use crate::measure::public_text::public_path;
 use crate::measure::root::{DirLocation, entries, named_device, read_trimmed as read, read_trimmed};
 

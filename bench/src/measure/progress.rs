@@ -1,10 +1,14 @@
 //! Progress on stderr: one updating line on a terminal, otherwise periodic plain lines.
+//!
+//! Results go to stdout, progress and errors to stderr.
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
-use crate::measure::latencies::Latencies;
-use crate::measure::units;
+use super::latencies::Latencies;
+use super::units;
 
 /// The update interval on a terminal.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -118,6 +122,21 @@ impl Drop for Progress {
         self.clear();
         let _ = self.out.flush();
     }
+}
+
+/// Prints a line to stdout. A closed pipe is ignored, because the results may also go to a JSON file.
+pub fn print_line(line: impl Display) {
+    static REPORTED: Once = Once::new();
+    if let Err(error) = writeln!(io::stdout().lock(), "{line}")
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        REPORTED.call_once(|| note(format!("cannot write the results to stdout: {error}")));
+    }
+}
+
+/// Prints a status line to stderr.
+pub fn note(line: impl Display) {
+    let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
 #[cfg(test)]

@@ -3,11 +3,10 @@
 use std::io::ErrorKind;
 use std::time::SystemTime;
 
-use super::CheckConfig;
-use super::arguments::{DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{DATASCALE, Document, Settings};
 use super::puts::{Pace, Puts};
+use super::{CheckConfig, DatascaleArguments, check_prefix};
 use crate::calls::drive;
 use crate::client::{Client, Target};
 use crate::error::{Error, Result};

@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::CheckConfig;
-use super::arguments::{PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{Document, PERF, Settings};
 use super::puts::{Pace, PutStats, Puts};
+use super::{CheckConfig, PerfArguments, check_prefix};
 use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};

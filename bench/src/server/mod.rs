@@ -1,14 +1,13 @@
 //! Server processes started by a measurement. Each has its own process group, which is stopped however the measurement
-//! ends ([`reaper`]).
+//! ends ([`Reaper`]).
 
 mod cluster;
-mod reaper;
 
-use std::collections::VecDeque;
-use std::io::{BufRead, BufReader, Read};
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -16,12 +15,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
-pub(crate) use self::cluster::{Cluster, MemberAddresses, Relay};
-pub(crate) use self::reaper::{REAPER_COMMAND, Reaper, run_reaper};
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
 use crate::measure::{PanicCleanup, ScratchDir, Stop};
 use crate::process;
+
+pub(crate) use self::cluster::{Cluster, MemberAddresses, Relay};
 
 /// How long a server may take to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -319,5 +318,94 @@ impl LogTail {
 
     fn lock(&self) -> MutexGuard<'_, LogLines> {
         self.shared.0.lock().expect("the lock is not poisoned")
+    }
+}
+
+/// The hidden subcommand that runs the reaper.
+pub(crate) const REAPER_COMMAND: &str = "compare-heir";
+
+/// The reaper: a helper process that kills the servers if `graven-bench` is killed.
+///
+/// The servers run in their own process groups, so a signal that stops `graven-bench` does not reach them. The reaper
+/// is the same binary, also in its own group. It reads the server groups from a pipe. The pipe closes when the parent
+/// exits for any reason, and the reaper then kills the remaining groups.
+///
+/// A handle to the reaper process, which exits when the handle is dropped.
+pub(crate) struct Reaper {
+    child: Child,
+    /// `None` after it is closed.
+    pipe: Option<ChildStdin>,
+}
+
+impl Reaper {
+    pub(crate) fn start() -> Result<Reaper> {
+        let failed = |error: io::Error| Error::Wrong(format!("cannot start the reaper process: {error}"));
+        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        command
+            .arg(REAPER_COMMAND)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        let mut child = command.spawn().map_err(failed)?;
+        let pipe = child.stdin.take();
+        Ok(Reaper { child, pipe })
+    }
+
+    fn add(&self, group: Pid) {
+        self.notify('+', group);
+    }
+
+    fn remove(&self, group: Pid) {
+        self.notify('-', group);
+    }
+
+    fn notify(&self, what: char, group: Pid) {
+        // Errors are ignored, because the measurement works without a reaper.
+        if let Some(mut pipe) = self.pipe.as_ref() {
+            let _ = pipe.write_all(format!("{what}{}\n", group.as_raw_pid()).as_bytes());
+        }
+    }
+}
+
+impl Drop for Reaper {
+    fn drop(&mut self) {
+        self.pipe = None;
+        let _ = self.child.wait();
+    }
+}
+
+pub(crate) fn run_reaper() {
+    for group in groups(io::stdin().lock()) {
+        // The group may have just exited.
+        let _ = kill_process_group(group, Signal::KILL);
+    }
+}
+
+/// Reads the pipe to its end and returns the groups that are still registered.
+fn groups(pipe: impl BufRead) -> Vec<Pid> {
+    let mut left = BTreeSet::new();
+    for line in pipe.lines().map_while(std::result::Result::ok) {
+        let (what, number) = line.split_at_checked(1).unwrap_or_default();
+        // Killing group 1 would signal every process.
+        let Some(number) = number.parse::<i32>().ok().filter(|number| *number > 1) else { continue };
+        match what {
+            "+" => left.insert(number),
+            _ => left.remove(&number),
+        };
+    }
+    left.into_iter().filter_map(Pid::from_raw).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skips_removed_groups_and_group_1() {
+        let left =
+            |pipe: &str| -> Vec<i32> { groups(pipe.as_bytes()).into_iter().map(Pid::as_raw_pid).collect() };
+        assert_eq!(left("+70\n+80\n-70\n+90\n"), [80, 90]);
+        assert_eq!(left("+1\n+0\n+-5\n+x\n\n-9\n"), [0; 0]);
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use super::commits::MAX_STORES;
 use crate::measure::{BLOCK, DirectIo, DiskBaseline, Result, ScratchDir};
 use crate::ssd::callers::{Caller, Callers, Calls, ratio, timed};
 use crate::ssd::limit::{self, Ceilings};
 use crate::ssd::report::{Ceiling, DeviceLoad, Limit};
-use crate::ssd::search::MAX_STORES;
 use crate::ssd::session::Session;
 use crate::ssd::test_files::{CHUNK_BYTES, TestFiles, WRITERS};
 use crate::ssd::usage::Usage;

@@ -6,11 +6,11 @@
 //! | `run` | the order of the stages; start here |
 //! | `plan` | the bounds on space, memory and writes that follow from the flags |
 //! | `ceilings`, `test_files` | the device without the engine |
-//! | `commits`, `search`, `reads` | the device through the engine |
+//! | `commits`, `reads` | the device through the engine |
 //! | `values` | values that can be verified |
 //! | `session`, `callers`, `usage` | the stores, the threads of one measurement, and the kernel's counters meanwhile |
 //! | `limit` | what kept a rate from being higher |
-//! | `report`, `text`, `page` | the results |
+//! | `report`, `page` | the results |
 //! | `bus_error` | the cleanup after a mapped page could not be read |
 
 mod bus_error;
@@ -23,10 +23,8 @@ mod plan;
 mod reads;
 pub mod report;
 mod run;
-mod search;
 mod session;
 mod test_files;
-mod text;
 mod usage;
 mod values;
 
@@ -35,8 +33,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+pub use report::text;
 pub use run::run;
-pub use text::text;
 
 use crate::measure::{parse_bytes, parse_duration};
 use crate::ssd::values::HEADER_BYTES;

@@ -6,7 +6,6 @@
 
 mod files;
 mod find_nodes;
-mod io_limits;
 mod load;
 mod summary;
 mod turns;
@@ -23,12 +22,11 @@ use turns::MIN_NODES;
 pub(crate) use turns::Plan;
 
 use crate::document::{Document, Ending, Kind, Verdict, write_json};
-use crate::outcome::Outcome;
 pub(crate) use crate::phase::Target;
 use crate::phase::Thresholds;
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
-use crate::{report, saved, verdict};
+use crate::{Outcome, report, saved, verdict};
 
 const DEFAULT_TIME: Duration = Duration::from_secs(60);
 const DEFAULT_SEARCH_TIME: Duration = Duration::from_secs(720);

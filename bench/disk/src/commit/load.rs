@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bench::measure::{Arrivals, Latencies, Mailbox, Progress, Received, Result, Stop, Timeline};
 
-use super::cpu_wait::CpuWait;
-use super::test_log::{MAX_BATCH_RECORDS, MAX_BYTES_PER_SECOND, TestLog};
+use super::series::CpuWait;
+use super::{MAX_BATCH_RECORDS, MAX_BYTES_PER_SECOND, TestLog};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Load {

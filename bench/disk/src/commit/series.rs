@@ -2,10 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use bench::measure::{Latencies, PauseMonitor, Timeline};
+use bench::measure::{self, Latencies, PauseMonitor, Timeline};
 use serde::{Deserialize, Serialize};
-
-use super::cpu_wait::CpuWait;
 
 /// Writes up to this size all cost about the same. Larger batches are excluded: their latency depends on the load.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -249,6 +247,27 @@ impl SlowWrites {
     }
 }
 
+/// Measures how long a thread was runnable but had no CPU.
+///
+/// The run queue delay of the calling thread, from `schedstat`. Always zero if the kernel does not provide it.
+pub(super) struct CpuWait {
+    last: Duration,
+}
+
+impl CpuWait {
+    pub(super) fn of_this_thread() -> CpuWait {
+        CpuWait { last: measure::cpu::wait_of_thread() }
+    }
+
+    /// The delay since the previous call.
+    fn since_last(&mut self) -> Duration {
+        let now = measure::cpu::wait_of_thread().max(self.last);
+        let since = now.saturating_sub(self.last);
+        self.last = now;
+        since
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -279,5 +298,11 @@ mod tests {
             "{longest:?}"
         );
         assert!(longest.is_sorted_by(|one, other| one.at < other.at));
+    }
+
+    #[test]
+    fn reads_the_run_queue_delay() {
+        let mut cpu_wait = CpuWait::of_this_thread();
+        assert!(cpu_wait.since_last() < Duration::from_secs(60));
     }
 }

@@ -4,9 +4,9 @@ use bench::measure::Tone;
 use bench::measure::report::{Curve, Figure, Line, Lines, Percentiles, Section};
 use bench::measure::units::{bytes, rounded};
 
-use super::disks::{Disk, difference, endure_settings, node_difference, row, text_row};
 use super::ranking::Better::{Higher, Lower};
 use super::ranking::{Row, Value};
+use super::{Disk, difference, endure_settings, node_difference, row, text_row};
 use crate::document::{Document, Program};
 use crate::endurance::{AMPLIFICATION_NOTE, Endurance, Load, LoadResult, written_axis, years_text};
 

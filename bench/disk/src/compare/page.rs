@@ -7,9 +7,8 @@ use bench::measure::report::{
 };
 use bench::measure::units::{number, rounded};
 
-use super::disks::{Disk, warnings};
 use super::ranking::Value;
-use super::{STAR, endurance, rows, table};
+use super::{Disk, STAR, endurance, rows, table, warnings};
 use crate::document::Ending;
 use crate::terminal::counted;
 

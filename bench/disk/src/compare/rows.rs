@@ -3,10 +3,9 @@
 use bench::measure::Tone;
 use bench::measure::units::{micros, rounded};
 
-use super::disks::{Disk, difference, fact, node_difference, row, text_row};
-use super::endurance;
 use super::ranking::Better::{Higher, Lower};
 use super::ranking::{Row, Value, error_of_mean};
+use super::{Disk, difference, endurance, fact, node_difference, row, text_row};
 use crate::commit::{Commit, MIN_ACHIEVED, Point, at_least};
 use crate::document::{Document, Ending, Kind};
 use crate::predict::CLIENTS;

@@ -13,9 +13,8 @@ use bench::measure::{
 
 use super::arguments::Arguments;
 use super::budget::{Budget, RESERVE};
-use super::files::Files;
 use super::recording::Recording;
-use super::writers::Writers;
+use super::writers::{Files, Writers};
 use crate::OWNER;
 use crate::check::Plan;
 use crate::document::Measurement;

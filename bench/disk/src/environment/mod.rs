@@ -4,9 +4,7 @@
 //! describe the disks and the file system. `limits.rs` and `machine.rs` describe the cgroups and the machine.
 //! `probes.rs` finds the remaining facts by experiment.
 
-mod limits;
 mod machine;
-mod mount;
 mod probes;
 mod queue;
 #[cfg(test)]
@@ -14,11 +12,14 @@ mod tests;
 
 use std::time::Duration;
 
-use bench::measure::report::Section;
-use bench::measure::{DirLocation, Result, Root, Storage, Tone, printable, report, virtualization};
+use base::host::Cgroups;
+use bench::measure::disks::DeviceStack;
+use bench::measure::report::{self, Section};
+use bench::measure::units::bytes;
+use bench::measure::{DirLocation, Mount, Result, Root, Storage, Tone, printable, virtualization};
 use serde::{Deserialize, Serialize};
 
-use super::phase::{Context, Cost, Settings};
+use crate::phase::{Context, Cost, Settings};
 use crate::terminal::wrapped;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -81,9 +82,9 @@ fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
             fact
         })
     }));
-    facts.extend(storage.mount.iter().flat_map(mount::facts));
+    facts.extend(storage.mount.iter().flat_map(mount_facts));
     facts.extend(machine::facts(root, virtualized));
-    facts.extend(limits::facts(root, &stack));
+    facts.extend(limit_facts(root, &stack));
     facts
 }
 
@@ -139,4 +140,144 @@ fn shown(fact: &Fact) -> report::Fact {
         Level::Warning => Tone::Warn,
     };
     report::Fact::new(fact.name.replace('_', " "), fact.value.clone()).why(fact.why.clone()).tone(tone)
+}
+
+const IO: &str =
+    "A limit on writes or operations makes syncs wait when it is reached, which looks like a slow disk.";
+const CPU: &str = "A process over its CPU quota is paused for the rest of the period, usually 100 ms, which delays its syncs.";
+const MEMORY: &str =
+    "At the limit, the kernel evicts database pages from the cache, and reads go to the disk.";
+
+/// The cgroup limits of this process.
+fn limit_facts(root: &Root, stack: &DeviceStack) -> Vec<Fact> {
+    let groups = Cgroups::below(&root.0);
+    vec![io(&groups, stack), cpu(&groups), memory(&groups)]
+}
+
+fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
+    let mut all = groups.io_limits();
+    all.retain(|limit| concerns(stack, &limit.device));
+    let mut limits = Vec::new();
+    for of_device in all.chunk_by(|one, next| one.device == next.device) {
+        let settings: Vec<_> = of_device.iter().map(ToString::to_string).collect();
+        limits.push(format!("{} {}", of_device[0].device, settings.join(" ")));
+    }
+    if limits.is_empty() {
+        return Fact::new("cgroup_io", "no limit", Level::Fine, IO);
+    }
+    Fact::new("cgroup_io", limits.join("; "), Level::Warning, IO)
+}
+
+fn concerns(stack: &DeviceStack, device: &str) -> bool {
+    stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == device)
+}
+
+fn cpu(groups: &Cgroups) -> Fact {
+    match groups.cpu_quota().map(|quota| quota.cpus) {
+        Some(cpus) => Fact::new("cgroup_cpu", format!("{cpus:.2} CPUs"), Level::Note, CPU),
+        None => Fact::new("cgroup_cpu", "no limit", Level::Fine, CPU),
+    }
+}
+
+fn memory(groups: &Cgroups) -> Fact {
+    match groups.memory_limit() {
+        Some(limit) => {
+            let level = if limit < 2 << 30 { Level::Note } else { Level::Fine };
+            Fact::new("cgroup_memory", bytes(limit), level, MEMORY)
+        }
+        None => Fact::new("cgroup_memory", "no limit", Level::Fine, MEMORY),
+    }
+}
+
+/// Facts about the file system and its mount options.
+fn mount_facts(mount: &Mount) -> Vec<Fact> {
+    let mut facts = vec![kind_fact(mount), extents_fact(mount)];
+    let text = mount.public_options();
+    const WHY: &str = "Mount options affect the cost of a sync, and whether it makes data durable.";
+    let mut warned = false;
+    for (option, why) in [
+        ("nobarrier", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
+        ("barrier=0", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
+        ("volatile", "Syncs do nothing: a power cut loses acknowledged writes."),
+        ("fsync=volatile", "Syncs do nothing: a power cut loses acknowledged writes."),
+        ("eatmydata", "Syncs do nothing: a power cut loses acknowledged writes."),
+    ] {
+        if mount.has(option) {
+            facts.push(Fact::new("mount_options", text.clone(), Level::Warning, why));
+            warned = true;
+        }
+    }
+    if warned {
+        return facts;
+    }
+    let noted = [
+        ("data=journal", "Data goes through the journal, so it is written twice."),
+        (
+            "discard",
+            "Deleting a file discards its blocks at once, which can delay syncs (about 10 ms for 64 MiB). Prefer a \
+             periodic fstrim.",
+        ),
+        ("sync", "Every write is synced, even if it need not be durable."),
+    ];
+    let fact = noted.iter().find(|(option, _)| mount.has(option));
+    facts.push(match fact {
+        Some((_, why)) => Fact::new("mount_options", text, Level::Note, why),
+        None => Fact::new("mount_options", text, Level::Fine, WHY),
+    });
+    facts
+}
+
+fn kind_fact(mount: &Mount) -> Fact {
+    let (level, why) = match mount.kind.as_str() {
+        "ext4" | "xfs" => {
+            (Level::Fine, "Overwrites in place without changing metadata: one write, one flush.")
+        }
+        "btrfs" | "zfs" | "bcachefs" => (
+            Level::Warning,
+            "Copy-on-write: each sync also writes metadata, which is several times slower than on ext4 or xfs.",
+        ),
+        "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs" | "lustre" | "9p" | "virtiofs" => (
+            Level::Warning,
+            "A sync goes through a network or the host's file system, and is slow when that is busy.",
+        ),
+        "tmpfs" | "ramfs" => (Level::Warning, "Memory: nothing survives a restart, and syncs cost nothing."),
+        "overlay" => (
+            Level::Warning,
+            "The container's writable layer: its data is lost with the container. Use a volume.",
+        ),
+        kind if kind.starts_with("fuse") => (
+            Level::Warning,
+            "Each sync goes through a user-space process, and durability depends on that process.",
+        ),
+        _ => (Level::Note, "Nothing is known about this file system. Most members run on ext4 or xfs."),
+    };
+    let text = match mount.public_source() {
+        Some(source) => format!("{} on {source}", mount.kind),
+        None => mount.kind.clone(),
+    };
+    Fact::new("file_system", text, level, why)
+}
+
+fn extents_fact(mount: &Mount) -> Fact {
+    const NAME: &str = "extent_states";
+    match mount.kind.as_str() {
+        "ext4" | "xfs" | "ext3" | "f2fs" => Fact::new(
+            NAME,
+            "written, unwritten, sparse",
+            Level::Fine,
+            "Overwriting written space changes no metadata. The log uses this to make syncs faster.",
+        ),
+        "btrfs" | "zfs" | "bcachefs" => Fact::new(
+            NAME,
+            "each write allocates",
+            Level::Note,
+            "Preallocating a log segment gains nothing here, so the log skips it.",
+        ),
+        _ => Fact::new(
+            NAME,
+            "not known for this file system",
+            Level::Fine,
+            "The matrix shows whether overwriting written space is faster.",
+        ),
+    }
 }

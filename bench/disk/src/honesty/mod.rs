@@ -14,7 +14,7 @@ pub(crate) use check::{Plausibility, examine};
 use clap::{ArgGroup, Args, Subcommand};
 use cut::{witness, write};
 
-use crate::outcome::Outcome;
+use crate::Outcome;
 
 /// Options of `graven-disk honesty`.
 #[derive(Args, Clone, Debug)]

@@ -9,7 +9,6 @@
 //!   file system block, and reset outside the measurement (`files.rs`).
 //! * *Unsupported cells* record why the kernel or the file system rejected them.
 
-mod files;
 mod methods;
 mod results;
 mod rounds;
@@ -19,12 +18,12 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::micros;
 use bench::measure::{Result, note};
-pub(crate) use files::scramble;
 pub(crate) use methods::{WriteMethod, check_full_write};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
 use rounds::Rounds;
+pub(crate) use rounds::scramble;
 pub(crate) use show::{section, table};
 use wal::OsIo;
 
@@ -46,8 +45,8 @@ fn rounds(settings: &Settings) -> usize {
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
-    let written = Rounds::bytes(rounds(settings)) + files::BYTES;
-    Cost { written, peak_bytes: files::BYTES, time: settings.scaled(TIME) }
+    let written = Rounds::bytes(rounds(settings)) + rounds::BYTES;
+    Cost { written, peak_bytes: rounds::BYTES, time: settings.scaled(TIME) }
 }
 
 pub(crate) fn run(context: &Context) -> Result<Matrix> {

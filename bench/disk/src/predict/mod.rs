@@ -2,7 +2,7 @@
 //!
 //! No model is used, because its constants would be guesses for another machine. A member runs as a separate process on
 //! the directory under test ([`member`]). The load uses the client and
-//! defaults of `graven-bench put` ([`load`]), so users can reproduce the figures.
+//! defaults of `graven-bench put`, so users can reproduce the figures.
 //!
 //! If the run found a lasting slowdown, the slower level is the one that matters. This phase directly follows the one
 //! that detects it and warms up each load, so the disk cannot regain burst credits. The member's sync latency shows
@@ -10,7 +10,6 @@
 //!
 //! Clients and server share this machine. Remote clients would free CPU for the server but add a round trip.
 
-mod load;
 mod member;
 mod show;
 
@@ -154,12 +153,12 @@ pub(crate) fn run(
             progress.note("the member still prepares its log, so the prediction may be too low");
             break;
         }
-        load::run(&mut member, one, stop, &mut Progress::silent())?;
+        member::run_load(&mut member, one, stop, &mut Progress::silent())?;
     }
     for clients in CLIENTS {
         progress.stage(&format!("a server, {clients} {}", if clients == 1 { "client" } else { "clients" }));
         let (puts, connections) =
-            load::run(&mut member, PutLoad { clients, warm_up, time, ..one }, stop, &mut progress)?;
+            member::run_load(&mut member, PutLoad { clients, warm_up, time, ..one }, stop, &mut progress)?;
         prediction.connections = Some(connections);
         prediction.puts.push(puts);
     }

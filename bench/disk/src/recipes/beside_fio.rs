@@ -10,7 +10,7 @@ use bench::measure::{DirOwner, Error, Result, Stop, Table, WorkDir, guard, note,
 use clap::Args;
 
 use super::{Job, RECIPES, run_job};
-use crate::outcome::Outcome;
+use crate::Outcome;
 
 /// Options of `graven-disk beside-fio`.
 #[derive(Args, Clone, Debug)]

@@ -8,7 +8,6 @@ mod judge;
 mod metrics;
 mod paste;
 mod results;
-mod show;
 #[cfg(test)]
 mod tests;
 mod unread;
@@ -19,10 +18,13 @@ use std::path::Path;
 
 use bench::measure::units::number;
 use bench::measure::{Error, Result};
-use results::{MAX_RESULTS, Results, worst};
 
-use crate::document::{Program, Timeouts, Verdict};
+use crate::document::{Fitness, Program, Size, Timeouts, Verdict};
+use crate::terminal::counted;
 use crate::verdict::judgment_lines;
+use judge::bounds_text;
+use metrics::COMMITS;
+use results::{MAX_RESULTS, MEASURE, Results, Source, worst};
 
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -49,14 +51,14 @@ pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> std::result::Result
     let text = paste::plain_text(bytes).map_err(|why| format!("cannot be read: {why}"))?;
     let (results, is_graven) = (read(&text)?, metrics::is_of_graven(&text));
     let [graven, etcd] = Program::ALL.map(|program| judge::judge(&results, program, is_graven));
-    let (guidance, doubts) = (judge::guidance(&results), show::left_out(&results));
-    let mut summary = vec![show::source(&results)];
+    let (guidance, doubts) = (judge::guidance(&results), left_out(&results));
+    let mut summary = vec![source(&results)];
     summary.extend(judgment_lines([&graven.1, &etcd.1], |program| {
-        show::figures([&graven.0, &etcd.0][program as usize])
+        figures([&graven.0, &etcd.0][program as usize])
     }));
-    summary.push(show::guidance(&guidance));
+    summary.push(guidance(&guidance));
     summary.extend(doubts.clone());
-    summary.extend(show::limits(&results, is_graven));
+    summary.extend(limits(&results, is_graven));
     let [p99_us, _] = worst(&results.syncs, |syncs| syncs.p99_us);
     let timeouts = Timeouts::of(p99_us / 1e3, graven.1.longest_us / 1e3);
     let mut sizes = vec![graven.0, etcd.0, guidance];
@@ -101,4 +103,77 @@ fn unknown(text: &str) -> String {
         "is neither output of fio (JSON or text) nor the page /metrics of etcd; unpack it if it is compressed"
             .to_owned()
     }
+}
+
+const MAX_NAMED_PARTS: usize = 20;
+
+fn source(results: &Results) -> String {
+    let all = &results.syncs;
+    let jobs = all.iter().filter(|syncs| syncs.source.is_fio()).count();
+    let source = match (jobs, all.len() - jobs) {
+        (jobs, 0) => format!("fio, {}", counted(jobs, "job")),
+        (0, members) => format!("metrics, {}", counted(members, "member")),
+        _ => "fio and metrics".to_owned(),
+    };
+    let count = all.iter().map(|syncs| syncs.count).sum::<Option<f64>>();
+    let count = count.map_or("an unknown number of".to_owned(), number);
+    let timed = Vec::from_iter(all.iter().filter(|syncs| syncs.source != Source::FioRate).cloned());
+    let [p50, p99] =
+        [worst(&timed, |syncs| syncs.p50_us), worst(&timed, |syncs| syncs.p99_us)].map(bounds_text);
+    let of = if all.len() > 1 { "; the worst have" } else { "," };
+    format!("From {source}: {count} syncs{of} p50 {p50}, p99 {p99}")
+}
+
+fn figures(size: &Size) -> String {
+    Vec::from_iter(size.demands.iter().map(|one| format!("{} {}", one.what, one.found))).join(", ")
+}
+
+fn guidance(guidance: &Size) -> String {
+    let met = match guidance.fitness {
+        Fitness::Fit => "met",
+        Fitness::CouldNotTell => "not judged",
+        Fitness::Unfit => "missed",
+    };
+    let figures = guidance.demands.iter().map(|one| format!("{} {} ({})", one.what, one.found, one.bound));
+    format!("etcd's guidance is {met}: {}", Vec::from_iter(figures).join(", "))
+}
+
+/// The parts that look bad come first.
+fn left_out(results: &Results) -> Vec<String> {
+    let mut parts = Vec::from_iter(&results.left_out);
+    parts.sort_by_key(|part| !part.looks_bad);
+    let named =
+        parts.iter().take(MAX_NAMED_PARTS).map(|part| format!("Left out: {} {}.", part.name, part.why));
+    let more = parts.len().saturating_sub(MAX_NAMED_PARTS);
+    named.chain((more > 0).then(|| format!("Left out: {}.", counted(more, "more part")))).collect()
+}
+
+fn limits(results: &Results, is_graven: bool) -> Vec<String> {
+    let has = |source| results.syncs.iter().any(|syncs| syncs.source == source);
+    let mut lines = results.notes.clone();
+    lines.dedup();
+    if has(Source::Interval) {
+        lines.push(
+            "Scrapes whose counts only grow are taken as one member's, and the time between them is judged."
+                .to_owned(),
+        );
+    }
+    let unseen = if has(Source::Scrape) {
+        "when a sync was slow (it counts from the member's start)"
+    } else if has(Source::Interval) {
+        "what happens at other times"
+    } else if results.syncs.iter().any(|syncs| syncs.longest_us <= syncs.p99_us[1]) {
+        "stalls that are too few for the p99, etcd's backend commits"
+    } else {
+        "etcd's backend commits, what happens after so short a test"
+    };
+    lines.push(format!("This file cannot tell: {unseen},"));
+    lines.push("  how many nodes the disk carries, or whether syncs reach the medium.".to_owned());
+    if results.commits.is_empty() && (has(Source::Scrape) || has(Source::Interval)) && !is_graven {
+        lines.push(format!("It lacks samples of {COMMITS}_bucket, so backend commits are estimated."));
+    }
+    lines.push(format!(
+        "Graven's syncs can be twice as fast as those of fio and etcd. To measure, {MEASURE}."
+    ));
+    lines
 }

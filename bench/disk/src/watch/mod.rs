@@ -18,7 +18,7 @@ use clap::{ArgGroup, Args};
 use metrics::{Metrics, TextFile};
 use wal::{Access, File, Io, Method, OsIo};
 
-use super::outcome::Outcome;
+use crate::Outcome;
 use crate::matrix::check_full_write;
 
 /// Options of `graven-disk watch`.

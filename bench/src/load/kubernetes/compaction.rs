@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::super::response;
 use super::super::workload::{MALFORMED, Violation};
-use super::requests;
+use super::resource;
 
 const NOT_MARKED: Violation = "wrong response: a transaction found an unexpected version of its key";
 
@@ -58,14 +58,14 @@ impl Compactor {
     }
 
     pub(super) fn mark(&self) -> Vec<u8> {
-        requests::mark(&self.key, self.version, self.revision.to_string().into())
+        resource::mark(&self.key, self.version, self.revision.to_string().into())
     }
 
     /// Handles the response to the marker write. Returns the compaction request, if one should be sent.
     pub(super) fn marked(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, Violation> {
         let txn = response::txn(response).map_err(|_| MALFORMED)?;
         if !txn.succeeded && std::mem::take(&mut self.is_unknown) {
-            self.version = requests::failure_read(response).ok_or(MALFORMED)?.version;
+            self.version = resource::failure_read(response).ok_or(MALFORMED)?.version;
             return Ok(None);
         }
         self.is_unknown = false;

@@ -10,21 +10,19 @@ use rand_chacha::ChaCha8Rng;
 use super::super::manifests::{Manifests, REPLICAS};
 use super::super::plan::Plan;
 use super::super::response;
-use super::super::scenario::{FinishedOp, OpResult, Scenario};
 use super::super::schedule::Clock;
 use super::super::stats::Stats;
-use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::watching::{Response, WatchMessage, create, parse_event};
 use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation, check_write};
-use super::arguments::{Cluster, UPDATES};
 use super::compaction::{Compactor, Ended};
 use super::events::Leases;
 use super::list::{List, PageResult, WRONG_COUNT};
 use super::objects::{MISSING_EVENT, Objects, WatchEvent};
-use super::resource::{Resource, end_of};
-use super::{kind, prepare, requests};
+use super::resource::{self, Resource, end_of};
+use super::{Cluster, UPDATES, kind, prepare};
 use crate::client::{self, Client, Method, Outcome, Target};
 use crate::error::Result;
+use crate::load::scenario::{FinishedOp, OpResult, STREAM_TAG, Scenario, StreamSamples, Streams};
 use crate::measure::Stop;
 
 const CONFLICT: Violation = "wrong response: a transaction found an unexpected mod_revision of its object";
@@ -149,7 +147,7 @@ impl ControlPlane {
             kind::COUNT => {
                 let resource = Resource::ALL[self.random.random_range(0..Resource::ALL.len())];
                 let prefix = resource.prefix(&self.cluster.prefix);
-                let request = requests::count(prefix.clone().into(), end_of(&prefix));
+                let request = resource::count(prefix.clone().into(), end_of(&prefix));
                 (Step::Count(resource), Method::Range, request)
             }
             kind::COMPACTION => (Step::Mark, Method::Txn, self.compactor.mark()),
@@ -211,10 +209,10 @@ impl ControlPlane {
         self.operations[client].step = Step::Write { resource, number, is_known };
         let key = resource.key(&self.cluster.prefix, number);
         let message = match change {
-            Change::Delete => requests::delete(&key, mod_revision),
+            Change::Delete => resource::delete(&key, mod_revision),
             Change::Put { lease } => {
                 let version = self.of(resource).next_version(number);
-                requests::put(&key, mod_revision, resource.value(&self.manifests, number, version), lease)
+                resource::put(&key, mod_revision, resource.value(&self.manifests, number, version), lease)
             }
         };
         (Method::Txn, message)
@@ -280,7 +278,7 @@ impl ControlPlane {
                 if is_known {
                     return Err(CONFLICT);
                 }
-                let mod_revision = requests::failure_read(response).ok_or(MALFORMED)?.mod_revision;
+                let mod_revision = resource::failure_read(response).ok_or(MALFORMED)?.mod_revision;
                 self.of(resource).set_mod_revision(number, mod_revision);
                 if mod_revision == 0 {
                     return Ok(NextStep::End);

@@ -7,8 +7,7 @@ use super::super::plan::Plan;
 use super::super::response;
 use super::super::scenario::{FinishedOp, OpResult, Scenario};
 use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation};
-use super::requests;
-use super::resource::end_of;
+use super::resource::{self, end_of};
 use crate::client::{Client, Event, Method, Outcome};
 
 const INCONSISTENT_PAGE: Violation =
@@ -45,7 +44,7 @@ impl List {
     }
 
     pub(super) fn request(&self) -> Vec<u8> {
-        requests::page(self.from.clone(), end_of(&self.prefix), self.limit, self.revision)
+        resource::page(self.from.clone(), end_of(&self.prefix), self.limit, self.revision)
     }
 
     /// Checks a page. `max_revision` is the highest revision that was received before its request was sent.

@@ -11,9 +11,8 @@ use prost::Message;
 
 use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::response;
-use super::arguments::Cluster;
-use super::requests;
-use super::resource::{Resource, end_of};
+use super::Cluster;
+use super::resource::{self, Resource, end_of};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Events, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
@@ -112,7 +111,7 @@ impl CallSource for Creator<'_> {
             return Ok(NextCall::End);
         }
         let key = self.resource.key(self.root, self.next);
-        message.extend(requests::put(&key, 0, self.resource.value(self.manifests, self.next, RUNNING), 0));
+        message.extend(resource::put(&key, 0, self.resource.value(self.manifests, self.next, RUNNING), 0));
         self.in_flight[client] = self.next;
         self.next += 1;
         Ok(NextCall::Call(Method::Txn))

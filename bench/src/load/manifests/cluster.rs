@@ -1,8 +1,9 @@
 //! Nodes, their Leases, Events and ConfigMaps.
 
-use super::message::Message;
 use super::pod::leaves;
-use super::{Digest, Identity, Manifests, NAMESPACES, START_SECONDS, Uid, managed_fields, mix, object, word};
+use super::{
+    Digest, Identity, Manifests, Message, NAMESPACES, START_SECONDS, Uid, managed_fields, mix, object, word,
+};
 
 /// The kubelet's `nodeStatusMaxImages`.
 const IMAGES: u64 = 50;

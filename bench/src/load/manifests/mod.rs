@@ -5,15 +5,16 @@
 //! times, conditions, container statuses and `managedFields`.
 
 mod cluster;
-mod message;
 mod pod;
 
-use std::fmt;
-use std::fmt::{Display, Formatter};
+use std::fmt::{self, Display, Formatter};
+use std::io::Write;
 use std::sync::LazyLock;
 
-use message::Message;
+use prost::encoding::encode_varint;
+
 use pod::Workload;
+
 pub(super) use pod::{POD_BYTES, RUNNING};
 
 /// The number of pods in a workload. They have consecutive numbers.
@@ -140,6 +141,74 @@ impl Display for Suffix {
         const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
         let letter = |byte: &u8| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]);
         mix(self.0, 6).to_le_bytes()[..5].iter().try_for_each(|byte| fmt::Write::write_char(f, letter(byte)))
+    }
+}
+
+/// A writer of protobuf fields.
+struct Message<'a>(&'a mut Vec<u8>);
+
+impl Message<'_> {
+    fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+        self.0.extend_from_slice(bytes);
+        self
+    }
+
+    /// Appends text without a tag.
+    fn print(&mut self, text: impl Display) -> &mut Self {
+        write!(self.0, "{text}").expect("a Vec accepts all bytes");
+        self
+    }
+
+    fn varint(&mut self, value: u64) -> &mut Self {
+        encode_varint(value, self.0);
+        self
+    }
+
+    fn number(&mut self, field: u64, value: u64) -> &mut Self {
+        self.varint(field << 3).varint(value)
+    }
+
+    fn nested(&mut self, field: u64, write: impl FnOnce(&mut Self)) -> &mut Self {
+        let start = self.varint(field << 3 | 2).raw(&[0]).0.len();
+        write(self);
+        let mut length = self.0.len() - start;
+        for at in start - 1.. {
+            if length < 0x80 {
+                self.0[at] = length as u8;
+                break;
+            }
+            self.0.insert(at, length as u8 | 0x80);
+            length >>= 7;
+        }
+        self
+    }
+
+    fn text(&mut self, field: u64, text: impl Display) -> &mut Self {
+        self.nested(field, |out| {
+            out.print(text);
+        })
+    }
+
+    /// A message of two strings, such as an entry of a map.
+    fn pair(&mut self, field: u64, first: impl Display, second: impl Display) -> &mut Self {
+        self.nested(field, |out| {
+            out.text(1, first).text(2, second);
+        })
+    }
+
+    /// An entry of a map of resource quantities.
+    fn quantity(&mut self, field: u64, name: &str, amount: impl Display) -> &mut Self {
+        self.nested(field, |out| {
+            out.text(1, name).nested(2, |out| {
+                out.text(1, amount);
+            });
+        })
+    }
+
+    fn time(&mut self, field: u64, seconds: u64) -> &mut Self {
+        self.nested(field, |out| {
+            out.number(1, seconds).number(2, 0);
+        })
     }
 }
 

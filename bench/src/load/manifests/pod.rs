@@ -1,9 +1,8 @@
 //! Pods. Version 0 is pending, 1 is bound to a node, 2 is starting, and from [`RUNNING`] on its readiness alternates.
 
-use super::message::Message;
 use super::{
-    Digest, Identity, Manifests, NAMESPACES, REPLICAS, START_SECONDS, Suffix, Uid, managed_fields, mix,
-    object, word,
+    Digest, Identity, Manifests, Message, NAMESPACES, REPLICAS, START_SECONDS, Suffix, Uid, managed_fields,
+    mix, object, word,
 };
 
 /// The bounds of a pod's size.

@@ -8,11 +8,11 @@ use prost::Message;
 
 use super::super::response::Malformed;
 use super::super::stats::Stats;
-use super::super::streams::STREAM_TAG;
 use super::super::workload::{MALFORMED, Violation};
 use super::Response;
 use crate::client::{Client, Event, Events, Method, Outcome, StreamId};
 use crate::error::{Error, Result};
+use crate::load::scenario::STREAM_TAG;
 use crate::measure::Stop;
 
 /// How often the loop checks for Ctrl-C.

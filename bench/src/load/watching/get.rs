@@ -12,10 +12,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::super::plan::Plan;
 use super::super::response;
-use super::super::scenario::{FinishedOp, Scenario, SingleCalls};
 use super::super::schedule::Clock;
 use super::super::stats::Stats;
-use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
 use super::super::workload::{MALFORMED, Range, ReadOptions, RequestSource, Violation, encode};
 use super::create::create_request;
@@ -24,6 +22,7 @@ use super::{Created, Event, Response, WatchMessage, WatchOptions, create, parse_
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{self, Client, Method, is_token_rejection};
 use crate::error::{Error, Result};
+use crate::load::scenario::{FinishedOp, STREAM_TAG, Scenario, SingleCalls, StreamSamples, Streams};
 use crate::measure::Stop;
 
 /// The prefix of the watched keys, which the reads never use.

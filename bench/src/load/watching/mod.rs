@@ -14,21 +14,21 @@
 
 mod create;
 mod get;
-mod response;
 mod tracker;
 mod watch;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Arg, Args};
-pub(super) use create::{Created, WatchMessage, create, parse_event};
-pub(super) use get::WatchGet;
-pub(super) use response::{Event, Response};
-pub(super) use watch::{Watch, WatchMode};
 
 use super::plan::Plan;
+use super::response::{Field, Fields, Kv, Malformed, header_revision};
 use super::workload::ReadOptions;
 use crate::error::{Error, Result};
+
+pub(super) use create::{Created, WatchMessage, create, parse_event};
+pub(super) use get::WatchGet;
+pub(super) use watch::{Watch, WatchMode};
 
 /// A number that distinguishes the stamps of this run from those of others.
 fn run_number() -> u64 {
@@ -138,8 +138,93 @@ fn read_stamp(run: u64, value: &[u8]) -> Option<u64> {
     (head == run.to_le_bytes()).then(|| u64::from_le_bytes(number.try_into().expect("the slice has 8 bytes")))
 }
 
+/// Decodes the `WatchResponse` fields that the loads check, without copying.
+///
+/// A `WatchResponse` whose events are decoded on demand.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Response<'b> {
+    pub(crate) revision: i64,
+    pub(crate) watch_id: i64,
+    pub(crate) created: bool,
+    pub(crate) canceled: bool,
+    pub(crate) compact_revision: i64,
+    pub(crate) cancel_reason: &'b [u8],
+    message: &'b [u8],
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Event<'b> {
+    pub(crate) is_delete: bool,
+    pub(crate) kv: Kv<'b>,
+    pub(crate) prev_kv: Option<Kv<'b>>,
+}
+
+const EVENTS: u64 = 11;
+
+impl<'b> Response<'b> {
+    pub(crate) fn read(message: &'b [u8]) -> Result<Response<'b>, Malformed> {
+        let mut response = Response { message, ..Response::default() };
+        let mut fields = Fields(message);
+        while let Some(field) = fields.next()? {
+            match field {
+                (1, Field::Bytes(header)) => response.revision = header_revision(header)?,
+                (2, Field::Number(id)) => response.watch_id = id.cast_signed(),
+                (3, Field::Number(created)) => response.created = created != 0,
+                (4, Field::Number(canceled)) => response.canceled = canceled != 0,
+                (5, Field::Number(revision)) => response.compact_revision = revision.cast_signed(),
+                (6, Field::Bytes(reason)) => response.cancel_reason = reason,
+                _ => {}
+            }
+        }
+        Ok(response)
+    }
+
+    /// The reason for the cancellation, as one line.
+    pub(crate) fn why(&self) -> String {
+        let reason = String::from_utf8_lossy(self.cancel_reason);
+        match (self.compact_revision, &reason[..]) {
+            (0, "") => "a watch was canceled without a reason".to_owned(),
+            (0, reason) => format!("a watch was canceled: {reason}"),
+            (at, _) => {
+                format!("a watch was canceled: its remaining events were compacted at revision {at}")
+            }
+        }
+    }
+
+    /// Calls `each` for every event, in order.
+    pub(crate) fn events(&self, mut each: impl FnMut(Event<'b>)) -> Result<(), Malformed> {
+        let mut fields = Fields(self.message);
+        while let Some(field) = fields.next()? {
+            if let (EVENTS, Field::Bytes(event)) = field {
+                each(Event::read(event)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'b> Event<'b> {
+    fn read(message: &'b [u8]) -> Result<Event<'b>, Malformed> {
+        let mut event = Event::default();
+        let mut fields = Fields(message);
+        while let Some(field) = fields.next()? {
+            match field {
+                (1, Field::Number(kind)) => event.is_delete = kind == 1,
+                (2, Field::Bytes(kv)) => event.kv = Kv::read(kv)?,
+                (3, Field::Bytes(kv)) => event.prev_kv = Some(Kv::read(kv)?),
+                _ => {}
+            }
+        }
+        Ok(event)
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use api::etcdserverpb::{ResponseHeader, WatchResponse};
+    use api::mvccpb;
+    use prost::Message;
+
     use super::*;
 
     #[test]
@@ -151,5 +236,44 @@ mod tests {
             (Some(77), None, None)
         );
         assert_eq!(value[STAMP_BYTES..], [9; 4]);
+    }
+
+    #[test]
+    fn decodes_messages_encoded_by_prost() {
+        let kv = |revision, value: &'static str| mvccpb::KeyValue {
+            key: "k".into(),
+            create_revision: 2,
+            mod_revision: revision,
+            version: 3,
+            value: value.into(),
+            lease: 9,
+        };
+        let put = mvccpb::Event { r#type: 0, kv: Some(kv(8, "new")), prev_kv: Some(kv(7, "old")) };
+        let delete = mvccpb::Event { r#type: 1, kv: Some(kv(9, "")), prev_kv: None };
+        let header = Some(ResponseHeader { cluster_id: 1, member_id: 2, revision: 9, raft_term: 4 });
+        let message =
+            WatchResponse { header, watch_id: 5, events: vec![put, delete], ..WatchResponse::default() };
+        let message = message.encode_to_vec();
+        let response = Response::read(&message).unwrap();
+        assert_eq!((response.revision, response.watch_id, response.created), (9, 5, false));
+        let mut events = Vec::new();
+        response.events(|event| events.push(event)).unwrap();
+        let read = |revision, value: &'static str| Kv {
+            key: b"k",
+            mod_revision: revision,
+            version: 3,
+            value: value.as_bytes(),
+        };
+        let expected = [
+            Event { is_delete: false, kv: read(8, "new"), prev_kv: Some(read(7, "old")) },
+            Event { is_delete: true, kv: read(9, ""), prev_kv: None },
+        ];
+        assert_eq!(events, expected);
+        for length in 0..message.len() {
+            // Truncated input may fail or decode partially, but must not panic.
+            let _ = Response::read(&message[..length]).and_then(|cut| cut.events(|_| {}));
+        }
+        let end = WatchResponse { canceled: true, compact_revision: 6, ..WatchResponse::default() };
+        assert!(Response::read(&end.encode_to_vec()).unwrap().why().contains("compacted at revision 6"));
     }
 }

@@ -10,10 +10,8 @@ use rand_chacha::ChaCha8Rng;
 use super::super::keys::Keys;
 use super::super::plan::Plan;
 use super::super::response;
-use super::super::scenario::{FinishedOp, OpResult, Scenario};
 use super::super::schedule::Clock;
 use super::super::stats::Stats;
-use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
 use super::super::workload::{MALFORMED, RequestSource, Violation, check_write, encode};
 use super::tracker::{EventTracker, MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
@@ -22,6 +20,7 @@ use super::{
 };
 use crate::client::{self, Client, Method, Outcome};
 use crate::error::Result;
+use crate::load::scenario::{FinishedOp, OpResult, STREAM_TAG, Scenario, StreamSamples, Streams};
 use crate::measure::Stop;
 
 const NO_PREV_KV: Violation = "wrong response: an event has no prev_kv";

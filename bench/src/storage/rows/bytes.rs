@@ -8,11 +8,10 @@ use graven::Store;
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::measure::machine::own_written_bytes;
-use crate::storage::Bench;
 use crate::storage::drive::{Pace, Progress, drive, flush};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "bytes",

@@ -11,11 +11,10 @@ use rand_chacha::ChaCha8Rng;
 use super::read::{page, warm};
 use super::{RowKind, Space};
 use crate::error::Result;
-use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::load::{self, Values, fill};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "count",

@@ -12,8 +12,7 @@ use crate::measure::machine::own_written_bytes;
 use crate::storage::drive::{Pace, drive, flush, for_duration, for_requests};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
-use crate::storage::{Bench, load};
+use crate::storage::{Bench, Repeat, load, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "defragment",

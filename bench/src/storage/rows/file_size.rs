@@ -6,11 +6,10 @@ use graven::Store;
 
 use super::{RowKind, Space};
 use crate::error::Result;
-use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::load::{fill, random_puts};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "file-size",

@@ -9,11 +9,10 @@ use super::log_one::{RECORD, create_log};
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::measure::ScratchDir;
-use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
 use crate::storage::writers::{Written, inline, with_handoff};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-64",

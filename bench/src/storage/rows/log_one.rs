@@ -10,11 +10,10 @@ use wal::{Entry, Metadata, OsIo, Start, Wal};
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::measure::{Probe, ScratchDir, fio};
-use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
 use crate::storage::writers::{Written, inline};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "wal-1",

@@ -10,9 +10,8 @@ use crate::error::{Error, Result};
 use crate::measure::{Progress, ScratchDir, Stop};
 use crate::process::usage_of_all;
 use crate::server::{Cluster, MemberAddresses, Reaper, Server};
-use crate::storage::Bench;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure, skipped};
+use crate::storage::{Bench, Repeat, measure, skipped};
 use crate::{load, put_load};
 
 pub(super) const KIND: RowKind = RowKind {

@@ -2,10 +2,9 @@
 
 use super::{RowKind, Space};
 use crate::error::{Error, Result};
-use crate::storage::Bench;
 use crate::storage::child::{Worker, recover};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const MILLION: RowKind = RowKind {
     name: "open-1m",

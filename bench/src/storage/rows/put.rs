@@ -5,11 +5,10 @@ use std::time::Duration;
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::measure::machine::own_major_faults;
-use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::load::{fill, random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
+use crate::storage::{Bench, Repeat, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "put",

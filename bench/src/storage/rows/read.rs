@@ -13,8 +13,7 @@ use crate::error::{Error, Result};
 use crate::storage::drive::flush;
 use crate::storage::load::fill;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, measure};
-use crate::storage::{Bench, load};
+use crate::storage::{Bench, Repeat, load, measure};
 
 pub(super) const KIND: RowKind = RowKind {
     name: "read",

@@ -21,8 +21,7 @@ use evidence::Evidence;
 pub(crate) use judge::Plausibility;
 use judge::judge;
 
-use crate::OWNER;
-use crate::outcome::Outcome;
+use crate::{OWNER, Outcome};
 
 /// Syncs for at most `time`, and leaves a file in `dir`. The reason is printable, and ends with a period.
 pub(crate) fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<(Plausibility, String)> {

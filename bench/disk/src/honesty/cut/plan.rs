@@ -2,7 +2,7 @@
 
 use bench::measure::{Error, Result};
 
-use super::sector::SECTOR;
+use super::lane::SECTOR;
 
 /// The maximum number of writes that a lane may be ahead of the witness.
 pub(crate) const WINDOW: u64 = 32;

@@ -20,7 +20,7 @@
 use std::fmt::Write;
 use std::io::{self, BufRead, Read as _};
 
-use super::location::Uptime;
+use super::run_dir::Uptime;
 
 /// The version of the protocol and the record. Increase it when an older binary would misread them.
 pub(crate) const VERSION: u32 = 1;

@@ -11,9 +11,9 @@ use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use serde::Serialize;
 
+use super::lane::{Decoded, SECTOR, Sector};
 use super::plan::{BlockRange, FILES, Lane, Pattern, Plan, RENAMED_FILES, SEGMENTS, WINDOW};
 use super::record::RecordedRun;
-use super::sector::{Decoded, SECTOR, Sector};
 
 /// What happened to an acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -9,11 +9,10 @@ use bench::measure::{Error, Result, Stop, guard, note, parse_duration, print_lin
 use clap::Args;
 
 use super::lane::LaneWriter;
-use super::location::{Uptime, location};
 use super::plan::Plan;
 use super::protocol::Run;
 use super::reporter::Reporter;
-use super::run_dir::{RUN_DIR, RunDir, RunInfo};
+use super::run_dir::{RUN_DIR, RunDir, RunInfo, Uptime, location};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -2,7 +2,7 @@
 
 use super::super::figure::{Bars, Scale, value_text};
 use super::Viewport;
-use super::axis::Axis;
+use super::plot::Axis;
 use super::svg::{Anchor, LINE, Svg, width_of, wrapped};
 use crate::measure::table::Tone;
 

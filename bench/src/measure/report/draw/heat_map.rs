@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 
 use super::super::figure::{HeatMap, Scale};
 use super::Viewport;
-use super::axis::Axis;
-use super::plot::{Area, EndLabel, Plot, span_rows};
+use super::plot::{Area, Axis, EndLabel, Plot, span_rows};
 use super::svg::{Svg, coordinate};
 use crate::measure::latencies::Latencies;
 

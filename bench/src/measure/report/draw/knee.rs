@@ -2,8 +2,7 @@
 
 use super::super::figure::{Knee, KneeSeries, Load, Scale};
 use super::Viewport;
-use super::axis::Axis;
-use super::plot::{Area, EndLabel, Plot};
+use super::plot::{Area, Axis, EndLabel, Plot};
 use super::svg::{Anchor, Svg, width_of};
 use crate::measure::units;
 

@@ -2,8 +2,7 @@
 
 use super::super::figure::{Lines, Percentiles, Scale};
 use super::Viewport;
-use super::axis::Axis;
-use super::plot::{Area, EndLabel, Plot, span_rows};
+use super::plot::{Area, Axis, EndLabel, Plot, span_rows};
 use super::svg::Svg;
 use crate::measure::latencies::Latencies;
 

@@ -3,7 +3,6 @@
 //! Colors are CSS classes, so dark mode and print use the same SVG. Text widths are estimated for the widest common
 //! font, so that no font is clipped.
 
-mod axis;
 mod bars;
 mod heat_map;
 mod knee;

@@ -1,0 +1,383 @@
+//! The `disturbance` phase: runs the same load alone and with each background load. The slices are interleaved, so that
+//! other activity on the machine affects all equally. Each slice starts after the I/O of the previous one has finished.
+//!
+//! | background load | I/O |
+//! |---|---|
+//! | checkpoint | direct writes of 256 KiB at 100 MB/s with a sync every 16 MiB, like Graven's checkpoint |
+//! | reader | sequential reads of an uncached file at up to 500 MB/s, like sending a snapshot |
+//! | neighbor | appends and syncs 4 KiB as fast as possible, like another process on the same disk |
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bench::measure::report::{Bar, Bars, Figure, Scale, Section};
+use bench::measure::units::{bytes, micros, rounded};
+use bench::measure::{AlignedBuffer, Error, Latencies, Progress, Result, Stop, Table};
+use rustix::fs::Advice;
+use serde::{Deserialize, Serialize};
+use wal::{Access, Io, Method, OsIo};
+
+use crate::commit::{Knee, Load, TestLog, load_cost};
+use crate::phase::{Context, Cost, Settings};
+
+const SLICE: Duration = Duration::from_secs(2);
+const MIN_TIME: Duration = Duration::from_millis(300);
+const ROUNDS: u32 = 3;
+/// The load, as a share of the knee.
+const KNEE_SHARE: f64 = 0.25;
+/// In records per second, as in the `time` phase.
+const MAX_RATE: f64 = 20_000.0;
+/// Used if no knee is known.
+const DEFAULT_RATE: f64 = 200.0;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Disturbance {
+    pub(crate) rate: f64,
+    /// Without a background load.
+    pub(crate) alone: Slices,
+    /// One entry per background load.
+    pub(crate) beside: Vec<Slices>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Slices {
+    pub(crate) name: String,
+    /// Record latency.
+    pub(crate) latency: Latencies,
+    pub(crate) sync: Latencies,
+    /// The throughput of the background load in bytes per second.
+    pub(crate) companion_bytes: f64,
+}
+
+impl Disturbance {
+    /// The mean time to write and sync [`CHECKPOINT_BYTES`].
+    pub(crate) fn checkpoint_seconds(&self) -> Option<f64> {
+        let slices = self.beside.iter().find(|slices| slices.name == Kind::Checkpoint.name())?;
+        (slices.companion_bytes > 0.0).then(|| CHECKPOINT_BYTES as f64 / slices.companion_bytes)
+    }
+}
+
+impl Slices {
+    fn named(name: &str) -> Slices {
+        Slices { name: name.to_owned(), ..Slices::default() }
+    }
+
+    /// The p99 record latency relative to `alone`.
+    pub(crate) fn ratio(&self, alone: &Slices) -> f64 {
+        self.latency.micros(0.99) / alone.latency.micros(0.99).max(0.001)
+    }
+}
+
+fn slice(settings: &Settings) -> Duration {
+    settings.scaled(SLICE).max(MIN_TIME)
+}
+
+pub(crate) fn cost(settings: &Settings) -> Cost {
+    let time = slice(settings) * ROUNDS * (1 + BackgroundLoad::ALL.len() as u32);
+    let log = load_cost(time);
+    Cost {
+        written: log.written / 8 + written(slice(settings) * ROUNDS),
+        peak_bytes: log.peak_bytes + PEAK_BYTES,
+        time,
+    }
+}
+
+pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> Result<Disturbance> {
+    let time = slice(&context.settings);
+    let stop = &context.stop;
+
+    let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
+    let dir = context.dir.scratch_dir("companions")?;
+    let mut progress = Progress::new(ROUNDS as usize * (1 + BackgroundLoad::ALL.len()));
+    let mut loads = BackgroundLoad::prepare(dir.path(), stop)?;
+
+    log.series.phase("disturbance");
+    let mut alone = Slices::named("alone");
+    let mut beside: Vec<Slices> = BackgroundLoad::ALL.iter().map(|kind| Slices::named(kind.name())).collect();
+    for round in 1..=ROUNDS {
+        progress.stage(&format!("alone, round {round}"));
+        log.wait_until_idle()?;
+        let result = log.run_load(Load::PerSecond(rate), time, stop, &mut progress)?;
+        alone.latency.merge(&result.latency);
+        alone.sync.merge(&result.sync);
+        for (load, slices) in loads.iter_mut().zip(&mut beside) {
+            progress.stage(&format!("with the {}, round {round}", load.kind.name()));
+            log.wait_until_idle()?;
+            log.series.disturb(true);
+            let (result, moved) =
+                load.beside(|_| log.run_load(Load::PerSecond(rate), time, stop, &mut progress))?;
+            log.series.disturb(false);
+            let result = result?;
+            slices.latency.merge(&result.latency);
+            slices.sync.merge(&result.sync);
+            slices.companion_bytes += moved / f64::from(ROUNDS);
+        }
+    }
+    Ok(Disturbance { rate, alone, beside })
+}
+
+// Renders the results of the `disturbance` phase as a table and as an HTML section.
+
+pub(crate) fn table(disturbance: &Disturbance) -> String {
+    let rate = rounded(disturbance.rate);
+    format!(
+        "Under disturbance, {rate} records/s offered; record latency (ratio: p99 / alone)\n{}",
+        slices(disturbance)
+    )
+}
+
+fn all(disturbance: &Disturbance) -> impl Iterator<Item = &Slices> {
+    std::iter::once(&disturbance.alone).chain(&disturbance.beside)
+}
+
+fn slices(disturbance: &Disturbance) -> Table {
+    let mut table =
+        Table::labeled(1, ["with", "p50", "p99", "p99.9", "max", "p99 ratio", "sync p99", "its I/O"]);
+    for one in all(disturbance) {
+        let latency = one.latency.summary();
+        table.row([
+            one.name.clone(),
+            micros(latency.p50_us),
+            micros(latency.p99_us),
+            micros(latency.p999_us),
+            micros(latency.max_us),
+            format!("{:.1}", one.ratio(&disturbance.alone)),
+            if one.sync.count() > 0 { micros(one.sync.micros(0.99)) } else { String::new() },
+            format!("{}/s", bytes(one.companion_bytes as u64)),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
+    let worst = disturbance
+        .beside
+        .iter()
+        .max_by(|one, other| one.ratio(&disturbance.alone).total_cmp(&other.ratio(&disturbance.alone)))?;
+    let title = format!("The {} multiplies the p99 by {:.1}", worst.name, worst.ratio(&disturbance.alone));
+    let bars = all(disturbance).map(|one| Bar {
+        name: one.name.clone(),
+        value: one.latency.micros(0.99),
+        range: Some((one.latency.micros(0.5), one.latency.micros(0.999))),
+        ..Bar::default()
+    });
+    let bars = Bars { unit: "us".into(), bars: bars.collect(), scale: Scale::Log, ..Bars::default() };
+    Some(
+        Section::new("disturbance", title)
+            .with("The same load runs alone and with three kinds of background I/O: Graven's own checkpoint, a reader \
+                 of a large file, and another program that syncs continuously. The load is a quarter of the knee, \
+                 and at most 20,000 records per second. The cases alternate in short slices.")
+            .with(
+                Figure::new(
+                    format!(
+                        "With the {} the p99 of a record is {}, and alone it is {}",
+                        worst.name,
+                        micros(worst.latency.micros(0.99)),
+                        micros(disturbance.alone.latency.micros(0.99))
+                    ),
+                    bars,
+                )
+                .caption("p99 of records; the lines reach from p50 to p99.9. The scale is logarithmic."),
+            )
+            .with(slices(disturbance)),
+    )
+}
+
+/// The write size and rate of a checkpoint, as in the server.
+const CHUNK_BYTES: usize = 256 << 10;
+const CHECKPOINT_RATE: f64 = 100e6;
+/// A good network sends a snapshot at this rate. A faster reader would mostly test memory.
+const READ_RATE: f64 = 500e6;
+/// The most that this phase writes between two syncs.
+pub(crate) const CHECKPOINT_BYTES: u64 = 16 << 20;
+/// After a delay by the disk, the pacer catches up by at most this much.
+const MAX_CATCH_UP: Duration = Duration::from_millis(50);
+const READ_FILE_BYTES: u64 = 8 * CHECKPOINT_BYTES;
+/// The size of the neighbor's appends, and the file size at which it starts over.
+const APPEND_BYTES: usize = 4096;
+const NEIGHBOR_FILE_BYTES: u64 = 16 << 20;
+/// The total size of the files.
+const PEAK_BYTES: u64 = READ_FILE_BYTES + CHECKPOINT_BYTES + NEIGHBOR_FILE_BYTES;
+
+/// The bytes written if each load runs for `time`.
+fn written(time: Duration) -> u64 {
+    READ_FILE_BYTES + (time.as_secs_f64() * (CHECKPOINT_RATE + 50e6)) as u64
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Checkpoint,
+    Reader,
+    Neighbor,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Kind::Checkpoint => "checkpoint",
+            Kind::Reader => "reader",
+            Kind::Neighbor => "neighbor",
+        }
+    }
+}
+
+struct BackgroundLoad {
+    kind: Kind,
+    path: PathBuf,
+}
+
+impl BackgroundLoad {
+    const ALL: [Kind; 3] = [Kind::Checkpoint, Kind::Reader, Kind::Neighbor];
+
+    fn prepare(dir: &Path, stop: &Stop) -> Result<Vec<BackgroundLoad>> {
+        let all = BackgroundLoad::ALL.map(|kind| BackgroundLoad { kind, path: dir.join(kind.name()) });
+        let sizes = [CHECKPOINT_BYTES, READ_FILE_BYTES, 0];
+        let io = OsIo::new();
+        let chunk = AlignedBuffer::new(CHUNK_BYTES);
+        for (load, size) in all.iter().zip(sizes).filter(|(_, size)| *size > 0) {
+            let failed = |error| Error::io("write", &load.path)(error);
+            let mut file = io.open(&load.path, Access::Create, Method::Auto).map_err(failed)?;
+            file.allocate(size).map_err(failed)?;
+            for offset in (0..size).step_by(CHUNK_BYTES) {
+                stop.check()?;
+                file.write(offset, chunk.as_slice()).map_err(failed)?;
+                if (offset + CHUNK_BYTES as u64).is_multiple_of(CHECKPOINT_BYTES) {
+                    file.sync().map_err(failed)?;
+                }
+            }
+        }
+        Ok(all.into())
+    }
+
+    /// Calls `run` with the load's byte counter while the load is running. Also returns its bytes per second.
+    fn beside<T>(&mut self, run: impl FnOnce(&AtomicU64) -> T) -> Result<(T, f64)> {
+        let work = LoadState::default();
+        let started = Instant::now();
+        let (result, worked) = thread::scope(|scope| {
+            let working = scope.spawn(|| self.work(&work));
+            let result = run(&work.moved);
+            work.ended.store(true, Ordering::Relaxed);
+            (result, working.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        });
+        worked.map_err(Error::io("use", &self.path))?;
+        Ok((result, work.moved.into_inner() as f64 / started.elapsed().as_secs_f64()))
+    }
+
+    fn work(&self, work: &LoadState) -> io::Result<()> {
+        match self.kind {
+            Kind::Checkpoint => checkpoint(&self.path, work),
+            Kind::Reader => read(&self.path, work),
+            Kind::Neighbor => append_and_sync(&self.path, work),
+        }
+    }
+}
+
+#[derive(Default)]
+struct LoadState {
+    ended: AtomicBool,
+    /// Bytes read or written.
+    moved: AtomicU64,
+}
+
+impl LoadState {
+    fn is_running(&self) -> bool {
+        !self.ended.load(Ordering::Relaxed)
+    }
+
+    /// Adds `bytes` and returns the previous total.
+    fn moved(&self, bytes: usize) -> u64 {
+        self.moved.fetch_add(bytes as u64, Ordering::Relaxed)
+    }
+}
+
+fn checkpoint(path: &Path, work: &LoadState) -> io::Result<()> {
+    let mut file = OsIo::new().open(path, Access::Write, Method::Auto)?;
+    let mut chunk = AlignedBuffer::new(CHUNK_BYTES);
+    chunk.as_mut_slice().fill(0x5a);
+    let (mut written, mut due) = (0, Instant::now());
+    while work.is_running() {
+        file.write(written % CHECKPOINT_BYTES, chunk.as_slice())?;
+        written = work.moved(CHUNK_BYTES) + CHUNK_BYTES as u64;
+        if written.is_multiple_of(CHECKPOINT_BYTES) {
+            file.sync()?;
+        }
+        pace(&mut due, CHECKPOINT_RATE);
+    }
+    Ok(())
+}
+
+/// Sleeps between chunks to keep to `rate` bytes per second.
+fn pace(due: &mut Instant, rate: f64) {
+    let now = Instant::now();
+    let earliest = now.checked_sub(MAX_CATCH_UP).unwrap_or(now);
+    *due = (*due).max(earliest) + Duration::from_secs_f64(CHUNK_BYTES as f64 / rate);
+    thread::sleep(due.saturating_duration_since(now));
+}
+
+fn read(path: &Path, work: &LoadState) -> io::Result<()> {
+    let file = File::open(path)?;
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let (mut read, mut due) = (0, Instant::now());
+    while work.is_running() {
+        if read % READ_FILE_BYTES == 0 {
+            // Evict the file, so that reads reach the disk. If the kernel keeps it cached, the load is only lighter.
+            let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
+        }
+        match file.read_at(&mut chunk, read % READ_FILE_BYTES)? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            bytes => read = work.moved(bytes) + bytes as u64,
+        }
+        pace(&mut due, READ_RATE);
+    }
+    Ok(())
+}
+
+fn append_and_sync(path: &Path, work: &LoadState) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    let chunk = [0x5a; APPEND_BYTES];
+    let mut length = 0;
+    while work.is_running() {
+        file.write_all(&chunk)?;
+        file.sync_all()?;
+        work.moved(APPEND_BYTES);
+        length += APPEND_BYTES as u64;
+        if length >= NEIGHBOR_FILE_BYTES {
+            file = File::create(path)?;
+            length = 0;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_load_runs_until_stopped() {
+        let dir = harness::test_support::memory_dir();
+        for mut load in BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap() {
+            let first = |moved: &AtomicU64| {
+                harness::test_support::wait_until("the load makes progress", || {
+                    moved.load(Ordering::Relaxed) > 0
+                });
+            };
+            let ((), moved) = load.beside(first).unwrap();
+            assert!(moved > 0.0, "{:?}", load.kind);
+        }
+    }
+
+    #[test]
+    fn the_error_names_a_missing_file() {
+        let dir = harness::test_support::memory_dir();
+        let mut loads = BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap();
+        std::fs::remove_file(dir.path().join("reader")).unwrap();
+        let error = loads[1].beside(|_| ()).unwrap_err().to_string();
+        assert!(error.contains("reader"), "{error}");
+    }
+}
