@@ -1,20 +1,18 @@
 //! The endpoints and credentials to connect with.
 
 use std::fmt;
-use std::time::Duration;
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::net::TcpStream;
+use std::time::Duration;
 
-use rustls::ClientConfig;
 use clap::Args;
 use net::tls::Settings;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use crate::error::{Error, Result};
-
-
 
 /// The timeout for connecting, for the handshake, and for a blocking unary call.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -131,7 +129,6 @@ impl fmt::Display for Endpoint {
     }
 }
 
-
 /// The heading in the help text.
 const HEADING: &str = "Server";
 
@@ -211,7 +208,6 @@ pub(crate) fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>> {
 mod tests {
     use super::*;
 
-
     #[test]
     fn parses_endpoints() {
         let read = |text: &str| text.parse::<Endpoint>().map(|one| (one.to_string(), one.tls)).ok();
@@ -223,5 +219,4 @@ mod tests {
             assert_eq!(read(wrong), None, "{wrong:?}");
         }
     }
-
 }

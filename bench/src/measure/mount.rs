@@ -2,16 +2,14 @@
 //!
 //! Finds the file system that stores the files of an overlay.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::ffi::OsString;
+use std::fs;
 use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 
 use super::public_text::printable;
-
-
 
 /// The options whose values are keywords. Other values can name a host, a user or a path.
 const KEYWORD_OPTIONS: &str = "barrier cache compress compress-force data data_err dax discard errors fsync fsync_mode \
@@ -163,7 +161,6 @@ fn unescape(text: &str) -> Vec<u8> {
     out
 }
 
-
 /// How often two file systems are compared, since other processes change their free space.
 const COMPARISONS: usize = 256;
 
@@ -202,7 +199,6 @@ fn unescape_option(escaped: &[u8]) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-
 
     #[test]
     fn parses_mountinfo() {
@@ -243,5 +239,4 @@ mod tests {
         assert_eq!(source("/database").as_deref(), Some("/dev/root"));
         assert_eq!(source("relative"), None);
     }
-
 }

@@ -6,18 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use clap::Args;
-use rand_chacha::ChaCha8Rng;
 use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
 
-use super::values::Values;
-use super::schedule::{RngPurpose, self};
-use crate::client::Method;
-use super::plan::{Kind, Plan};
 use super::keys::Keys;
+use super::plan::{Kind, Plan};
 use super::response;
-
-
-
+use super::schedule::{self, RngPurpose};
+use super::values::Values;
+use crate::client::Method;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
@@ -294,7 +291,6 @@ impl Workload for Range {
     }
 }
 
-
 /// Transactions of puts, optionally mixed with transactions of reads.
 pub(crate) struct Txns {
     source: RequestSource,
@@ -304,7 +300,6 @@ pub(crate) struct Txns {
     options: ReadOptions,
     scratch: Scratch,
 }
-
 
 /// Buffers for nested messages, whose length must be known before they are appended.
 #[derive(Default)]
@@ -396,16 +391,14 @@ fn complete(response: &[u8], operations: u64) -> Result<response::Txn, Violation
 
 #[cfg(test)]
 mod tests {
-    use api::etcdserverpb::{RangeResponse, RequestOp, ResponseHeader, TxnRequest};
-    use rand::SeedableRng;
-    use prost::Message;
-    use api::mvccpb::KeyValue;
     use api::etcdserverpb::request_op::Request;
+    use api::etcdserverpb::{RangeResponse, RequestOp, ResponseHeader, TxnRequest};
+    use api::mvccpb::KeyValue;
+    use prost::Message;
+    use rand::SeedableRng;
 
     use super::*;
     use crate::load::keys::{Distribution, KeyFormat};
-
-
 
     fn response(revision: i64, keys: &[&'static str], count: i64, more: bool) -> Vec<u8> {
         let kvs = keys.iter().map(|key| KeyValue { key: (*key).into(), ..KeyValue::default() }).collect();
@@ -454,9 +447,6 @@ mod tests {
         let lagging = ReadOptions { serializable: true, ..ReadOptions::default() };
         assert_eq!(revision_of(&lagging, &response(4, &["b"], 1, false)), Ok(4));
     }
-
-
-
 
     fn source() -> RequestSource {
         RequestSource {
