@@ -156,12 +156,17 @@ mod tests {
     }
 
     #[test]
-    fn count_and_maximum() {
+    fn counts_and_maximum() {
         let mut histogram = Histogram::default();
         for micros in 1..=100 {
             histogram.record(Duration::from_micros(micros * 10 - 1));
         }
         assert_eq!(histogram.count(), 100);
+        for (micros, expected) in [(500, 50), (990, 99)] {
+            let limit = Duration::from_micros(micros);
+            let below = histogram.buckets().filter(|(bound, _)| bound.is_some_and(|bound| bound <= limit));
+            assert_eq!(below.map(|(_, count)| count).sum::<u64>(), expected);
+        }
         assert_eq!(histogram.max(), Duration::from_micros(999));
     }
 }
