@@ -14,11 +14,7 @@ pub(crate) fn is_invoked_as_etcd() -> bool {
 /// The text of `--version`.
 pub fn version_text() -> String {
     let os = std::env::consts::OS;
-    let arch = match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    };
+    let arch = crate::arch::name();
     let own =
         if is_invoked_as_etcd() { "" } else { concat!("Graven Version: ", env!("CARGO_PKG_VERSION"), "\n") };
     format!(
