@@ -10,7 +10,6 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use crate::dial::ResolvConf;
 
 const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
-pub(crate) const INVALID_TARGETS: &str = "DNS response contained records which contain invalid names";
 const HEADER_BYTES: usize = 12;
 
 /// An EDNS record that allows UDP responses of 1232 bytes instead of 512, as Go's queries do.
@@ -45,13 +44,13 @@ impl Resolver {
         Resolver { config: ResolvConf::from_system() }
     }
 
-    /// Returns the records of a name, or none if the name does not exist. The error text is Go's.
+    /// Returns the records of a name, or none if the name does not exist.
     pub(crate) fn query<T>(
         &self,
         name: &str,
         kind: TYPE,
-        records: fn(&Packet<'_>) -> Result<Vec<T>, String>,
-    ) -> Result<Vec<T>, String> {
+        records: fn(&Packet<'_>) -> Result<Vec<T>, QueryError>,
+    ) -> Result<Vec<T>, QueryError> {
         let mut query = Packet::new_query(rand::random());
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         let Ok(question) = Name::new(name) else { return Ok(Vec::new()) };
@@ -77,8 +76,19 @@ impl Resolver {
                 _ => last_error = "server misbehaving".to_owned(),
             }
         }
-        Err(last_error)
+        Err(QueryError::Failed(last_error))
     }
+}
+
+/// Why a query has returned no records. The texts are Go's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum QueryError {
+    /// The name has records, but a target is not a host name.
+    #[error("DNS response contained records which contain invalid names")]
+    InvalidTargets,
+    /// No server has sent a usable response.
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// Whether a server that neither knows the zone nor resolves names has sent no records. The next server may have some.
@@ -88,7 +98,7 @@ fn is_referral(response: &Packet<'_>) -> bool {
         && !response.has_flags(PacketFlag::RECURSION_AVAILABLE)
 }
 
-pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, String> {
+pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, QueryError> {
     let mut records = Vec::new();
     for record in &response.answers {
         // An empty target means that the service is not available.
@@ -99,7 +109,7 @@ pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, String> {
         let target = format!("{}.", server.target);
         // The target becomes part of a URL.
         if !target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
-            return Err(INVALID_TARGETS.to_owned());
+            return Err(QueryError::InvalidTargets);
         }
         records.push(Record { priority: server.priority, weight: server.weight, port: server.port, target });
     }
@@ -191,7 +201,7 @@ pub fn reverse_lookup(address: IpAddr) -> io::Result<Vec<String>> {
     lookup(address, &String::from_utf8_lossy(&hosts), &Resolver::from_system()).map_err(io::Error::other)
 }
 
-fn lookup(address: IpAddr, hosts: &str, resolver: &Resolver) -> Result<Vec<String>, String> {
+fn lookup(address: IpAddr, hosts: &str, resolver: &Resolver) -> Result<Vec<String>, QueryError> {
     let address = address.to_canonical();
     let names: Vec<String> = hosts.lines().flat_map(|line| names_in_line(line, address)).collect();
     if names.is_empty() { resolver.query(&pointer_name(address), TYPE::PTR, pointers) } else { Ok(names) }
@@ -218,7 +228,7 @@ fn pointer_name(address: IpAddr) -> String {
 }
 
 /// Skips invalid names. A label with a dot in it could pass for a name in another domain.
-fn pointers(response: &Packet<'_>) -> Result<Vec<String>, String> {
+fn pointers(response: &Packet<'_>) -> Result<Vec<String>, QueryError> {
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
     let names = response.answers.iter().filter_map(|record| match &record.rdata {
         RData::PTR(name) if name.get_labels().iter().all(|label| label.as_ref().iter().all(is_allowed)) => {

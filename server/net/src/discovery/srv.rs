@@ -5,7 +5,7 @@ use simple_dns::TYPE;
 use tracing::{info, warn};
 
 use crate::discovery::Error;
-use crate::discovery::dns::{self, INVALID_TARGETS, Record, Resolver};
+use crate::discovery::dns::{self, QueryError, Record, Resolver};
 use crate::discovery::hosts::addresses;
 
 /// A client endpoint from an SRV record.
@@ -126,8 +126,8 @@ fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
             Ok(records) if !records.is_empty() => {
                 return Ok(order_by_priority_and_weight(records, |below| rand::random_range(0..below)));
             }
-            Err(why) if why == INVALID_TARGETS => return Err(why),
-            other => failure = other.err(),
+            Err(why @ QueryError::InvalidTargets) => return Err(why.to_string()),
+            other => failure = other.err().map(|why| why.to_string()),
         }
     }
     Err(failure.unwrap_or_else(|| "no such host".to_owned()))
@@ -222,7 +222,7 @@ mod tests {
         ]);
         let resolver = Resolver::with_server(server, vec!["pods.example".into()]);
         for name in ["_s._tcp.a", "_s._tcp.b"] {
-            assert_eq!(servers(&resolver, name), Err(INVALID_TARGETS.to_owned()), "{name}");
+            assert_eq!(servers(&resolver, name), Err(QueryError::InvalidTargets.to_string()), "{name}");
         }
     }
 
