@@ -167,7 +167,7 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
             // The peer that most members miss is the likely cause.
             first.weight = first.weight.max(later.weight) + if first.peer.is_some() { 0.1 } else { 0.0 };
             if later.size > first.size && later.severity >= first.severity {
-                (first.size, first.remedy) = (later.size, later.remedy);
+                (first.size, first.remedy, first.failure) = (later.size, later.remedy, later.failure);
                 first.calls = std::mem::take(&mut later.calls);
                 first.text = std::mem::take(&mut later.text);
                 std::mem::swap(&mut first.members, &mut later.members);
