@@ -12,10 +12,10 @@ const RAW: u64 = 2;
 const METADATA: u64 = 1;
 const STATUS: u64 = 3;
 const OWNERS: u64 = 13;
-/// The number and the name of a field of `metadata`.
+/// The field `deletionTimestamp` of `metadata`.
 const DELETION_TIME: u64 = 9;
-const FIELD: &str = "deletionTimestamp";
-const DELETION: [(u64, &str); 2] = [(DELETION_TIME, FIELD), (10, "deletionGracePeriodSeconds")];
+const DELETION_TIME_NAME: &str = "deletionTimestamp";
+const DELETION: [(u64, &str); 2] = [(DELETION_TIME, DELETION_TIME_NAME), (10, "deletionGracePeriodSeconds")];
 
 /// The object without `metadata.ownerReferences`.
 pub fn without_owners(value: &[u8]) -> Option<Vec<u8>> {
@@ -100,11 +100,11 @@ pub fn deletion_timestamp(value: &[u8]) -> Option<Vec<u8>> {
         return time.bytes().ok().map(Vec::from);
     }
     let has_field = match value.starts_with(cbor::PREFIX) {
-        true => value.windows(FIELD.len()).any(|window| window == FIELD.as_bytes()),
-        false => str::from_utf8(value).ok()?.contains(FIELD),
+        true => value.windows(DELETION_TIME_NAME.len()).any(|window| window == DELETION_TIME_NAME.as_bytes()),
+        false => str::from_utf8(value).ok()?.contains(DELETION_TIME_NAME),
     };
     if !has_field {
         return None;
     }
-    decode(value).ok()?.tree()["metadata"][FIELD].as_str().map(Vec::from)
+    decode(value).ok()?.tree()["metadata"][DELETION_TIME_NAME].as_str().map(Vec::from)
 }

@@ -170,9 +170,26 @@ fn append_number(number: u64, kind: &Kind, out: &mut String) {
     out.push_str(&text);
 }
 
-/// Appends `text` as a JSON string.
+/// Appends `text` as a JSON string. It runs for each string of a response, and serde_json would allocate a copy.
 pub fn append_text(text: &str, out: &mut String) {
-    out.push_str(&serde_json::to_string(text).expect("text has a JSON form"));
+    out.push('"');
+    let mut rest = text;
+    while let Some(at) = rest.find(|c| c < ' ' || c == '"' || c == '\\') {
+        out.push_str(&rest[..at]);
+        match rest.as_bytes()[at] {
+            b'"' => out.push_str("\\\""),
+            b'\\' => out.push_str("\\\\"),
+            0x08 => out.push_str("\\b"),
+            0x0c => out.push_str("\\f"),
+            b'\n' => out.push_str("\\n"),
+            b'\r' => out.push_str("\\r"),
+            b'\t' => out.push_str("\\t"),
+            other => out.push_str(&format!("\\u{other:04x}")),
+        }
+        rest = &rest[at + 1..];
+    }
+    out.push_str(rest);
+    out.push('"');
 }
 
 /// Escapes HTML characters, as Go's `encoding/json` does.
