@@ -146,7 +146,7 @@ fn lead_with(document: &Document, endurance: &endurance::Endurance, page: &mut P
 }
 
 /// The top of the page of `endure`: the steady IOPS, the other key figures, and every reason to doubt them.
-pub(crate) fn banner(document: &Document, endurance: &Endurance) -> Banner {
+fn banner(document: &Document, endurance: &Endurance) -> Banner {
     let load = endurance.iops_load();
     let mut reasons = doubts(document, endurance);
     let loses_writes = document.check.as_ref().is_some_and(|check| check.lost_writes.is_some());

@@ -1,4 +1,4 @@
-//! The endpoints and credentials to connect with.
+//! The endpoints and credentials to connect with, and the flags that select them.
 
 use std::fmt;
 use std::net::TcpStream;
@@ -132,8 +132,6 @@ impl fmt::Display for Endpoint {
 /// The heading in the help text.
 const HEADING: &str = "Server";
 
-/// The flags that select the servers, TLS and the user.
-///
 /// The flags of every command that connects to servers.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Servers {

@@ -1,6 +1,5 @@
 //! Scenarios: the operations that the clients of a load run. An operation is one call or several dependent calls.
-//!
-//! Support for scenarios that keep streams open and expect an event for each write.
+//! Some scenarios also keep streams open, and expect an event for each write.
 
 use std::time::{Duration, Instant};
 

@@ -175,7 +175,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The streams, each on its own connection.
-pub(in crate::load) struct Streams<'a> {
+/// Reads concurrent snapshot streams on one thread.
+pub(super) struct Streams<'a> {
     client: &'a mut Client,
     load: &'a SnapshotLoad,
     clock: Clock,
@@ -196,7 +197,7 @@ struct Reader {
 
 impl<'a> Streams<'a> {
     /// `client` must have one connection per stream.
-    pub(in crate::load) fn new(
+    pub(super) fn new(
         client: &'a mut Client,
         load: &'a SnapshotLoad,
         end: End,
@@ -213,7 +214,7 @@ impl<'a> Streams<'a> {
     }
 
     /// Starts snapshots until the end of the load, and reads each to completion.
-    pub(in crate::load) fn run(mut self, stop: &Stop, shown: &LiveLatencies) -> Result<ThreadResult> {
+    pub(super) fn run(mut self, stop: &Stop, shown: &LiveLatencies) -> Result<ThreadResult> {
         let first = self.clock.start + self.load.alone;
         let mut events = Events::new();
         while Instant::now() < first && stop.check().is_ok() {
@@ -328,8 +329,6 @@ const HASH_BYTES: usize = 32;
 
 const REMAINING: Violation = "wrong snapshot: remaining_bytes does not match the received bytes";
 
-/// Reads concurrent snapshot streams on one thread.
-///
 /// Verifies a snapshot stream. The database is followed by its 32-byte SHA-256, and each message states how many
 /// database bytes remain.
 #[derive(Default)]

@@ -178,9 +178,8 @@ const VIRTUAL_PRODUCTS: [(&str, &str); 2] =
 /// Marks Amazon's physical machines: `c7g.metal`, `c7g.metal-48xl`.
 const BARE_METAL: &str = ".metal";
 
-/// Detects a virtual machine, where the host determines what a sync does.
-///
-/// The name of the hypervisor, or `None` on a physical machine.
+/// The name of the hypervisor, or `None` on a physical machine. In a virtual machine, the host determines what a sync
+/// does.
 pub fn virtualization(root: &Root) -> Option<String> {
     let dmi = ["sys_vendor", "product_name", "board_vendor", "bios_vendor"];
     let texts = dmi.map(|file| root.read(&format!("sys/class/dmi/id/{file}")));

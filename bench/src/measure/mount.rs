@@ -1,6 +1,4 @@
-//! Mount points and their options.
-//!
-//! Finds the file system that stores the files of an overlay.
+//! Mount points and their options, which for an overlay lead to the file system that stores its files.
 
 use std::ffi::OsString;
 use std::fs;

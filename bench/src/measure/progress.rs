@@ -1,6 +1,5 @@
-//! Progress on stderr: one updating line on a terminal, otherwise periodic plain lines.
-//!
-//! Results go to stdout, progress and errors to stderr.
+//! Results go to stdout, progress and errors to stderr. Progress is one updating line on a terminal, otherwise
+//! periodic plain lines.
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};

@@ -330,7 +330,7 @@ pub(crate) const REAPER_COMMAND: &str = "compare-heir";
 /// is the same binary, also in its own group. It reads the server groups from a pipe. The pipe closes when the parent
 /// exits for any reason, and the reaper then kills the remaining groups.
 ///
-/// A handle to the reaper process, which exits when the handle is dropped.
+/// It also exits when this handle is dropped.
 pub(crate) struct Reaper {
     child: Child,
     /// `None` after it is closed.

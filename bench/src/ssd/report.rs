@@ -313,9 +313,7 @@ impl Limit {
 
 const PERCENTILES: [&str; 3] = ["p50", "p99", "p99.9"];
 
-/// Renders a report for the terminal.
-///
-/// The tables, the results with their reasons, and the remarks.
+/// Renders a report for the terminal: the tables, the results with their reasons, and the remarks.
 pub fn text(report: &Report) -> String {
     let settings = &report.settings;
     let mut machine = format!("Machine: {} CPUs, {} of memory", settings.cpus, bytes(settings.memory_bytes));

@@ -322,9 +322,7 @@ fn requests(model: &[(f64, usize)], seed: u32, turn: usize, from: f64, seconds: 
 /// The kernel enforces a limit in slices of 100 ms, so writes wait well before their mean reaches it.
 const REACHED_SHARE: f64 = 0.6;
 
-/// Finds out whether a cgroup's limit on writes, and not the disk, has slowed a load.
-///
-/// The limits on writes to any device below a directory.
+/// The cgroup's limits on writes to any device below a directory. They, and not the disk, may have slowed a load.
 pub(super) struct IoLimits {
     limits: Vec<IoLimit>,
     /// The highest share of its limit that a load has used, and the number of that limit.

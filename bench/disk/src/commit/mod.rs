@@ -245,9 +245,8 @@ const MAX_BATCH_RECORDS: usize = (1 << 20) / (RECORD_BYTES + 4);
 /// The size of the incompressible source data.
 const NOISE_BYTES: usize = (1 << 20) + 61;
 
-/// The log under test. It is created once and shared by all phases that need it.
-///
-/// A log with its measurements since the start of the run.
+/// The log under test, with its measurements since the start of the run. It is created once and shared by all phases
+/// that need it.
 pub(crate) struct TestLog {
     log: Wal,
     index: u64,

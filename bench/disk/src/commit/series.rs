@@ -247,9 +247,8 @@ impl SlowWrites {
     }
 }
 
-/// Measures how long a thread was runnable but had no CPU.
-///
-/// The run queue delay of the calling thread, from `schedstat`. Always zero if the kernel does not provide it.
+/// How long the calling thread was runnable but had no CPU: its run queue delay, from `schedstat`. Always zero if the
+/// kernel does not provide it.
 pub(super) struct CpuWait {
     last: Duration,
 }

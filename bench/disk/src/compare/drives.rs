@@ -206,7 +206,8 @@ fn row(drives: &[Drive], name: String, value: impl Fn(&Report) -> Option<Value>)
 
 const MIB: f64 = (1 << 20) as f64;
 
-pub(in crate::compare) fn page(drives: &[Drive]) -> Page {
+/// Renders a comparison of drives as an HTML page.
+pub(super) fn page(drives: &[Drive]) -> Page {
     let commits = kinds(drives, Load::Commit).into_iter().map(|kind| commit_chart(drives, kind));
     let reads = kinds(drives, Load::Read).into_iter().map(|kind| read_chart(drives, kind));
     let section = |id: &str, title: &str, charts: Vec<Figure>, rows: Vec<Row>| {
@@ -233,8 +234,6 @@ pub(in crate::compare) fn page(drives: &[Drive]) -> Page {
     }
 }
 
-/// Renders a comparison of drives as an HTML page.
-///
 /// Leads with the commits of the largest values that all drives have measured.
 fn banner(drives: &[Drive]) -> Verdict {
     let reasons = warnings(drives);

@@ -260,8 +260,6 @@ const CPU_SHARE: f64 = 0.3;
 /// Only this many isolated stalls are reported, the longest ones.
 const MAX_ISOLATED: usize = 3;
 
-/// Detects individual writes that stalled.
-///
 /// Selects the slow writes that are stalls of the disk. From second `slow_from` on, a slowdown explains them.
 pub(super) fn episodes(
     seconds: &[Second],

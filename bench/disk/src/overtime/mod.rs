@@ -182,7 +182,6 @@ const DEFAULT_RATE: f64 = 200.0;
 /// The maximum number of slow writes stored in a report.
 const MAX_SLOW_WRITES: usize = 1_000;
 
-/// Runs a steady load and collects the series of the whole run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OverTime {
     /// The offered rate of the steady load in records per second.
@@ -268,6 +267,7 @@ pub(crate) fn cost(settings: &Settings) -> Cost {
     Cost { written: log.written / 4, ..log }
 }
 
+/// Runs a steady load and collects the series of the whole run.
 pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> Result<OverTime> {
     let time = context.settings.scaled(STEADY_TIME).max(MIN_TIME);
 

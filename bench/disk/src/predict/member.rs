@@ -1,4 +1,4 @@
-//! Starts and monitors the member process.
+//! Starts the member process, and monitors it under a load.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -174,7 +174,7 @@ fn config(arguments: &Arguments) -> Result<Config> {
 /// Runs one load against the member and combines client and server measurements.
 ///
 /// Returns the result and the number of connections.
-fn run_load(
+pub(super) fn run_load(
     member: &mut Member,
     load: PutLoad,
     stop: &Stop,

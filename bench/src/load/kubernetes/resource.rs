@@ -1,6 +1,4 @@
-//! The Kubernetes resources, with their keys and values.
-//!
-//! The requests of the Kubernetes storage layer.
+//! The Kubernetes resources, with their keys and values, and the storage layer's requests for them.
 
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;

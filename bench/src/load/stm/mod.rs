@@ -243,13 +243,13 @@ const MAX_REJECTIONS: u32 = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Sets all counters to zero. Fails if a counter cannot be set, and on Ctrl-C.
-pub(in crate::load) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
+pub(super) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     Counters::drive(plan, stop, Kind::Fill)?;
     Ok(())
 }
 
 /// Reads the sum of the counters and pairs it with the committed increments. Fails if the counters cannot be read.
-pub(in crate::load) fn verify(plan: &Plan, load: StmLoad, stats: &Stats) -> Result<Verified> {
+pub(super) fn verify(plan: &Plan, load: StmLoad, stats: &Stats) -> Result<Verified> {
     // This is quick, so it also runs after Ctrl-C.
     let found = Counters::drive(plan, &Stop::default(), Kind::Sum)?;
     let counted = |what| stats.counts.get(what).copied().unwrap_or(0) * load.keys_per_txn;

@@ -138,9 +138,7 @@ fn read_stamp(run: u64, value: &[u8]) -> Option<u64> {
     (head == run.to_le_bytes()).then(|| u64::from_le_bytes(number.try_into().expect("the slice has 8 bytes")))
 }
 
-/// Decodes the `WatchResponse` fields that the loads check, without copying.
-///
-/// A `WatchResponse` whose events are decoded on demand.
+/// The fields of a `WatchResponse` that the loads check, without a copy. Its events are decoded on demand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Response<'b> {
     pub(crate) revision: i64,

@@ -159,7 +159,7 @@ const MAGIC: [u8; 8] = *b"GRVNCUT1";
 const NOISE: usize = 52;
 const CRC: usize = SECTOR - 4;
 
-/// A self-describing sector of 512 bytes, the largest unit that a disk writes atomically.
+/// The header fields of a self-describing sector of 512 bytes, the largest unit that a disk writes atomically.
 ///
 /// | bytes | field |
 /// |---|---|
@@ -172,8 +172,6 @@ const CRC: usize = SECTOR - 4;
 /// | 44..52 | time of the write, in microseconds since the start of the run |
 /// | 52..508 | pseudorandom bytes derived from the fields above, except the time |
 /// | 508..512 | CRC-32 of the preceding bytes |
-///
-/// The header fields of a sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sector {
     pub(crate) run: u64,

@@ -186,9 +186,7 @@ fn resolve_overlaps(wanted: &[f64], heights: &[f64], low: f64, high: f64) -> Vec
     tops
 }
 
-/// Maps values to pixel positions, and chooses the ticks.
-///
-/// A range of values, mapped to a range of pixels.
+/// Maps a range of values to a range of pixels, and chooses the ticks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Axis {
     scale: Scale,
