@@ -1,11 +1,12 @@
-//! The contents of a history, derived from object names only. Unknown names are ignored.
+//! The contents of a history, derived from object names only, and the store's clock. Unknown names are ignored.
 
 use chrono::NaiveDateTime;
 
+use crate::backup::clock::Clock;
 use crate::backup::head::{self, Head};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::{Remote, StoredObject};
-use crate::backup::{Result, object, store_clock};
+use crate::backup::{Result, object};
 
 const HISTORY_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// Limits on the objects fetched concurrently. A single object may exceed the byte limit.
@@ -145,7 +146,7 @@ impl Catalog {
             let prefix = format!("{history}/{directory}/");
             objects.extract_if(.., |object| object.name.starts_with(&prefix)).collect()
         };
-        let (mut heads, clock_readings) = (take(head::DIRECTORY), take(store_clock::DIRECTORY));
+        let (mut heads, clock_readings) = (take(head::DIRECTORY), take(CLOCK_DIRECTORY));
         heads.retain(|head| Head::is_name(&head.name));
         let parse =
             |object: &StoredObject| Some(((Name::parse(&object.name)?, object.bytes), object.modified));
@@ -238,4 +239,26 @@ impl Catalog {
         let readings = self.clock_readings.iter().filter(|reading| reading.modified < store_time);
         heads.chain(readings).map(|object| object.name.clone()).collect()
     }
+}
+
+const CLOCK_DIRECTORY: &str = "clock";
+const SECOND: i64 = 1_000_000;
+/// A slower write leaves too much doubt about the moment at which the store read its clock.
+const MAX_WRITE_MICROS: i64 = 2 * SECOND;
+
+/// The store's clock minus the uptime, in microseconds. `None` if the store was too slow.
+///
+/// Writes an empty object, and looks up the modification time that the store gave it.
+pub(crate) fn store_clock_offset(remote: &Remote, history: &str, clock: &dyn Clock) -> Result<Option<i64>> {
+    let id = u64::from_be_bytes(*object::random()?.first_chunk().expect("it has 32 bytes"));
+    let directory = format!("{history}/{CLOCK_DIRECTORY}");
+    let name = format!("{directory}/{id:016x}");
+    let sent = clock.uptime();
+    remote.put(&name, &[], &[])?;
+    let took = clock.uptime().minus(sent);
+    let written = remote.list(&directory, None)?.into_iter().find(|object| object.name == name);
+    Ok(written.filter(|_| took <= MAX_WRITE_MICROS).map(|object| {
+        let truncation = if object.modified.0 % SECOND == 0 { SECOND / 2 } else { 0 };
+        object.modified.plus(truncation).minus(sent.plus(took / 2))
+    }))
 }

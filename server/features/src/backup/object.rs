@@ -1,4 +1,4 @@
-//! The envelope of every backup object. Numbers are big-endian.
+//! The envelope of every backup object, and the encryption key. Numbers are big-endian.
 //!
 //! ```text
 //! "GRAVENBK" | format u8 = 1 | key id u64, 0 for none | salt [32] | length of name u16 | name | body | SHA-256 of all before
@@ -7,17 +7,20 @@
 //! The body is one zstd frame (`compress.rs`). With a key it is encrypted with AES-256-GCM, which also authenticates the
 //! header. Each object has its own key, derived from the salt, so the nonce can be zero.
 
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::ops::Range;
+use std::path::Path;
 
 use bytes::{Buf as _, BufMut as _};
-use ring::aead::{Aad, Nonce};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
+use ring::{hkdf, hmac};
+use server_base::encoding;
 
 use crate::backup::Error;
 use crate::backup::buffer::MAX_BUFFER_BYTES;
 use crate::backup::compress::{compress, paced_chunks};
-use crate::backup::key::Key;
 
 const MAGIC: &[u8] = b"GRAVENBK";
 const FORMAT: u8 = 1;
@@ -128,4 +131,45 @@ fn decompress(frame: &[u8]) -> Result<Vec<u8>, String> {
 
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
+}
+
+const KEY_BYTES: usize = 32;
+/// Larger than a key in any encoding.
+const MAX_KEY_FILE_BYTES: u64 = 1024;
+const EXPECTED_KEY: &str = "expected 64 hexadecimal digits, as `openssl rand -hex 32` prints them";
+
+/// A 256-bit secret key. It cannot be printed.
+#[derive(Clone)]
+pub struct Key([u8; KEY_BYTES]);
+
+impl Key {
+    /// Reads a file of 64 hexadecimal digits.
+    pub fn read(path: &Path) -> Result<Key, Error> {
+        let invalid = |why: &dyn std::fmt::Display| Error::Setting(format!("{}: {why}", path.display()));
+        let mut saved = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(MAX_KEY_FILE_BYTES).read_to_end(&mut saved));
+        read.map_err(|error| invalid(&error))?;
+        let text = encoding::decode(&saved).map_err(|why| invalid(&format!("{EXPECTED_KEY}; {why}")))?;
+        Key::parse(text.as_bytes()).ok_or_else(|| invalid(&EXPECTED_KEY))
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> Option<Key> {
+        let (pairs, []) = text.trim_ascii().as_chunks::<2>() else { return None };
+        let digit = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
+        let bytes: Option<Vec<u8>> =
+            pairs.iter().map(|&[high, low]| Some(digit(high)? << 4 | digit(low)?)).collect();
+        bytes?.try_into().ok().map(Key)
+    }
+
+    /// Identifies the key without revealing it. Never 0, which means no key.
+    pub(crate) fn id(&self) -> u64 {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"graven backup key id");
+        u64::from_be_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes")).max(1)
+    }
+
+    pub(crate) fn derive(&self, salt: &[u8]) -> LessSafeKey {
+        let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(&self.0);
+        let derived = secret.expand(&[b"graven backup piece"], &AES_256_GCM);
+        LessSafeKey::new(derived.expect("a key is no longer than a hash").into())
+    }
 }

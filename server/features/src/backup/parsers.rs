@@ -2,13 +2,13 @@
 
 use engine::{ChangeKind, Revision, SystemBucket};
 
+use crate::backup::aws_profile;
 use crate::backup::catalog::Name;
 use crate::backup::effects::{Effect, Entry, Source};
 use crate::backup::head::Head;
-use crate::backup::key::Key;
 use crate::backup::location::Location;
+use crate::backup::object::{self, Key};
 use crate::backup::point::{Point, Time};
-use crate::backup::{aws_profile, object};
 
 const KEY: [u8; 64] = [b'7'; 64];
 

@@ -17,13 +17,13 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::backup::backoff::{RetryPolicy, Transient, causes};
-use crate::backup::key::Key;
 use crate::backup::location::{Backend, Location};
+use crate::backup::object::{self, Key};
 use crate::backup::point::Time;
 use crate::backup::retrying_client::RetryingConnector;
 use crate::backup::settings::{Settings, environment};
 use crate::backup::transport::Transport;
-use crate::backup::{Error, Result, object};
+use crate::backup::{Error, Result};
 
 /// Backoff before the second and third attempt in a directory. Buckets have theirs in `backoff.rs`.
 const DIRECTORY_BACKOFFS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];

@@ -6,8 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use base::threads;
-use base::threads::Kind;
+use base::threads::{self, Kind};
 use tracing::{info, warn};
 
 use crate::backup::archive::Archive;
@@ -15,7 +14,7 @@ use crate::backup::backoff::RetryPolicy;
 use crate::backup::buffer::ChangeBuffer;
 use crate::backup::checkpointer::Checkpointer;
 use crate::backup::history::HistoryRange;
-use crate::backup::key::Key;
+use crate::backup::object::Key;
 use crate::backup::remote::Remote;
 use crate::backup::risk::Risk;
 use crate::backup::schedule::Uploader;

@@ -18,7 +18,7 @@ use crate::backup::remote::Remote;
 use crate::backup::risk::Risk;
 use crate::backup::schedule::{MAX_HEAD_INTERVAL, MAX_ROUND_INTERVAL, UploadRequests};
 use crate::backup::timeline::Timeline;
-use crate::backup::{Error, secrets};
+use crate::backup::{Error, compress};
 
 /// A persistent failure is logged at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -181,7 +181,7 @@ impl BackupState {
     }
 
     pub(crate) fn put(&self, remote: &Remote, name: &str, contents: &[u8]) -> Result<(), Error> {
-        let secrets = secrets::find(name, contents, &remote.secret_prefixes);
+        let secrets = compress::find_secrets(name, contents, &remote.secret_prefixes);
         let bytes = remote.put(name, contents, &secrets)?;
         self.state().health.written_bytes += bytes;
         Ok(())

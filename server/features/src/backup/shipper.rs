@@ -8,7 +8,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use crate::backup::buffer::Entries;
-use crate::backup::catalog::{Name, histories, new_history};
+use crate::backup::catalog::{self, Name, histories, new_history};
 use crate::backup::clock::{Clock, micros};
 use crate::backup::descent::{Anchor, Continuation, fingerprint};
 use crate::backup::digest::Digest;
@@ -21,7 +21,7 @@ use crate::backup::remote::Remote;
 use crate::backup::schedule::{Progress, Schedule};
 use crate::backup::shared::{BackupState, Role, Task, WriterSession};
 use crate::backup::timeline::Timeline;
-use crate::backup::{Result, checkpoint, store_clock};
+use crate::backup::{Result, checkpointer};
 
 /// Clocks drift, so the writer reads the store's clock again after this time.
 const STORE_CLOCK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -247,8 +247,11 @@ impl Shipper {
     fn resume_timeline(&self, history: &str, head: &Head, end: Time) -> Result<(Timeline, bool)> {
         let mut timeline = head.timeline.clone();
         let is_same_boot = timeline.is_of_this_boot(&*self.clock);
-        let store =
-            if is_same_boot { None } else { store_clock::offset(&self.remote, history, &*self.clock)? };
+        let store = if is_same_boot {
+            None
+        } else {
+            catalog::store_clock_offset(&self.remote, history, &*self.clock)?
+        };
         // A directory has a clock of its own only if it is shared with other machines.
         let has_own_clock = self.remote.location.directory().is_none() || self.lineage.has_seen_peer();
         let is_measured = is_same_boot || has_own_clock && store.is_some() && timeline.knows_store_clock();
@@ -311,7 +314,7 @@ impl Shipper {
     fn observe_clocks(&mut self, session: &mut WriterSession) -> Result<()> {
         self.record_jump(session, session.timeline.now(&*self.clock));
         if self.clock.uptime() >= self.store_clock_due {
-            let store = store_clock::offset(&self.remote, &session.history, &*self.clock)?;
+            let store = catalog::store_clock_offset(&self.remote, &session.history, &*self.clock)?;
             // After a jump, it is unknown which wall clock the reading belongs to.
             if let Some(store) = store.filter(|_| !session.timeline.has_jumped(&*self.clock)) {
                 session.timeline.record_store_clock(store);
@@ -355,7 +358,7 @@ impl Shipper {
         for segment in recent.segments() {
             let stored = session.stored;
             if stored.index < segment.base.index {
-                let Some(effects) = checkpoint::reconstruct(&self.shared.buffer, stored, segment)? else {
+                let Some(effects) = checkpointer::reconstruct(&self.shared.buffer, stored, segment)? else {
                     break;
                 };
                 self.put_entries(session, [Entry::reconstructed(segment.base, &effects)].into_iter())?;

@@ -8,10 +8,10 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::grpc::Status;
 use server_base::kubernetes::deletion_timestamp;
 
-use crate::limiter::active::{ClientLimit, Limiter};
 use crate::limiter::measure::follow;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::{Size, size_bounds};
+use crate::limiter::{ClientLimit, Limiter};
 
 const WRITE_RATES: &[Measure] = &[Measure::Writes, Measure::WriteBytes];
 

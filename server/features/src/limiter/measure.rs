@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use base::threads::lock;
 use engine::{Error, Reader, Revision, View};
 
-use crate::limiter::active::Limiter;
+use crate::limiter::Limiter;
 use crate::limiter::limit::Limit;
 use crate::limiter::rule::Rule;
 use crate::limiter::space::Size;

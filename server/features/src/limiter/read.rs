@@ -20,10 +20,10 @@ use engine::{Error, Reader};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::grpc::Status;
 
-use crate::limiter::active::{ClientLimit, Limiter};
 use crate::limiter::lists::{NextPage, Origin, Page};
 use crate::limiter::rate::{Kind, Waiter};
 use crate::limiter::read_rates::{Class, Delay, Keys, ReadRate};
+use crate::limiter::{ClientLimit, Limiter};
 
 /// The longest wait of a request without a deadline.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);

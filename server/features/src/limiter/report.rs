@@ -11,7 +11,7 @@ use base::threads::lock;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
-use crate::limiter::active::Limiter;
+use crate::limiter::Limiter;
 use crate::limiter::limit::MAX_CHILD_BYTES;
 use crate::limiter::lists::{NextPage, Origin};
 use crate::limiter::rule::{BUCKETS, Rejections, Rule};

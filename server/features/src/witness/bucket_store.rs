@@ -23,7 +23,7 @@ use crate::backup::settings::{Settings, environment, error_code};
 use crate::backup::transport::Transport;
 use crate::witness::document::MAX_BYTES;
 use crate::witness::problem::{Problem, printable};
-use crate::witness::store::{Store, Stored};
+use crate::witness::{Store, Stored};
 
 const CA_FLAG: &str = "--witness-cacert";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -9,7 +9,7 @@ use replication::witness::{Decision, Operation, Outcome, Request, Response, Witn
 use crate::witness::document::{Document, Identity, Seen};
 use crate::witness::lifecycle::{MAX_CONFLICTS, retire, too_many_conflicts};
 use crate::witness::problem::Problem;
-use crate::witness::store::{Store, Stored};
+use crate::witness::{Store, Stored};
 
 /// Reads may succeed while writes fail, as in a full hub. So a failed write is reported until the next is likely.
 const FAILED_WRITE_REPORTED: Duration = Duration::from_secs(15);

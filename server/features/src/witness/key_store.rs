@@ -16,9 +16,9 @@ use server_base::grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::witness::credentials::Credentials;
+use crate::witness::location::Credentials;
 use crate::witness::problem::{Problem, printable};
-use crate::witness::store::{Store, Stored};
+use crate::witness::{Store, Stored};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A request on a new connection may take this much longer. TCP and TLS need up to three round trips.

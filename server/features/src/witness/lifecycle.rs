@@ -10,7 +10,7 @@ use replication::witness::WitnessRecord;
 
 use crate::witness::document::{Document, Identity};
 use crate::witness::problem::Problem;
-use crate::witness::store::{Store, Stored};
+use crate::witness::{Store, Stored};
 
 /// A write is given up after this many failed conditions. Only the other member competes.
 pub(crate) const MAX_CONFLICTS: usize = 4;

@@ -20,13 +20,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use self::bucket::{Bucket, Fault, VARIABLES};
+use self::machine::{Machine, advance, distinct_time, true_time};
 use bytes::Bytes;
 use engine::{Applied, KeyRange, OsFile, Store, SystemBucket};
 use state::snapshot::Compacted;
 use tempfile::{TempDir, tempdir};
 
-use self::bucket::{Bucket, Fault, VARIABLES};
-use self::machine::{Machine, advance, distinct_time, true_time};
 use crate::backup::Error;
 use crate::backup::archive::{Archive, RETRY_PERIOD};
 use crate::backup::backoff::RetryPolicy;
@@ -37,8 +37,8 @@ use crate::backup::clock::micros;
 use crate::backup::effects::{BUCKETS, Entry, Source};
 use crate::backup::head::HeadReader;
 use crate::backup::history::RetainedTimeline;
-use crate::backup::key::Key;
 use crate::backup::location::Location;
+use crate::backup::object::Key;
 use crate::backup::point::{Point, Target, Time};
 use crate::backup::remote::Remote;
 use crate::backup::replay::Restored;

@@ -8,8 +8,7 @@ use server_base::admin_api::gravenpb::recorded_series::Kind;
 
 use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
 use super::levels::EXPIRY_REMEDY;
-use super::senders::Failure;
-use super::timeline::Point;
+use super::timeline::{Failure, Point};
 use super::{GAP_MS, MAX_SINCE, MILD, Symptom, Timeline};
 use crate::diagnosis::words::{OWN_METHODS, amount, remedy_for_rejection};
 

@@ -6,18 +6,16 @@
 mod events;
 mod figures;
 mod levels;
-mod senders;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
 use std::time::Duration;
 
-pub(crate) use senders::{sender, trigger};
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember};
 pub use timeline::client_name;
-pub(crate) use timeline::{Counted, Timeline, new_load};
+pub(crate) use timeline::{Counted, Timeline, new_load, sender, trigger};
 
 use crate::diagnosis::Observations;
 
@@ -80,7 +78,7 @@ pub(crate) struct Symptom {
     /// The subject for [`sender`].
     pub(crate) calls: String,
     /// Set if the series counts one kind of failure.
-    pub(crate) failure: Option<senders::Failure>,
+    pub(crate) failure: Option<timeline::Failure>,
     /// The member that `members` could not reach.
     pub(crate) peer: Option<u64>,
     /// Too detailed for `text`.

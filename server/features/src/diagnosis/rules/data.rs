@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use server_base::admin_api::gravenpb::MemberDetails;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 
-use super::groups::Groups;
+use super::Groups;
 use crate::backup::Risk;
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 

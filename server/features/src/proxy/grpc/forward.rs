@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
 use super::cache::{Lookup, Ticket, Writes};
-use super::context::{Context, frame};
+use super::{Context, frame};
 use crate::proxy::upstream::{Call, Credentials, DEADLINE_EXCEEDED, Request};
 
 // Forwards a call that has one request and may take long: a snapshot, a range stream, a lock or an election.

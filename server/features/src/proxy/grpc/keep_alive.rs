@@ -18,8 +18,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use super::context::{Context, frame};
 use super::sessions::{ClientId, SessionHandle};
+use super::{Context, frame};
 use crate::proxy::upstream::{Call, Credentials, is_unavailable};
 
 /// A small part of the shortest TTL, which is 2 s by default.

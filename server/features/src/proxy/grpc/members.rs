@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::context::Context;
+use super::Context;
 use crate::proxy::Error;
 use crate::proxy::config::Endpoint;
 use crate::proxy::upstream::Upstream;

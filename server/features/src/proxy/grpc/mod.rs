@@ -10,9 +10,7 @@
 //! or a renewal only among clients with the same token.
 
 mod cache;
-mod context;
 mod forward;
-mod http;
 mod keep_alive;
 mod members;
 mod namespace;
@@ -20,18 +18,23 @@ mod services;
 mod sessions;
 mod watch;
 
+use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use cache::Cache;
-use context::Context;
 use members::{MemberList, Registration};
 use namespace::Namespace;
 use net::front::Counters;
+use net::front::grpc::Frame;
 use net::front::loops::{Listener, Loops, Options, Protocols, Security};
 use server_base::pflag::Flags;
 use services::Router;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use crate::proxy::Error;
@@ -173,4 +176,87 @@ fn metrics_listener(flags: &Flags, security: &Security) -> Result<Option<Listene
     let (socket, address) = config::bind("metrics-addr", authority.trim_end_matches('/'))?;
     info!(%address, "gRPC proxy listening for metrics");
     Ok(Some(Listener { socket: socket.into(), serves: Protocols::HTTP, security }))
+}
+
+/// The most bytes of unary requests that wait for a member.
+const MAX_PENDING_BYTES: usize = 256 << 20;
+/// The most relayed streams that wait for their clients to read. Each holds a part of its connection's window.
+const MAX_STALLED_STREAMS: usize = 256;
+
+/// What all calls through the proxy share.
+struct Context {
+    upstream: Arc<Upstream>,
+    namespace: Namespace,
+    cache: Cache,
+    metrics: Arc<Metrics>,
+    /// Runs the connections to members, and the sessions.
+    runtime: Handle,
+    pending_bytes: Arc<Semaphore>,
+    stalled_streams: Arc<Semaphore>,
+}
+
+impl Context {
+    fn new(upstream: Arc<Upstream>, namespace: Namespace, cache: Cache, runtime: Handle) -> Context {
+        Context {
+            upstream,
+            namespace,
+            cache,
+            metrics: Arc::default(),
+            runtime,
+            pending_bytes: Arc::new(Semaphore::new(MAX_PENDING_BYTES)),
+            stalled_streams: Arc::new(Semaphore::new(MAX_STALLED_STREAMS)),
+        }
+    }
+}
+
+/// Frames a message without copying it.
+fn frame(message: Bytes) -> Frame {
+    Frame::build(&mut BytesMut::new()).finish_with(message)
+}
+
+// The proxy's own metrics. Those that start with `etcd_` have etcd's names and types.
+
+#[derive(Default)]
+struct Metric(AtomicI64);
+
+impl Metric {
+    fn add(&self, count: i64) {
+        self.0.fetch_add(count, Relaxed);
+    }
+
+    fn get(&self) -> i64 {
+        self.0.load(Relaxed)
+    }
+}
+
+#[derive(Default)]
+struct Metrics {
+    cache_hits: Metric,
+    cache_misses: Metric,
+    watchers: Metric,
+    /// Watchers at members.
+    watch_groups: Metric,
+    events_coalescing: Metric,
+    watcher_pauses: Metric,
+    keep_alives_coalesced: Metric,
+}
+
+impl Metrics {
+    /// Writes the Prometheus text format.
+    #[rustfmt::skip]
+    fn render(&self, cache_entries: usize, connected: usize, out: &mut String) {
+        for (name, kind, value, help) in [
+            ("etcd_grpc_proxy_cache_hits_total", "gauge", self.cache_hits.get(), "Reads served from the cache."),
+            ("etcd_grpc_proxy_cache_keys_total", "gauge", cache_entries as i64, "Entries in the cache."),
+            ("etcd_grpc_proxy_cache_misses_total", "gauge", self.cache_misses.get(), "Serializable reads sent to a member."),
+            ("etcd_grpc_proxy_events_coalescing_total", "counter", self.events_coalescing.get(), "Events that a member did not have to send."),
+            ("etcd_grpc_proxy_watchers_coalescing_total", "gauge", (self.watchers.get() - self.watch_groups.get()).max(0), "Watchers that a member does not have to serve."),
+            ("graven_proxy_connected_endpoints", "gauge", connected as i64, "Endpoints with a working connection."),
+            ("graven_proxy_keep_alives_coalesced_total", "counter", self.keep_alives_coalesced.get(), "Keep-alives that shared another one's renewal."),
+            ("graven_proxy_watcher_pauses_total", "counter", self.watcher_pauses.get(), "Times a watcher was paused because its client did not read."),
+            ("graven_proxy_watchers", "gauge", self.watchers.get(), "Watchers of clients."),
+        ] {
+            let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use base::threads::lock;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::context::Context;
+use super::Context;
 use crate::proxy::upstream::Credentials;
 
 /// Identifies a client's stream.

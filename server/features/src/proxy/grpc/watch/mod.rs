@@ -24,7 +24,6 @@
 //!
 //! `session/` has these rules and does no I/O. The task below connects it to a member, and `stream.rs` to a client.
 
-mod events;
 mod session;
 mod stream;
 
@@ -32,8 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::WatchResponse;
-use net::front::grpc;
-use net::front::grpc::{Method, Status};
+use net::front::grpc::{self, Method, Status};
 use prost::Message;
 pub(super) use session::Command;
 use session::Session;
@@ -42,7 +40,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use crate::proxy::grpc::context::Context;
+use crate::proxy::grpc::Context;
 use crate::proxy::upstream::{Call, Credentials, is_unavailable};
 
 /// The pause before the next attempt grows by this with each failure, ten times.

@@ -13,7 +13,7 @@ use net::front::grpc::{self, Code, Frame, Status, Stream, StreamOut};
 use prost::Message;
 
 use super::session::Command;
-use crate::proxy::grpc::context::Context;
+use crate::proxy::grpc::Context;
 use crate::proxy::grpc::sessions::SessionHandle;
 
 /// The most bytes of a stream's requests that wait for their turn.

@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use net::front::grpc::{Frame, Status};
 
 use super::stream::Outbox;
-use crate::proxy::grpc::context::Metrics;
+use crate::proxy::grpc::Metrics;
 use crate::proxy::grpc::namespace::Namespace;
 use crate::proxy::grpc::sessions::ClientId;
 
