@@ -2,10 +2,8 @@
 
 pub(crate) mod backup_flags;
 pub(crate) mod completion;
-mod exit;
 pub(crate) mod help;
 mod output;
-pub(crate) mod removed;
 pub(crate) mod table;
 mod tree;
 
@@ -14,10 +12,9 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use base::text;
-pub(crate) use exit::{Code, Exit};
 pub(crate) use output::{Progress, note, printable, write_err, write_out};
 pub(crate) use server_base::pflag::{Flag, FlagError, Flags, Kind, flag_table};
-pub(crate) use tree::{Action, Arguments, Command, Group, Invocation, Mode, Path, Program};
+pub(crate) use tree::{Action, Arguments, Command, Group, Invocation, Mode, Path, Program, Removed};
 
 pub(crate) const WRITE_OUT: Flag = Flag::with_short(
     "write-out",
@@ -69,9 +66,9 @@ pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -
         && let Some(&unknown) = path.positionals(&rest).first()
     {
         // An unknown flag is assumed to have a value, which may be the name of a removed command.
-        let is_removed = |word: &&Vec<u8>| removed::command_advice(&path, word).is_some();
+        let is_removed = |word: &&Vec<u8>| tree::command_advice(&path, word).is_some();
         let name = rest[..unknown].iter().find(is_removed).unwrap_or(&rest[unknown]);
-        return Err(unknown_command(&path, name, &removed::flag_advice(&path, &rest)));
+        return Err(unknown_command(&path, name, &tree::flag_advice(&path, &rest)));
     }
     let mut flags = path.flags();
     let args = match flags.parse(&rest) {
@@ -81,7 +78,7 @@ pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -
             return Ok(());
         }
         Err(FlagError::Bad(why)) => {
-            return Err(usage_error(&path, &(why + &removed::flag_advice(&path, &rest))));
+            return Err(usage_error(&path, &(why + &tree::flag_advice(&path, &rest))));
         }
     };
     if command.arguments == Arguments::Rejected
@@ -107,7 +104,7 @@ pub(crate) fn usage_error(path: &Path, why: &str) -> Exit {
 
 fn unknown_command(path: &Path, name: &[u8], flag_advice: &str) -> Exit {
     let (command, names) = (path.command(), path.names());
-    let why = removed::command_advice(path, name).unwrap_or_else(|| {
+    let why = tree::command_advice(path, name).unwrap_or_else(|| {
         let why = format!("unknown command {} for {names:?}", text::quote(name));
         match &tree::suggestions(command, &String::from_utf8_lossy(name))[..] {
             [] => why,
@@ -128,6 +125,71 @@ fn usage_exit(program: Program, command: &Command, why: &str, hint: &str) -> Exi
 /// Formats an OS error as Go does.
 pub(crate) fn os_error(error: &std::io::Error) -> String {
     error.to_string().split(" (os error").next().unwrap_or_default().to_lowercase()
+}
+
+/// etcd's exit codes, plus `Undecided` and `Incomplete`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Code {
+    Success,
+    Error,
+    BadConnection,
+    /// `check` or `inspect` could not reach a verdict. Exit code 1 is reserved for corruption there.
+    Undecided,
+    /// A line of a txn or of an interactive watch is invalid.
+    InvalidInput,
+    /// A flag exists but its value is not supported.
+    BadFeature,
+    Interrupted,
+    /// `changes` or `undo` did its work, but has left out what it reported.
+    Incomplete,
+    BadArgs,
+    /// The exit code of a child process, or any code without a name.
+    Other(u8),
+}
+
+impl Code {
+    pub(crate) fn number(self) -> u8 {
+        match self {
+            Code::Success => 0,
+            Code::Error => 1,
+            Code::BadConnection | Code::Undecided => 2,
+            Code::InvalidInput => 3,
+            Code::BadFeature => 4,
+            Code::Interrupted => 5,
+            Code::Incomplete => 7,
+            Code::BadArgs => 128,
+            Code::Other(number) => number,
+        }
+    }
+}
+
+/// An early exit of the process.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Exit {
+    pub(crate) code: Code,
+    /// Written to stderr unchanged.
+    pub(crate) text: String,
+}
+
+impl Exit {
+    /// Prints `Error: <message>`.
+    pub(crate) fn new(code: Code, message: impl std::fmt::Display) -> Exit {
+        Exit { code, text: format!("Error: {message}\n") }
+    }
+
+    /// A general error, with exit code 1.
+    pub(crate) fn error(message: impl std::fmt::Display) -> Exit {
+        Exit::new(Code::Error, message)
+    }
+
+    pub(crate) fn bad_args(message: impl std::fmt::Display) -> Exit {
+        Exit::new(Code::BadArgs, message)
+    }
+
+    /// Prints nothing, because the caller has already reported the error.
+    pub(crate) fn silent(code: Code) -> Exit {
+        Exit { code, text: String::new() }
+    }
 }
 
 #[cfg(test)]

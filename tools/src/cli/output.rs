@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
-use super::exit::Code;
+use super::Code;
 
 /// Writes and flushes. Exits the process if stdout is closed.
 pub(crate) fn write_out(bytes: &[u8]) {

@@ -1,24 +1,21 @@
 //! `gravenctl`: etcdctl's commands, flags, environment, output and exit codes.
 //!
 //! Scripts depend on etcdctl's output and exit codes, so both are reproduced exactly. `crate::cli` parses the command
-//! line and prints help as pflag and cobra do. `environment` adds flags from environment variables. Each file in
+//! line and prints help as pflag and cobra do. `settings` adds flags from environment variables. Each file in
 //! `commands` validates its arguments in etcdctl's order and sends its requests through a `Session`. `print` has one
-//! file per output format.
+//! file per format of text.
 
 mod client;
 mod commands;
 mod concurrent;
 mod dial;
-mod environment;
 mod log;
 mod password;
 mod print;
 mod range;
-mod removed;
 mod renewal;
 mod session;
 mod settings;
-mod words;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -6,9 +6,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::client::{CallError, Client, Deadline, Retry, Service};
+use super::password;
 use super::print::{Format, Output, Style};
-use super::settings::Settings;
-use super::{environment, password, settings};
+use super::settings::{self, Settings};
 use crate::cli::{Exit, Flag, Flags, Invocation, Mode, write_err};
 
 /// A snapshot cannot be resumed. After a pause of a slow link, the response to a ping follows megabytes of it.
@@ -40,7 +40,7 @@ impl Session {
         });
         let is_watch = invocation.path.command().name() == "watch";
         let is_save = invocation.path.command().name() == "save";
-        let warnings = environment::apply(flags, &inherited, mode, is_watch, variables)?;
+        let warnings = settings::apply_environment(flags, &inherited, mode, is_watch, variables)?;
         warnings.iter().for_each(|warning| write_err(warning));
         if flags.bool("debug") {
             show_settings(flags, inherited);
@@ -125,6 +125,6 @@ impl Session {
 fn show_settings(flags: &Flags, mut known: Vec<&'static Flag>) {
     known.sort_by_key(|flag| flag.name);
     for flag in known {
-        write_err(&format!("{}={}\n", environment::variable(flag.name), flags.shown(flag.name)));
+        write_err(&format!("{}={}\n", settings::variable(flag.name), flags.shown(flag.name)));
     }
 }

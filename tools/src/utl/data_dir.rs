@@ -7,12 +7,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use base::files;
-use base::files::{Contents, MarkerError};
+use base::files::{self, Contents, MarkerError};
 use rustix::fs::FlockOperation;
 
-use super::finding::{Finding, Severity, remedy};
 use super::lock::{EXCLUSIVE, LockTimeout, SHARED};
+use super::report::{Finding, Severity, remedy};
 use crate::cli::os_error;
 
 /// A data directory opened for reading. A shared lock keeps members from starting on it.

@@ -7,8 +7,8 @@ use etcd_store::convert::{Directories, Export, Exported, Release};
 use etcd_store::etcd::Cluster;
 
 use super::data_dir::{DataDir, contents};
-use super::finding::Severity;
 use super::import::with_advice;
+use super::report::Severity;
 use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, write_err};
 
 const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];

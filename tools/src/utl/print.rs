@@ -5,8 +5,7 @@ use std::path::Path;
 use base::text::byte_size;
 use serde::Serialize;
 
-use super::finding::{Finding, Severity, Verdict, remedy};
-use super::report::{Database, Log, Report, SegmentState, Tree};
+use super::report::{Database, Finding, Log, Report, SegmentState, Severity, Tree, Verdict, remedy};
 use crate::cli::table::draw;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,9 +8,8 @@ use base::text::format_duration;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::endpoint::call_endpoint;
+use super::endpoint::{call_endpoint, targets};
 use super::learners::{allow_learner, note_staleness};
-use super::targets::targets;
 use crate::cli::{
     Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, write_err, write_out,
 };

@@ -1,4 +1,4 @@
-//! The commands of `gravenctl`, one file per command or command group.
+//! The root command of `gravenctl`, with `options` and `version`. Each other command or command group has a file.
 
 /// A command of etcdctl that only lists its subcommands.
 macro_rules! overview {
@@ -30,7 +30,6 @@ mod du;
 mod elect;
 mod endpoint;
 mod get;
-mod help;
 mod history;
 mod input;
 mod learners;
@@ -42,7 +41,6 @@ mod mutex;
 mod put;
 mod role;
 mod snapshot;
-mod targets;
 mod top;
 mod txn;
 mod undo;
@@ -57,11 +55,10 @@ pub(crate) fn read_script(text: &[u8]) {
     text.split(|byte| *byte == b'\n').for_each(watch::read);
 }
 
-use super::removed::REMOVED;
 use super::settings::GLOBAL;
-use crate::cli::Command;
 use crate::cli::completion::COMPLETION;
 use crate::cli::help::HELP;
+use crate::cli::{Action, Arguments, Command, Exit, Group, Invocation, Mode, Removed, flag_table, write_out};
 
 /// Mistakes in etcdctl's help and their replacements, in the order of the commands.
 const CORRECTIONS: &[(&str, &str)] = &[
@@ -110,7 +107,7 @@ macro_rules! commands {
         &endpoint::ENDPOINT,
         &member::MOVE_LEADER,
         &watch::WATCH,
-        &help::VERSION,
+        &VERSION,
         &lease::LEASE,
         &member::MEMBER,
         &snapshot::SNAPSHOT,
@@ -124,7 +121,7 @@ macro_rules! commands {
         &COMPLETION,
         &downgrade::DOWNGRADE,
         $($own,)*
-        &help::OPTIONS,
+        &OPTIONS,
         &HELP,
     ]};
 }
@@ -156,3 +153,86 @@ const COMMON: Command = Command {
     removed: REMOVED,
     ..Command::EMPTY
 };
+
+const fn removed(parent: &'static str, names: &'static [&'static str], replacement: &'static str) -> Removed {
+    Removed { parent, names, replacement }
+}
+
+/// The commands and flags of etcdctl 3.5 and earlier, including those of its v2 API, and their replacements.
+const REMOVED: &[Removed] = &[
+    removed("snapshot", &["status"], "`gravenutl snapshot status`"),
+    removed("snapshot", &["restore"], "`gravenutl snapshot restore`"),
+    removed("defrag", &["--data-dir"], "`gravenutl defrag --data-dir` for a stopped member"),
+    removed("", &["migrate"], "etcdctl 3.4 to convert v2 data, which Graven does not store"),
+    removed("", &["backup"], "`gravenctl snapshot save`"),
+    removed("", &["cluster-health"], "`gravenctl endpoint health --cluster`"),
+    removed("", &["ls"], "`gravenctl get --prefix --keys-only`"),
+    removed("", &["set", "update"], "`gravenctl put`"),
+    removed("", &["mk"], "`gravenctl txn` with the condition `create(\"KEY\") = \"0\"`"),
+    removed("", &["mkdir", "setdir", "updatedir"], "keys with a common prefix, which need no directory"),
+    removed("", &["rm"], "`gravenctl del`"),
+    removed("", &["rmdir"], "`gravenctl del --prefix`"),
+    removed("", &["exec-watch"], "`gravenctl watch KEY -- COMMAND`"),
+    removed("user", &["remove"], "`gravenctl user delete`"),
+    removed("role", &["remove"], "`gravenctl role delete`"),
+    removed("", &["--peers", "-C", "--endpoint"], "--endpoints"),
+    removed("", &["--no-sync"], "--endpoints alone, because other members are never contacted"),
+    removed("", &["--ca-file"], "--cacert"),
+    removed("", &["--cert-file"], "--cert"),
+    removed("", &["--key-file"], "--key"),
+    removed("", &["--username", "-u"], "--user"),
+    removed("", &["--timeout"], "--dial-timeout"),
+    removed("", &["--total-timeout"], "--command-timeout"),
+    removed("", &["--output", "-o"], "--write-out"),
+    removed("", &["-D"], "--discovery-srv"),
+    removed("get", &["--quorum", "-q"], "--consistency"),
+    removed("get", &["--sort"], "--sort-by and --order"),
+    removed("watch", &["--recursive", "-r"], "--prefix"),
+    removed("watch", &["--after-index"], "--rev"),
+    removed("watch", &["--forever", "-f"], "`gravenctl watch` without it, which never stops by itself"),
+    removed("user grant-role", &["--roles"], "`gravenctl user grant-role USER ROLE`"),
+    removed("user revoke-role", &["--roles"], "`gravenctl user revoke-role USER ROLE`"),
+    removed(
+        "role grant-permission",
+        &["--path", "--read", "--write", "--readwrite", "--rw"],
+        "`gravenctl role grant-permission ROLE read|write|readwrite KEY`",
+    ),
+    removed(
+        "role revoke-permission",
+        &["--path", "--read", "--write", "--readwrite", "--rw"],
+        "`gravenctl role revoke-permission ROLE KEY`",
+    ),
+];
+
+static OPTIONS: Command = Command {
+    usage: "options",
+    short: "Show the global command-line flags",
+    group: Some(Group::Utility),
+    arguments: Arguments::Rejected,
+    action: Action::Run(print_options),
+    ..Command::EMPTY
+};
+
+fn print_options(_: Invocation<'_>) -> Result<(), Exit> {
+    let table = flag_table(&GLOBAL.iter().collect::<Vec<_>>(), None);
+    write_out(format!("The following options can be passed to any command:\n\n{table}").as_bytes());
+    Ok(())
+}
+
+static VERSION: Command = Command {
+    usage: "version",
+    short: "Prints the version of etcdctl",
+    group: Some(Group::Utility),
+    arguments: Arguments::Rejected,
+    action: Action::Run(print_version),
+    ..Command::EMPTY
+};
+
+/// Prints the emulated etcd version first, in the form that scripts expect.
+fn print_version(invocation: Invocation<'_>) -> Result<(), Exit> {
+    write_out(b"etcdctl version: 3.7.1\nAPI version: 3.7\n");
+    if invocation.mode() == Mode::Native {
+        write_out(concat!("gravenctl version: ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
+    }
+    Ok(())
+}

@@ -17,7 +17,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use base::text::{parse_int, quote, unquote};
 
-use super::input::{self, Lines};
+use super::input::{self, Lines, split_words};
 use super::{del, get, put};
 use crate::cli::help::usage;
 use crate::cli::{
@@ -27,7 +27,6 @@ use crate::cli::{
 use crate::ctl::client::Retry;
 use crate::ctl::print::Output;
 use crate::ctl::session::Session;
-use crate::ctl::words::split;
 
 pub(super) static TXN: Command = Command {
     usage: "txn [options]",
@@ -110,8 +109,9 @@ pub(super) fn read(text: &[u8]) {
     for mode in [Mode::Native, Mode::Etcd] {
         let lines = Lines::of(std::io::Cursor::new(text.to_vec()), mode);
         let mut script = Script::new(lines, mode, false);
-        let deletes =
-            |line: &[u8]| split(line).is_some_and(|words| words.first().is_some_and(|word| word == b"del"));
+        let deletes = |line: &[u8]| {
+            split_words(line).is_some_and(|words| words.first().is_some_and(|word| word == b"del"))
+        };
         let request = |line: &[u8]| match mode == Mode::Native && !line.contains(&b'-') && !deletes(line) {
             true => parse_request(line, mode).map(drop),
             false => Ok(()),
@@ -125,7 +125,7 @@ pub(super) fn read(text: &[u8]) {
 /// Parses a `put`, `get` or `del` with the syntax of the command line.
 fn parse_request(line: &[u8], mode: Mode) -> Result<pb::RequestOp, Exit> {
     let shown = String::from_utf8_lossy(line);
-    let words = split(line).ok_or_else(|| invalid("invalid syntax"))?;
+    let words = split_words(line).ok_or_else(|| invalid("invalid syntax"))?;
     if words.len() < 2 {
         return Err(invalid(format!("invalid txn compare request: {shown}")));
     }

@@ -9,7 +9,7 @@ use base::text::quote;
 use tokio::sync::mpsc;
 
 use super::child;
-use super::input::{self, Lines};
+use super::input::{self, Lines, split_words};
 use super::watch_stream::{WatchStream, WatchUpdate};
 use crate::cli::{
     Action, Code, Command, Exit, Flag, FlagError, Flags, Group, Invocation, Kind, Mode, write_err, write_out,
@@ -17,7 +17,6 @@ use crate::cli::{
 use crate::ctl::print::{Output, Style, WatchReport};
 use crate::ctl::range::{Extent, bounds};
 use crate::ctl::session::Session;
-use crate::ctl::words::split;
 
 pub(super) static WATCH: Command = Command {
     usage: "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
@@ -133,7 +132,7 @@ enum InputCommand {
 
 fn parse_line(line: &[u8], environment: &EnvironmentKeys, mode: Mode) -> Result<InputCommand, Exit> {
     let shown = String::from_utf8_lossy(line);
-    let words = split(line).ok_or_else(|| Exit::new(Code::InvalidInput, "invalid syntax"))?;
+    let words = split_words(line).ok_or_else(|| Exit::new(Code::InvalidInput, "invalid syntax"))?;
     let error = match words.first().map(Vec::as_slice) {
         None => format!("Invalid command: {shown} (watch and progress supported)\n"),
         Some(b"watch") if words.len() < 2 && environment.key.is_empty() => {
@@ -158,7 +157,7 @@ fn parse_line(line: &[u8], environment: &EnvironmentKeys, mode: Mode) -> Result<
 #[cfg(feature = "testing")]
 pub(super) fn read(line: &[u8]) {
     let mut flags = Flags::new(WATCH.flags);
-    let Some(words) = split(line).filter(|words| words.len() > 1) else { return };
+    let Some(words) = split_words(line).filter(|words| words.len() > 1) else { return };
     if let Ok(words) = from_interactive_line(&words, &EnvironmentKeys::default(), &mut flags) {
         let _ = create_request(&flags, &words.keys, Mode::Native);
     }

@@ -1,14 +1,14 @@
-//! Prints responses, with one file per output format.
+//! Prints responses, with one file per format of text.
 
 mod access;
 mod fields;
 mod json;
-mod protobuf;
 mod simple;
 
 pub(crate) use access::Access;
 use api::{etcdserverpb as pb, mvccpb};
 pub(crate) use json::object_of_texts;
+use prost::Message;
 
 use crate::cli::table::draw;
 use crate::cli::{Code, Exit, Mode, write_out};
@@ -146,7 +146,7 @@ impl Style {
             Format::Simple => Ok(simple::render(self, output)),
             Format::Fields => fields::render(self, output),
             Format::Json => Ok(json::render(self, output)),
-            Format::Protobuf => protobuf::render(output),
+            Format::Protobuf => render_protobuf(output),
             Format::Table => render_table(output),
         }
     }
@@ -260,6 +260,47 @@ fn render_table(output: &Output) -> Result<Vec<u8>, Exit> {
         _ => return Err(Format::Table.unsupported()),
     };
     Ok(draw(&head, &rows).into_bytes())
+}
+
+/// `-w protobuf`: only the encoded message. For lease responses, etcdctl encodes only the header, so this does too.
+fn render_protobuf(output: &Output) -> Result<Vec<u8>, Exit> {
+    let header = |header: &Option<pb::ResponseHeader>| header.unwrap_or_default().encode_to_vec();
+    Ok(match output {
+        Output::Get(response) => response.encode_to_vec(),
+        Output::Put(response) => response.encode_to_vec(),
+        Output::Del(response) => response.encode_to_vec(),
+        Output::Txn(response) => response.encode_to_vec(),
+        Output::Watch(report) => pb::WatchResponse {
+            header: report.header,
+            events: report.events.clone().unwrap_or_default(),
+            compact_revision: report.compact_revision,
+            canceled: report.canceled,
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        Output::Grant(response) => header(&response.header),
+        Output::KeepAlive(response) => header(&response.header),
+        Output::TimeToLive { response, .. } => header(&response.header),
+        Output::Leases(response) => header(&response.header),
+        Output::MemberList(response) => response.encode_to_vec(),
+        Output::Alarms(response) => response.encode_to_vec(),
+        Output::Cluster { change, .. } => match change {
+            ClusterChange::Added(response) => response.encode_to_vec(),
+            ClusterChange::Members(response) => response.encode_to_vec(),
+            ClusterChange::LeaderMoved(response) => response.encode_to_vec(),
+            ClusterChange::Downgrade(response) => response.encode_to_vec(),
+        },
+        Output::Access(output) => access::protobuf(output),
+        Output::Revoke { .. } => {
+            return Err(Exit::new(
+                Code::BadFeature,
+                "marshal unsupported for type *clientv3.LeaseRevokeResponse",
+            ));
+        }
+        Output::Health(_) | Output::Status(_) | Output::HashKv(_) => {
+            return Err(Format::Protobuf.unsupported());
+        }
+    })
 }
 
 #[cfg(test)]

@@ -10,14 +10,13 @@ use api::mvccpb::KeyValue;
 use engine::{Options, OsFile, Store};
 use prost::Message as _;
 use serde::Serialize;
-use state::bolt;
-use state::bolt::{Entry, Reader};
+use state::bolt::{self, Entry, Reader};
 
 use crate::cli::table::draw;
 use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, Mode, usage_error, write_out};
 use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error, path_of};
-use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED, data_dir_of_database, lock_member_of};
+use crate::utl::snapshot::check_whole_snapshot;
 
 pub(super) static HASHKV: Command = Command {
     usage: "hashkv <filename>",

@@ -1,14 +1,17 @@
 //! The `check` and `inspect` commands, which examine the same files.
 
-use std::path::PathBuf;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 
+use graven::{InspectedEntry, InspectedKeyspace, Options, Store};
+use serde_json::json;
+
+use crate::cli::table::draw;
 use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, write_out};
 use crate::utl::data_dir::path_of;
 use crate::utl::examine::examine;
-use crate::utl::finding::Verdict;
-use crate::utl::keyspaces::{self, Selection};
 use crate::utl::print::{self, Format};
-use crate::utl::report::Report;
+use crate::utl::report::{Report, Verdict};
 
 const WAL_DIR: Flag =
     Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir");
@@ -65,13 +68,13 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     }
 
     let (format, dir, wal_dir) = examined_files(&invocation)?;
-    let printed = keyspaces::open(&dir, wal_dir).and_then(|store| match keyspace {
+    let printed = open_store(&dir, wal_dir).and_then(|store| match keyspace {
         Some(keyspace) => {
             let limit = Some(flags.uint("limit")).filter(|limit| *limit > 0);
             let selection = Selection { keyspace, from: given("from"), to: given("to"), limit };
-            keyspaces::print_entries(&store, &selection, format)
+            print_entries(&store, &selection, format)
         }
-        None => keyspaces::print_list(&store, format),
+        None => print_list(&store, format),
     });
     printed.map_err(|error| match error {
         graven::Error::Corrupt { .. } => Exit::new(Code::Error, error.to_string()),
@@ -108,4 +111,69 @@ fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> 
         Verdict::Damaged => Err(Exit::silent(Code::Error)),
         Verdict::Unknown => Err(Exit::silent(Code::Undecided)),
     }
+}
+
+const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
+
+/// The entries to print. Both bounds are inclusive.
+struct Selection<'a> {
+    keyspace: &'a str,
+    from: Option<&'a str>,
+    to: Option<&'a str>,
+    limit: Option<u64>,
+}
+
+/// Changes no file. After a crash, the writes in the log are applied in memory.
+fn open_store(dir: &Path, wal_dir: Option<PathBuf>) -> graven::Result<Store> {
+    let options = Options::new().read_only(true);
+    match wal_dir {
+        Some(wal_dir) => options.wal_dir(wal_dir).open(dir),
+        None => options.open(dir),
+    }
+}
+
+/// Prints the keyspaces of a closed store. The library decodes the keys, and escapes all text.
+fn print_list(store: &Store, format: Format) -> graven::Result<()> {
+    let keyspaces = store.inspect_keyspaces()?.into_iter();
+    let text = match format {
+        Format::Json => {
+            let object = |InspectedKeyspace { name, types, keys, key_bytes, value_bytes, .. }| json!({"name": name, "types": types, "keys": keys, "key_bytes": key_bytes, "value_bytes": value_bytes});
+            format!("{}\n", json!({"keyspaces": Vec::from_iter(keyspaces.map(object))}))
+        }
+        Format::Simple => {
+            let rows = keyspaces.map(|keyspace| {
+                vec![
+                    // No name has a slash.
+                    keyspace.name.unwrap_or_else(|| "(no name before a /)".to_owned()),
+                    keyspace.types.unwrap_or_else(|| "-".to_owned()),
+                    keyspace.keys.to_string(),
+                    keyspace.key_bytes.to_string(),
+                    keyspace.value_bytes.to_string(),
+                ]
+            });
+            draw(&["keyspace", "types", "keys", "key_bytes", "value_bytes"], &Vec::from_iter(rows))
+        }
+    };
+    write_out(text.as_bytes());
+    Ok(())
+}
+
+/// Prints a line for each entry.
+fn print_entries(store: &Store, selection: &Selection<'_>, format: Format) -> graven::Result<()> {
+    let Selection { keyspace, from, to, limit } = *selection;
+    let mut buffer = String::new();
+    let mut count = 0;
+    let result = store.inspect_entries(keyspace, from, to, |InspectedEntry { key, value, .. }| {
+        buffer += &match format {
+            Format::Json => format!("{}\n", json!({"key": key, "value": value})),
+            Format::Simple => format!("{key} = {value}\n"),
+        };
+        if buffer.len() >= OUTPUT_BUFFER_BYTES {
+            write_out(std::mem::take(&mut buffer).as_bytes());
+        }
+        count += 1;
+        if limit == Some(count) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    write_out(buffer.as_bytes());
+    result
 }

@@ -11,10 +11,9 @@ mod verify;
 use super::export::EXPORT;
 use super::import::IMPORT;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
-use crate::cli::removed::Removed;
 use crate::cli::{
-    Action, Arguments, Code, Command, Exit, Flag, Invocation, Kind, Mode, WRITE_OUT, completion, help,
-    usage_error, write_out,
+    Action, Arguments, Code, Command, Exit, Flag, Invocation, Kind, Mode, Removed, WRITE_OUT, completion,
+    help, usage_error, write_out,
 };
 
 pub(super) static ROOT: Command = Command {

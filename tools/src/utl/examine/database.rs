@@ -6,8 +6,7 @@ use std::sync::Arc;
 use engine::{Error, OsFile};
 
 use crate::utl::data_dir::open_regular;
-use crate::utl::finding::{Finding, Severity, remedy};
-use crate::utl::report::{Bucket, Database, MetaPage, Tree};
+use crate::utl::report::{Bucket, Database, Finding, MetaPage, Severity, Tree, remedy};
 
 /// A readable database, kept open for further checks.
 pub(super) struct OpenDatabase {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use replication::MarkerFile;
 use wal::{Error, Io as _, SegmentContent, SegmentReport, Summary};
 
-use crate::utl::finding::{Finding, Severity, remedy};
-use crate::utl::report::{HardState, Log, Segment, SegmentState};
+use crate::utl::report::{Finding, HardState, Log, Segment, SegmentState, Severity, remedy};
 
 /// Scans the log in `dir`. Returns a summary only if a member could open the log.
 pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> (Log, Option<Summary>) {

@@ -15,9 +15,8 @@ use state::bolt;
 use wal::Summary;
 
 use super::data_dir::{DataDir, open_regular, path_error};
-use super::finding::{Finding, Severity, Verdict, remedy};
 use super::lock::{LockTimeout, lock_member_of};
-use super::report::{Database, Log, Report};
+use super::report::{Database, Finding, Log, Report, Severity, Verdict, remedy};
 
 /// Examines a data directory, a database or a segment. Returns an error if `path` cannot be examined at all.
 pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, String> {

@@ -15,14 +15,12 @@ use etcd_store::convert::CountedFile;
 use replication::InitialMember;
 use serde_json::Value;
 use state::bolt::Reader;
-use state::snapshot;
-use state::snapshot::{Compacted, SnapshotWriter};
+use state::snapshot::{self, Compacted, SnapshotWriter};
 
 use super::destination::{self, Destination};
-use super::{ends_within_hash, hash_mismatch, hash_offset};
+use super::{check_whole_snapshot, ends_within_hash, hash_mismatch, hash_offset};
 use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind, write_err};
 use crate::utl::data_dir::{opened, path_error, path_of};
-use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, lock_member_of};
 use crate::utl::log;
 

@@ -6,18 +6,15 @@ use std::fs::File;
 use std::hash::BuildHasher as _;
 
 use api::mvccpb::KeyValue;
-use base::text;
-use base::text::byte_size;
+use base::text::{self, byte_size};
 use prost::Message as _;
 use serde::Serialize;
-use state::bolt;
-use state::bolt::{Bucket, Entry, Error, Reader};
+use state::bolt::{self, Bucket, Entry, Error, Reader};
 
-use super::{ends_within_hash, hash_mismatch};
+use super::{check_whole_snapshot, ends_within_hash, hash_mismatch};
 use crate::cli::table::draw;
 use crate::cli::{Action, Code, Command, Exit, Invocation, Mode, write_out};
 use crate::utl::data_dir::{opened, path_of};
-use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED, lock_member_of};
 
 pub(super) static STATUS: Command = Command {

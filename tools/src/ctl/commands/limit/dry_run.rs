@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::text;
-use features::limiter;
-use features::limiter::{Affected, Limit};
+use features::limiter::{self, Affected, Limit};
 use futures_util::future::join_all;
 use serde_json::json;
+use server_base::admin_api::gravenpb as pb;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limits_client::LimitsClient;
-use server_base::admin_api::gravenpb::{self as pb};
 
-use super::{amount, explain};
+use super::{explain, rows};
 use crate::cli::table::{align, count};
 use crate::cli::{Exit, printable, write_out};
 use crate::ctl::client::{CallError, Client, Retry};
@@ -199,7 +198,7 @@ impl Report {
         });
         let sizes = self.sizes.iter().map(|size| {
             let bound = size.bound.unwrap_or_default();
-            let (measure, child) = (amount::flag(bound.measure()), printable(&size.child));
+            let (measure, child) = (rows::amount_flag(bound.measure()), printable(&size.child));
             json!({"measure": measure, "max": bound.max, "used": size.used, "child": child, "is_full": is_full(size), "writers": self.writers(size)})
         });
         let missing = self.missing.iter().map(|(name, reason)| json!({"name": name, "error": reason}));
@@ -239,7 +238,7 @@ fn is_full(size: &pb::LimitUsage) -> bool {
 
 fn size_line(size: &pb::LimitUsage, writers: &[String]) -> String {
     let bound = size.bound.unwrap_or_default();
-    let [used, max] = [size.used, bound.max].map(|amount| amount::show(bound.measure(), amount));
+    let [used, max] = [size.used, bound.max].map(|amount| rows::show_amount(bound.measure(), amount));
     let (unit, growth) = match bound.measure() {
         Measure::Keys => (" keys", "new keys"),
         _ => ("", "writes that add bytes"),

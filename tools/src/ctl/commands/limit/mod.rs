@@ -1,6 +1,5 @@
 //! The `limit` commands: bounds on the space and the rates of prefixes and clients.
 
-mod amount;
 mod dry_run;
 mod rows;
 
@@ -234,11 +233,11 @@ fn target(invocation: &Invocation<'_>) -> Result<pb::LimitTarget, Exit> {
 fn bounds(flags: &Flags) -> Result<Vec<pb::LimitBound>, Exit> {
     let mut bounds = Vec::new();
     for measure in [Measure::Bytes, Measure::Keys, Measure::Writes, Measure::WriteBytes, Measure::ReadBytes] {
-        let name = amount::flag(measure);
+        let name = rows::amount_flag(measure);
         if flags.is_changed(name) {
             bounds.push(pb::LimitBound {
                 measure: measure.into(),
-                max: amount::parse(measure, flags.text(name))?,
+                max: rows::parse_amount(measure, flags.text(name))?,
             });
         }
     }

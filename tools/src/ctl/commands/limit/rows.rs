@@ -1,16 +1,18 @@
 //! Limits as a table or as JSON, for `limit` and `top`. All text in a row is escaped.
+//!
+//! Amounts are parsed here too, so that flags and rows use the same units.
 
 use std::collections::HashMap;
 
+use base::text::{byte_size, quote};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
-use super::amount;
-use crate::cli::printable;
 use crate::cli::table::{align, count};
+use crate::cli::{Exit, printable};
 
 /// One bound of a limit.
 #[derive(Serialize)]
@@ -43,7 +45,7 @@ impl Row {
 
     fn expiry(&self) -> String {
         let Some(seconds) = self.remaining_seconds else { return "never".to_owned() };
-        let then = self.permanent_max.map(|max| format!(", then {}", amount::show(self.kind, max)));
+        let then = self.permanent_max.map(|max| format!(", then {}", show_amount(self.kind, max)));
         format!(
             "in {}{}",
             features::diagnosis::duration(seconds.saturating_mul(1_000_000)),
@@ -70,7 +72,7 @@ pub(crate) fn rows(limits: &[LimitStatus], expiries: &[LimitExpiry]) -> Vec<Row>
                 name: printable(&target.name),
                 name_base64: STANDARD.encode(&target.name),
                 kind: bound.measure(),
-                measure: amount::flag(bound.measure()),
+                measure: amount_flag(bound.measure()),
                 max: bound.max,
                 used: usage.used,
                 child: printable(&usage.child),
@@ -87,7 +89,7 @@ pub(crate) fn rows(limits: &[LimitStatus], expiries: &[LimitExpiry]) -> Vec<Row>
 pub(crate) fn table(rows: &[Row]) -> Vec<String> {
     let cells = |row: &Row| {
         let child = if row.child.is_empty() { String::new() } else { format!(", most by {}", row.child) };
-        let [max, used] = [row.max, row.used].map(|amount| amount::show(row.kind, amount));
+        let [max, used] = [row.max, row.used].map(|amount| show_amount(row.kind, amount));
         vec![
             max,
             used,
@@ -103,4 +105,62 @@ pub(crate) fn table(rows: &[Row]) -> Vec<String> {
         3,
         rows.iter().map(cells).collect(),
     )
+}
+
+pub(super) fn amount_flag(measure: Measure) -> &'static str {
+    match measure {
+        Measure::Writes => "writes",
+        Measure::WriteBytes => "write-bytes",
+        Measure::ReadBytes => "read-bytes",
+        Measure::Bytes => "bytes",
+        Measure::Keys => "keys",
+    }
+}
+
+fn is_count(measure: Measure) -> bool {
+    matches!(measure, Measure::Writes | Measure::Keys)
+}
+
+fn time_unit(measure: Measure) -> &'static str {
+    if matches!(measure, Measure::Bytes | Measure::Keys) { "" } else { "/s" }
+}
+
+pub(super) fn show_amount(measure: Measure, amount: u64) -> String {
+    (if is_count(measure) { count(amount) } else { byte_size(amount) }) + time_unit(measure)
+}
+
+pub(super) fn parse_amount(measure: Measure, text: &str) -> Result<u64, Exit> {
+    let number = text.strip_suffix(time_unit(measure)).unwrap_or(text);
+    let (amount, expected) = match is_count(measure) {
+        true => (number.parse().ok(), "a whole number"),
+        false => (parse_bytes(number), "a size such as 4096, 500kB or 1.5GiB"),
+    };
+    amount.ok_or_else(|| {
+        Exit::bad_args(format!(
+            "--{} must be {expected}, not {}",
+            amount_flag(measure),
+            quote(text.as_bytes())
+        ))
+    })
+}
+
+/// The `B` is optional, as in Kubernetes' quantities.
+fn parse_bytes(text: &str) -> Option<u64> {
+    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
+    let factor: u64 = match unit.strip_suffix('B').unwrap_or(unit).trim_start() {
+        "" if number.fract() == 0.0 => 1,
+        "k" | "K" => 1000,
+        "M" => 1_000_000,
+        "G" => 1_000_000_000,
+        "T" => 1_000_000_000_000,
+        "Ki" => 1 << 10,
+        "Mi" => 1 << 20,
+        "Gi" => 1 << 30,
+        "Ti" => 1 << 40,
+        _ => return None,
+    };
+    // The cast saturates, and the member rejects what is too large.
+    let bytes = (number * factor as f64).round() as u64;
+    (bytes > 0 || number == 0.0).then_some(bytes)
 }
