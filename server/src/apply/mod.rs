@@ -12,7 +12,6 @@ mod responses;
 mod simple_response;
 mod stopwatch;
 mod ticket;
-mod txn_responses;
 
 #[cfg(test)]
 mod alarm_tests;

@@ -12,6 +12,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+pub(crate) use self::destination::check;
+use self::request::{Json, RequestFields};
+use self::writer::Queue;
+pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use base::mutants::fault;
 use bytes::Bytes;
@@ -19,10 +23,6 @@ use net::front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method,
 use net::front::loops::LoopId;
 use state::kv::Txn;
 
-pub(crate) use self::destination::check;
-use self::request::{Json, RequestFields};
-use self::writer::Queue;
-pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
 use crate::auth::{Authorizer, Credentials, without_password};
 use crate::kv::request_log::{RequestStats, header_revision, nested, number};
 use crate::logging::timestamp;
@@ -159,7 +159,7 @@ impl Record {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if second.replace(now.as_secs()) != Some(now.as_secs()) {
-            line.0 = format!("{{\"ts\":\"{}", timestamp::for_line(UNIX_EPOCH + now)).into();
+            line.0 = format!("{{\"ts\":\"{}", timestamp(UNIX_EPOCH + now)).into();
         }
         line.0.truncate(r#"{"ts":"2025-01-31T10:11:12."#.len());
         line.digits(now.subsec_micros().into(), 6).raw("Z\"").raw(&caller.0);

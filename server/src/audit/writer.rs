@@ -154,7 +154,7 @@ impl<S: LineSink> MarkedOutput<'_, S> {
 }
 
 fn event(fields: &str) -> Vec<u8> {
-    format!("{{\"ts\":\"{}\",\"event\":{fields}}}\n", timestamp::for_line(SystemTime::now())).into()
+    format!("{{\"ts\":\"{}\",\"event\":{fields}}}\n", timestamp(SystemTime::now())).into()
 }
 
 /// Dropping it writes and syncs the remaining lines.

@@ -9,14 +9,11 @@
 //! matter only to a new member are deferred until it is known to be new: see `bootstrap.rs`.
 
 mod auth;
-mod auto_join;
 mod backup;
-mod bitnami;
 mod bootstrap;
 mod clients;
 mod cluster;
 mod command_line;
-mod compaction;
 mod cores;
 mod embedded;
 mod environment;
@@ -29,7 +26,6 @@ mod membership;
 mod notes;
 mod storage;
 mod tls;
-mod traces;
 mod urls;
 mod values;
 
@@ -37,13 +33,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) use auth::{Auth, AuthTokens, JwtOptions, RootPassword};
-pub(crate) use auto_join::{AutoJoinSettings, FoundingRecordLocation};
 pub(crate) use backup::Backup;
 use base::text;
 use base::threads::CoreCount;
 pub(crate) use bootstrap::{InitialCluster, InitialMember, MemberSource};
 pub(crate) use clients::{Clients, HttpOptions};
-pub(crate) use cluster::Cluster;
+pub(crate) use cluster::{AutoJoinSettings, Cluster, FoundingRecordLocation};
 pub use command_line::{FlagError, Flags, Parsed, SHADOWED, help};
 pub(crate) use embedded::EmbeddedFlags;
 pub(crate) use gates::FeatureGate;
@@ -150,11 +145,11 @@ impl Config {
         let gates = gates::parse(flags.text("feature-gates")).expect("validated during parsing");
         let cluster = Cluster::from_flags(flags, &gates)?;
         let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut warnings)?;
-        let auto_compaction = compaction::from_flags(flags)?;
+        let auto_compaction = storage::auto_compaction(flags)?;
         reject_meaningless_values(flags)?;
         let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients)?;
         let peer_tls = Tls::of_peers(flags, &storage.data_dir, &cluster.listeners)?;
-        let traces = traces::from_flags(flags, &mut warnings)?;
+        let traces = logging::traces(flags, &mut warnings)?;
         gates::check(&gates)?;
         warnings.extend(gates::warnings(&gates));
         let reuse_port = flags.bool("socket-reuse-port");

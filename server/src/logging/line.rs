@@ -1,12 +1,12 @@
-//! Formats a log line.
+//! Formats a log line, and the UTC timestamps of lines and rotated files.
 
 use std::fmt::Write as _;
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use chrono::{DateTime, Utc};
 use tracing::Level;
 use tracing::field::{Field, Visit};
 
-use super::timestamp;
 use crate::config::LogFormat;
 
 /// The target of raft's events, and the name of etcd's logger for them.
@@ -114,7 +114,7 @@ fn render(
         Level::INFO => "info",
         _ => "debug",
     };
-    let ts = timestamp::for_line(now);
+    let ts = timestamp(now);
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     // The fields keep their order, because scripts match etcd's lines as text.
     let mut rest = String::new();
@@ -147,8 +147,24 @@ fn caller(file: &str, line: u32) -> String {
     }
 }
 
+/// With microseconds: `2025-01-31T10:11:12.123456Z`.
+pub(crate) fn timestamp(time: SystemTime) -> String {
+    format(time, "%Y-%m-%dT%H:%M:%S%.6fZ")
+}
+
+/// Without colons, and sorting by time: `2025-01-31T10-11-12.123`.
+pub(super) fn timestamp_for_file_name(time: SystemTime) -> String {
+    format(time, "%Y-%m-%dT%H-%M-%S%.3f")
+}
+
+fn format(time: SystemTime, pattern: &str) -> String {
+    DateTime::<Utc>::from(time.max(UNIX_EPOCH)).format(pattern).to_string()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -156,5 +172,26 @@ mod tests {
         assert_eq!(caller("server/src/apply/kv.rs", 7), "apply/kv.rs:7");
         assert_eq!(caller("server/src/main.rs", 7), "server/main.rs:7");
         assert_eq!(caller("main.rs", 7), "main.rs:7");
+    }
+
+    #[test]
+    fn timestamps() {
+        let cases = [
+            (0, 0, "1970-01-01T00:00:00.000000Z"),
+            (951_782_399, 999_999, "2000-02-28T23:59:59.999999Z"),
+            (951_782_400, 0, "2000-02-29T00:00:00.000000Z"),
+            (1_738_318_272, 123_456, "2025-01-31T10:11:12.123456Z"),
+            (4_102_444_800, 1, "2100-01-01T00:00:00.000001Z"),
+        ];
+        for (secs, micros, text) in cases {
+            let at = UNIX_EPOCH + Duration::from_secs(secs) + Duration::from_micros(micros);
+            assert_eq!(timestamp(at), text);
+        }
+    }
+
+    #[test]
+    fn names_of_files_have_no_colons() {
+        let at = UNIX_EPOCH + Duration::from_micros(1_738_318_272_123_456);
+        assert_eq!(timestamp_for_file_name(at), "2025-01-31T10-11-12.123");
     }
 }

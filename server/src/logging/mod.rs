@@ -5,7 +5,6 @@ mod line;
 pub(crate) mod queue;
 pub(crate) mod rotated;
 mod sinks;
-pub(crate) mod timestamp;
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -16,6 +15,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
+pub(crate) use self::line::timestamp;
 use self::line::{Fields, Line};
 use self::queue::Queue;
 pub(crate) use self::sinks::check_writable;

@@ -14,12 +14,12 @@ use base::threads::JobQueue;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::timestamp;
+use super::line::timestamp_for_file_name;
 use crate::config::Rotation;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The length of [`timestamp::for_file_name`].
+/// The length of [`timestamp_for_file_name`].
 const STAMP_BYTES: usize = "2025-01-31T10-11-12.123".len();
 
 pub(crate) struct RotatedFile {
@@ -106,7 +106,7 @@ impl RotatedFile {
         let (before, after) = name_prefix_and_suffix(&self.path);
         // Each name is later than the last, also within one millisecond or after the clock was set back.
         self.rotated_at = SystemTime::now().max(self.rotated_at + Duration::from_millis(1));
-        let stamp = timestamp::for_file_name(self.rotated_at);
+        let stamp = timestamp_for_file_name(self.rotated_at);
         match fs::rename(&self.path, self.path.with_file_name(format!("{before}{stamp}{after}"))) {
             // If the file was removed, just start a new one.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -139,7 +139,7 @@ fn clean_up(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> 
         0 => String::new(),
         days => {
             let age = DAY.saturating_mul(u32::try_from(days).unwrap_or(u32::MAX));
-            timestamp::for_file_name(now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))
+            timestamp_for_file_name(now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))
         }
     };
     let max = if rotation.backups == 0 { usize::MAX } else { rotation.backups };
@@ -247,7 +247,7 @@ mod tests {
         let rotated = rotated_files(&path).unwrap();
         let text: String = rotated.iter().map(|(_, path)| fs::read_to_string(path).unwrap()).collect();
         assert_eq!(text, "2\n1\n0\n");
-        assert_eq!(rotated[0].0, timestamp::for_file_name(last + Duration::from_millis(3)));
+        assert_eq!(rotated[0].0, timestamp_for_file_name(last + Duration::from_millis(3)));
     }
 
     #[test]
@@ -268,7 +268,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.log");
         let day =
-            |number: u64| format!("etcd-{}.log", timestamp::for_file_name(UNIX_EPOCH + DAY * number as u32));
+            |number: u64| format!("etcd-{}.log", timestamp_for_file_name(UNIX_EPOCH + DAY * number as u32));
         let unrelated = ["etcd-.log", "etcd-2025-01-31.log", "etcd.log", "other-1970-01-02T00-00-00.000.log"];
         for name in (1..=6).map(day).chain(unrelated.map(str::to_owned)) {
             fs::write(dir.path().join(&name), &name).unwrap();

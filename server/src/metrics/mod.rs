@@ -3,38 +3,36 @@
 //! There are three kinds: `prometheus` handles that other modules update ([`Families`]), the front end's per-call
 //! [`Counters`], and per-thread request latencies (`Times`). [`Metrics::render`] writes all of them for `/metrics`.
 
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use base::text::{Progress, ProgressReport};
 use base::threads::lock;
+pub(crate) use definitions::Families;
+pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
+pub(crate) use initial_series::{init_for_member, init_for_peer};
 use net::front::Counters;
+use net::front::grpc::CallId;
 use net::front::loops::LoopId;
+use net::spans::Span;
+pub(crate) use process::open_and_max_files;
 use prometheus::{Encoder, Registry, TextEncoder};
+pub(crate) use registry::gauge_series;
+pub(crate) use requests::{Operations, ReadTimes, Request, Times};
+pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
 
 mod definitions;
 mod feature_series;
 mod figures;
 mod initial_series;
 mod latencies;
-mod operations;
 mod overload;
 mod process;
 mod registry;
 mod requests;
 mod stages;
-mod traced;
-mod transfers;
-
-pub(crate) use definitions::Families;
-pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
-pub(crate) use initial_series::{init_for_member, init_for_peer};
-pub(crate) use operations::Operations;
-pub(crate) use process::open_and_max_files;
-pub(crate) use registry::gauge_series;
-pub(crate) use requests::{ReadTimes, Request, Times};
-pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
-use traced::Traced;
-pub(crate) use transfers::Transfers;
 
 /// Default of `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
@@ -221,6 +219,96 @@ fn with_go_bounds(text: &str) -> String {
 /// Advances a counter to a total that is kept elsewhere.
 pub(crate) fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));
+}
+
+/// The spans of traced calls whose proposals are in flight, so that apply can add its phases to them.
+#[derive(Default)]
+pub(crate) struct Traced {
+    /// Avoids the lock when no call is traced, which is the usual case.
+    count: AtomicUsize,
+    spans: Mutex<HashMap<CallId, Span>>,
+}
+
+impl Traced {
+    /// Call this before proposing.
+    pub(crate) fn add(&self, call: CallId, span: Span) {
+        let mut spans = lock(&self.spans);
+        spans.insert(call, span);
+        self.count.store(spans.len(), Ordering::Relaxed);
+    }
+
+    /// Removes the span when its proposal is applied or rejected.
+    pub(crate) fn take(&self, call: CallId) -> Option<Span> {
+        // Relaxed is enough: passing the proposal to this thread already ordered the store before this load.
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        let mut spans = lock(&self.spans);
+        let span = spans.remove(&call);
+        self.count.store(spans.len(), Ordering::Relaxed);
+        span
+    }
+}
+
+/// The snapshots that this member is sending or receiving, for its log and for `gravenctl doctor`.
+#[derive(Default)]
+pub(crate) struct Transfers(Mutex<Vec<Running>>);
+
+struct Running {
+    /// Sender and receiver.
+    members: (u64, u64),
+    /// Tells two transfers between the same members apart.
+    number: u64,
+    began: Instant,
+    progress: Progress,
+    done_bytes: u64,
+}
+
+/// A transfer is listed until this is dropped.
+pub(crate) struct Transfer<'t> {
+    transfers: &'t Transfers,
+    number: u64,
+}
+
+impl Transfers {
+    pub(crate) fn begin(&self, members: (u64, u64), total_bytes: u64, now: Instant) -> Transfer<'_> {
+        let mut running = lock(&self.0);
+        let number = running.last().map_or(0, |last| last.number + 1);
+        running.push(Running {
+            members,
+            number,
+            began: now,
+            progress: Progress::new(total_bytes, now),
+            done_bytes: 0,
+        });
+        Transfer { transfers: self, number }
+    }
+
+    /// When the transfer to `member` began, if one is running.
+    pub(crate) fn receiving_since(&self, member: u64) -> Option<Instant> {
+        lock(&self.0).iter().find(|one| one.members.1 == member).map(|one| one.began)
+    }
+
+    /// Each with its sender and receiver.
+    pub(crate) fn reports(&self, now: Instant) -> Vec<((u64, u64), ProgressReport)> {
+        lock(&self.0).iter().map(|one| (one.members, one.progress.report(one.done_bytes, now))).collect()
+    }
+}
+
+impl Transfer<'_> {
+    /// Returns a report if one is due in the log.
+    pub(crate) fn advance(&self, done_bytes: u64, now: Instant) -> Option<ProgressReport> {
+        let mut running = lock(&self.transfers.0);
+        let own = running.iter_mut().find(|one| one.number == self.number)?;
+        own.done_bytes = done_bytes;
+        own.progress.poll(done_bytes, now)
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        lock(&self.transfers.0).retain(|one| one.number != self.number);
+    }
 }
 
 #[cfg(test)]

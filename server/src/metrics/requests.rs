@@ -1,17 +1,18 @@
-//! Latency histograms by request kind: for the whole request, for its apply, and for range reads.
+//! Latency histograms by request kind: for the whole request, for its apply, and for range reads. Also reports key
+//! operations, by a few relaxed additions without label lookups.
 //!
 //! Success is defined as in etcd. A write succeeds if it was committed, even if apply then rejects it. A read succeeds
 //! if its response does. An apply fails if it returns any error except "compacted".
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use features::usage::{Figure, Figures};
 use net::front::loops::LoopId;
-pub(crate) use state::metrics::Request;
+pub(crate) use state::metrics::{Executed, Operations, Request};
 
-use super::Metrics;
-use super::latencies::{self, Latencies};
-use super::operations::LoopReads;
+use super::latencies::{self, Latencies, add};
+use super::{Families, Metrics};
 
 const KINDS: usize = Request::ALL.len();
 
@@ -137,4 +138,75 @@ pub(super) fn add_latencies(threads: &[&Times], figures: &mut Figures) {
 /// A rate misses the first event of a series that did not exist before it.
 fn is_expected(kind: Request) -> bool {
     kind as usize <= Request::Alarm as usize
+}
+
+/// The operations of one event loop's reads. A scrape adds them to the counters that all threads share.
+#[derive(Default)]
+pub(crate) struct LoopReads {
+    /// Ranges, and transactions of several.
+    counted: [AtomicU64; 2],
+    reported: [AtomicU64; 2],
+}
+
+impl LoopReads {
+    /// Call it only on the owning thread.
+    #[inline]
+    pub(crate) fn count(&self, operations: Operations) {
+        add(&self.counted[0], operations.ranges);
+        add(&self.counted[1], u64::from(operations.ranges > 1));
+    }
+
+    pub(super) fn report(&self, families: &Families) {
+        for (at, counter) in [&families.mvcc_range_total, &families.mvcc_txn_total].into_iter().enumerate() {
+            let counted = self.counted[at].load(Ordering::Relaxed);
+            counter.inc_by(counted.saturating_sub(self.reported[at].fetch_max(counted, Ordering::Relaxed)));
+        }
+    }
+}
+
+impl Families {
+    pub(crate) fn report_executed(&self, executed: Executed) {
+        let Executed { operations, txns } = executed;
+        for (counter, count) in [
+            (&self.mvcc_range_total, operations.ranges),
+            (&self.mvcc_put_total, operations.puts),
+            (&self.mvcc_delete_total, operations.deletes),
+            (&self.mvcc_txn_total, txns),
+        ] {
+            if count > 0 {
+                counter.inc_by(count);
+            }
+        }
+        if operations.put_bytes > 0 {
+            self.debugging_mvcc_total_put_size_in_bytes.add(operations.put_bytes.cast_signed());
+        }
+    }
+
+    pub(crate) fn report_operations(&self, operations: Operations) {
+        let mut executed = Executed::default();
+        executed.add(operations);
+        self.report_executed(executed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net::front::loops::LoopId;
+
+    use super::*;
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn the_reads_of_loops_reach_the_shared_counters_once_at_a_scrape() {
+        let metrics = Metrics::new(2, "3.7.1");
+        let totals = || (metrics.mvcc_range_total.get(), metrics.mvcc_txn_total.get());
+        for (id, ranges) in [(0, 1), (1, 3), (1, 1)] {
+            metrics.of_loop(LoopId(id)).reads.count(Operations { ranges, ..Operations::default() });
+        }
+        assert_eq!(totals(), (0, 0));
+        for _ in 0..2 {
+            metrics.refresh();
+            assert_eq!(totals(), (5, 1));
+        }
+    }
 }

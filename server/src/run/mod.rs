@@ -4,7 +4,6 @@ mod assembly;
 mod auto_join;
 mod bootstrap;
 mod continuous_backup;
-mod cpu_monitor;
 mod diagnostic_record;
 mod duplicate;
 mod embedded;
@@ -16,7 +15,6 @@ mod listener_tls;
 mod next_start;
 mod peer_links;
 mod periodic_thread;
-mod quota;
 mod readiness;
 mod removal;
 mod repair;
@@ -187,7 +185,7 @@ impl Server {
         // The readiness probes pass from here on.
         server.assembled.member.health.availability.set_start_phase(StartPhase::Serving);
         info!("ready to serve client requests");
-        events::health::serving_status_changed(None);
+        events::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
         server.pools = pools;
         server.assembled.report_forcing_complete(config);

@@ -2,7 +2,6 @@
 //! `router.rs`. `admission` decodes, validates and authorizes each request before its handler runs.
 
 mod access_table;
-mod admin;
 mod admission;
 mod auth;
 mod auth_retry;

@@ -13,8 +13,7 @@ use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use state::alarm::AlarmName;
 
 use crate::Member;
-use crate::logging::events;
-use crate::logging::events::health::Unhealthy;
+use crate::logging::events::{self, Unhealthy};
 use crate::member::{NOT_PROPOSED, ReadCaller, StartPhase};
 use crate::metrics::{Metrics, Operations, Request};
 
@@ -233,7 +232,7 @@ fn run_checks(
         lines += &format!("[-]started failed: {reason}\n");
     }
     if !healthy {
-        events::health::checks_failed(kind, &lines);
+        events::checks_failed(kind, &lines);
     }
     let (status, body) = match (healthy, verbose) {
         // Go appends its own newline to an error text.
@@ -256,7 +255,7 @@ fn health(member: &Member, result: Result<(), Unhealthy>) -> HttpResponse {
             member.metrics().server_health_failures.inc();
             let quoted = serde_json::Value::from(reason.to_string());
             let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
-            events::health::unhealthy(&reason, &body);
+            events::unhealthy(&reason, &body);
             let mut response = HttpResponse::text(503, body);
             response.headers.push(("X-Content-Type-Options", "nosniff".into()));
             response

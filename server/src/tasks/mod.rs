@@ -10,12 +10,9 @@
 //! Neither group uses a runtime, a socket or the system's clock directly, only the member's `Environment`. The
 //! simulation steps the first and polls the second in its own time.
 
-mod auto_compaction;
-mod compaction_checksums;
 mod corruption_check;
 mod leases;
 mod limit_counters;
-mod publish;
 mod versions;
 mod witness_requests;
 
@@ -24,25 +21,31 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use api::membershippb::Attributes;
-use auto_compaction::AutoCompactor;
+use api::etcdserverpb::CompactionRequest;
+use api::graven::MemberRecord;
+use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use base::threads::{Kind, Pool};
-pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
-pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
+pub(crate) use corruption_check::{
+    CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
+};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
+use engine::SystemBucket;
 use leases::{LeaseExpiry, checkpoint_leases};
 pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
-pub(crate) use publish::has_clock_of_library;
-use publish::{promote_itself, publish};
+use net::front::grpc;
+use prost::Message;
 use rustix::process::{Resource, getrlimit};
-use state::lease::Lessor;
+use state::compaction::Compactor;
+use state::kv::{Operation, Proposal};
+use state::lease::{CLOCK_KEY, Lessor};
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
 use witness_requests::serve_witness;
 
 use crate::Member;
+use crate::apply::{InternalProposal, Ticket, rejection};
 use crate::config::AutoCompaction;
 use crate::logging::events;
 use crate::member::IDLE_INTERVAL;
@@ -226,8 +229,132 @@ async fn monitor_descriptors() {
             if let (Ok(open), Some(limit)) =
                 (fs::read_dir("/proc/self/fd"), getrlimit(Resource::Nofile).current)
             {
-                events::health::descriptors_counted(open.count() as u64, limit);
+                events::descriptors_counted(open.count() as u64, limit);
             }
         });
+    }
+}
+
+/// How often to check whether a compaction in flight has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The delay to return when auto-compaction is off.
+const IDLE: Duration = Duration::from_secs(3600);
+
+/// Runs auto-compaction. `state::compaction` picks the time and the revision, and the request goes through the log like
+/// a client's.
+struct AutoCompactor(Option<Compactor>);
+
+impl AutoCompactor {
+    fn new(member: &Member, retention: AutoCompaction, now: Instant) -> AutoCompactor {
+        AutoCompactor(Compactor::new(retention, now, member.reader().view().revision()))
+    }
+
+    /// Zero while a compaction is in flight.
+    fn time_to_next_check(&self, now: Instant) -> Duration {
+        self.0.as_ref().map_or(IDLE, |compactor| compactor.time_to_next_check(now).unwrap_or_default())
+    }
+
+    /// Proposes a compaction if one is due, and returns the time until the next check.
+    fn step(&mut self, member: &Member, now: Instant) -> Duration {
+        let Some(compactor) = &mut self.0 else { return IDLE };
+        let revision = || member.reader().view().revision();
+        if let Some(outcome) = member.compactions().take() {
+            compactor.ended(now, revision(), for_compactor(outcome));
+        }
+        if compactor.time_to_next_check(now) == Some(Duration::ZERO)
+            && let Some(at) = compactor.check(now, revision(), member.status.is_leader())
+        {
+            propose(member, at);
+        }
+        compactor.time_to_next_check(now).unwrap_or(POLL_INTERVAL)
+    }
+}
+
+/// "Already compacted" counts as success, because a client may have compacted further.
+fn for_compactor(outcome: Result<(), grpc::Status>) -> Result<(), String> {
+    match outcome {
+        Err(status) if status != grpc::COMPACTED => Err(status.message.into()),
+        _ => Ok(()),
+    }
+}
+
+fn propose(member: &Member, revision: i64) {
+    let operation = Operation::Compaction;
+    let request = CompactionRequest { revision, physical: false }.encode_to_vec();
+    let caller = member.authorizer().internal_caller();
+    let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
+    let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
+    if let Err(rejected) = member.writes.proposer.propose(proposal, ticket, operation.space_effect()) {
+        member.compactions().set(Err(rejection(rejected.why)));
+    }
+}
+
+/// Publishes the member's name and client URLs, unless the cluster already has them.
+async fn publish(member: &Member, attributes: Attributes) {
+    let request = ClusterMemberAttrSetRequest {
+        member_id: member.member_id(),
+        member_attributes: Some(attributes.clone()),
+    };
+    let is_match =
+        |known: &MemberRecord| known.name == attributes.name && known.client_urls == attributes.client_urls;
+    let is_known = || member.members().get().member(member.member_id()).is_some_and(is_match);
+    let mut leadership = member.notifier().leadership();
+    loop {
+        _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
+        member.wait_until_available().await;
+        let attempt = async {
+            // Unapplied entries may contain other attributes, from an earlier run.
+            member.catch_up().await?;
+            if is_known() && !has_clock_of_library(member) {
+                Ok(())
+            } else {
+                member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
+            }
+        };
+        match member.with_timeout(attempt).await {
+            Ok(()) => return,
+            Err(status) => {
+                tracing::warn!(
+                    name: "starting",
+                    error = %status.message,
+                    "failed to publish local member to cluster through raft"
+                )
+            }
+        }
+        member.sleep(member.election_timeout() / 2).await;
+    }
+}
+
+/// The library has written last. Only the entry that publishes a member gives its leases the time that they have left.
+pub(crate) fn has_clock_of_library(member: &Member) -> bool {
+    let view = member.reader().view();
+    matches!(view.contents().system_get(SystemBucket::Meta, CLOCK_KEY), Ok(Some(_)))
+}
+
+/// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,
+/// so it needs neither the leader's check nor a user's token.
+async fn promote_itself(member: &Member) {
+    let options = member.members().options();
+    let is_learner = || member.members().get().member(member.member_id()).is_some_and(|own| own.is_learner);
+    while options.auto_promote && is_learner() {
+        if let Some(Ok(())) = member.within(options.election, member.catch_up()).await
+            && let Err(status) = member.propose_promotion(member.member_id()).await
+        {
+            tracing::warn!(name: "starting", error = %status.message, "failed to promote the local member");
+        }
+        member.sleep(options.election).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn already_compacted_counts_as_success() {
+        assert_eq!(for_compactor(Ok(())), Ok(()));
+        assert_eq!(for_compactor(Err(grpc::COMPACTED)), Ok(()));
+        assert_eq!(for_compactor(Err(grpc::STOPPED)), Err(grpc::STOPPED.message.into_owned()));
     }
 }

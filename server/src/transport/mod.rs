@@ -3,7 +3,7 @@
 //! ```text
 //!   leader     view -> etcd's database format, generated while it is sent             snapshot_send.rs
 //!   follower   -> a durable store in member/incoming/                                 snapshot_receive.rs
-//!              -> compared with the state that it would replace                      snapshot_history.rs
+//!              -> compared with the state that it would replace                      snapshot_receive.rs
 //!              -> if raft still needs it: renamed to member/db, then published        snapshot_staging.rs
 //! ```
 //!
@@ -13,7 +13,6 @@
 //! restart finds the new state, with its applied index and membership. `replication` reconciles the log with either.
 
 mod raft_messages;
-mod snapshot_history;
 mod snapshot_receive;
 mod snapshot_send;
 mod snapshot_staging;
@@ -27,15 +26,15 @@ use std::sync::Arc;
 use peers::{Metrics, SnapshotMetrics};
 pub(crate) use raft_messages::RaftTransport;
 use replication::{DiskCatchUp, Limits};
+#[cfg(test)]
+pub(crate) use snapshot_receive::{deliver, receive};
+#[cfg(test)]
+pub(crate) use snapshot_send::prepare;
+#[cfg(test)]
+pub(crate) use snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir};
 pub(crate) use snapshot_stored::stored_form_name;
 #[cfg(test)]
-pub(crate) use {
-    snapshot_history::deliver,
-    snapshot_receive::receive,
-    snapshot_send::prepare,
-    snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir},
-    snapshot_stored::{prepare_stored, receive_stored},
-};
+pub(crate) use snapshot_stored::{prepare_stored, receive_stored};
 
 use crate::metrics::Families;
 

@@ -12,8 +12,7 @@ use replication::{DiskCatchUp, Flush, Message, Snapshot, SnapshotDelivery, Trans
 use state::apply::Received;
 use state::snapshot;
 
-use super::snapshot_history::deliver;
-use super::snapshot_receive::{declared_bytes, read_start, receive};
+use super::snapshot_receive::{declared_bytes, deliver, read_start, receive};
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
 use super::snapshot_stored::receive_stored;

@@ -217,7 +217,7 @@ fn a_snapshot_that_ends_before_the_members_revision_is_from_another_history() {
         let head = SnapshotHeader { at: Position { index: 9, ..head.at }, ..head };
         let snapshot = receive(&staging, &head, &mut &file[..]).unwrap();
         let (received, own) = (snapshot.state.store.reader().view(), own.reader().view());
-        assert_eq!(super::snapshot_history::contradicts(&received, &own).unwrap(), expected, "{puts} puts");
+        assert_eq!(super::snapshot_receive::contradicts(&received, &own).unwrap(), expected, "{puts} puts");
     }
 }
 

@@ -17,8 +17,7 @@ use super::fetch::HistoryFetch;
 use super::hub::Hub;
 use super::large_revision::{self, LargeRevision};
 use super::response::{self, send_events};
-use super::stream_state::StreamState;
-use super::watcher::Watcher;
+use super::stream_state::{StreamState, Watcher};
 
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;

@@ -13,8 +13,7 @@ use super::catch_up::COPIES;
 use super::events::LoopBatch;
 use super::hub::Hub;
 use super::response::{self, NO_WATCHER};
-use super::stream_state::{Delivery, StreamState};
-use super::watcher::Watcher;
+use super::stream_state::{Delivery, StreamState, Watcher};
 
 /// Sends the events posted since the stream last ran. Under backpressure or without memory a watcher becomes unsynced:
 /// it keeps its cursor, and reads the events from history later.

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use engine::{Change, ChangeKind, ChangeRef, Contents, StoredRecord, View};
 use prost::Message;
 
-use super::watcher::Watcher;
+use super::stream_state::Watcher;
 use crate::wire;
 
 const EVENTS_FIELD: u32 = 11; // WatchResponse.events

@@ -9,7 +9,7 @@ use state::watch_index::Index;
 
 use super::events::StoredEvent;
 use super::large_revision;
-use super::watcher::Watcher;
+use super::stream_state::Watcher;
 use crate::call_queue::FetchThreads;
 
 /// A fetch ends with the revision that reaches one of these, or after one slice of a large revision.

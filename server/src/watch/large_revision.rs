@@ -25,8 +25,7 @@ use super::events::StoredEvent;
 use super::fetch::HistoryFetch;
 use super::hub::Hub;
 use super::response;
-use super::stream_state::StreamState;
-use super::watcher::Watcher;
+use super::stream_state::{StreamState, Watcher};
 use crate::wire::max_message_bytes;
 
 /// A revision with more records is large, and is read in slices of this many.

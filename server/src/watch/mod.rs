@@ -72,7 +72,6 @@ mod stream_state;
 mod test_harness;
 #[cfg(test)]
 mod tests;
-mod watcher;
 
 // For `router`, which `schedule_tests` compiles against other atomics.
 use std::sync::atomic;

@@ -17,8 +17,7 @@ use net::spans::{Span, text_value};
 use super::delivery::{Progress, deliver};
 use super::hub::{Hub, LoopState};
 use super::response::NO_WATCHER;
-use super::stream_state::WatchClient;
-use super::watcher::Watcher;
+use super::stream_state::{WatchClient, Watcher};
 use super::{catch_up, large_revision};
 use crate::limits::MAX_WATCHERS;
 

@@ -5,18 +5,19 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-use api::etcdserverpb::WatchResponse;
+use api::etcdserverpb::watch_create_request::FilterType;
+use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use base::mutants::fault;
-use engine::ChangeKind;
+use engine::{ChangeKind, KeyRange};
 use net::front::LogRateLimiter;
 use net::front::grpc::{Claim, Frame, Status, StreamOut, StreamWaker};
 use net::front::loops::LoopId;
-use state::watch_index::FoldedMultiply;
+use net::spans::Span;
+use state::watch_index::{FoldedMultiply, Registration};
 
 use super::events::LoopBatch;
 use super::fetch::HistoryFetch;
 use super::large_revision::LargeRevision;
-use super::watcher::Watcher;
 
 pub(super) struct StreamState {
     pub(super) loop_id: LoopId,
@@ -225,5 +226,61 @@ impl WatchClient {
             untold = suppressed,
             "canceled a watcher, because the events of one revision exceed --response-memory-bytes"
         );
+    }
+}
+
+/// One watcher: its range, options and cursor.
+///
+/// The cursor `next` alone defines what the watcher has yet to receive.
+#[derive(Debug)]
+pub(super) struct Watcher {
+    pub(super) range: KeyRange,
+    pub(super) registration: Registration,
+    /// The lowest main revision that was neither delivered nor skipped.
+    pub(super) next: i64,
+    /// A synced watcher gets events as they are posted. An unsynced one reads history from `next`.
+    pub(super) synced: bool,
+    /// The requested start revision, or 0 for "now". No progress is reported below it.
+    pub(super) start: i64,
+    pub(super) previous: bool,
+    pub(super) fragment: bool,
+    pub(super) progress: bool,
+    /// Whether events were sent since the last tick of the progress timer.
+    pub(super) active: bool,
+    no_put: bool,
+    no_delete: bool,
+    /// The revision and index of this watcher's newest delivery, so that more events of that revision can join it.
+    pub(super) open: Option<(i64, usize)>,
+    /// Ends with the watcher.
+    pub(super) span: Option<Span>,
+}
+
+impl Watcher {
+    pub(super) fn new(range: KeyRange, request: &WatchCreateRequest, current: i64) -> Watcher {
+        let filter = |kind: FilterType| request.filters.contains(&(kind as i32));
+        let start = request.start_revision;
+        let next = if start == 0 { current + 1 } else { start };
+        fault!(Mutant::FutureWatchedEarly, let next = next.min(current + 1));
+        Watcher {
+            registration: Registration::default(),
+            range,
+            next,
+            synced: next > current,
+            start,
+            previous: request.prev_kv,
+            fragment: request.fragment,
+            progress: request.progress_notify,
+            active: false,
+            no_put: filter(FilterType::Noput),
+            no_delete: filter(FilterType::Nodelete),
+            open: None,
+            span: None,
+        }
+    }
+
+    /// Whether the watcher receives a change of this revision and kind. The caller has checked the key.
+    pub(super) fn accepts(&self, revision: i64, delete: bool) -> bool {
+        let filtered = if delete { self.no_delete } else { self.no_put };
+        !filtered && revision >= self.next
     }
 }

@@ -4,7 +4,7 @@
 
 use api::Rejection;
 
-use super::status::{Code, Status};
+use super::{Code, Status};
 
 /// Graven only: the log is corrupt. Writes are rejected until the state is checkpointed and a new log is started.
 pub const LOG_CORRUPT: Status =

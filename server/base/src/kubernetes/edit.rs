@@ -3,8 +3,7 @@
 
 use serde_json::Value;
 
-use crate::kubernetes::cbor;
-use crate::kubernetes::object::{PROTOBUF_PREFIX, decode};
+use crate::kubernetes::object::{CBOR_PREFIX, PROTOBUF_PREFIX, decode};
 use crate::kubernetes::protobuf::{Raw, next_field};
 
 /// The fields `raw` of the envelope, `metadata` and `status` of an object, and `ownerReferences`.
@@ -99,7 +98,7 @@ pub fn deletion_timestamp(value: &[u8]) -> Option<Vec<u8>> {
             .try_fold(Raw::Bytes(envelope), |raw, field| raw.field(field).ok()?)?;
         return time.bytes().ok().map(Vec::from);
     }
-    let has_field = match value.starts_with(cbor::PREFIX) {
+    let has_field = match value.starts_with(CBOR_PREFIX) {
         true => value.windows(DELETION_TIME_NAME.len()).any(|window| window == DELETION_TIME_NAME.as_bytes()),
         false => str::from_utf8(value).ok()?.contains(DELETION_TIME_NAME),
     };

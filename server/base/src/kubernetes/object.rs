@@ -1,10 +1,9 @@
-//! A decoded object, and the detection of a value's format.
+//! A decoded object, the detection of a value's format, and the memory limit and the errors that all decoders share.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::kubernetes::budget::{Budget, DecodeError};
-use crate::kubernetes::yaml::{self, ManagedFields};
-use crate::kubernetes::{cbor, protobuf};
+use super::protobuf;
+use super::yaml::{self, ManagedFields};
 
 pub(crate) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// The provider's name and a colon follow.
@@ -28,7 +27,7 @@ pub fn decode(value: &[u8]) -> Result<Object, DecodeError> {
         None if value.trim_ascii_start().starts_with(b"{") => {
             Budget::new().parse_json(value)?.unwrap_or_default()
         }
-        None if value.starts_with(cbor::PREFIX) => cbor::decode(value)?,
+        None if value.starts_with(CBOR_PREFIX) => decode_cbor(value)?,
         None => Value::Null,
     };
     let object = Object { tree };
@@ -89,4 +88,118 @@ impl Object {
         let yaml = yaml::document(&self.tree, managed_fields, max_bytes);
         if yaml.len() > max_bytes { Err(DecodeError::TooComplex) } else { Ok(yaml) }
     }
+}
+
+/// The tag "self-described CBOR".
+pub(crate) const CBOR_PREFIX: &[u8] = b"\xd9\xd9\xf7";
+/// As in serde_json.
+const MAX_DEPTH: usize = 128;
+
+/// Converts the CBOR in which the API server can store custom resources to the tree of their JSON.
+fn decode_cbor(rest: &[u8]) -> Result<Value, DecodeError> {
+    let mut decoder = Decoder { rest, budget: Budget::new() };
+    let tree = decoder.value(0)?;
+    if decoder.rest.is_empty() { Ok(tree) } else { Err(DecodeError::Malformed) }
+}
+
+struct Decoder<'a> {
+    rest: &'a [u8],
+    budget: Budget,
+}
+
+impl<'a> Decoder<'a> {
+    /// The API server writes only definite lengths, and its strings as byte strings.
+    fn value(&mut self, depth: usize) -> Result<Value, DecodeError> {
+        if depth > MAX_DEPTH {
+            return Err(DecodeError::TooComplex);
+        }
+        let head = self.take(1)?[0];
+        let (major, size) = (head >> 5, head & 31);
+        let argument = match size {
+            0..24 => u64::from(size),
+            24..28 => self.take(1 << (size - 24))?.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)),
+            _ => return Err(DecodeError::Malformed),
+        };
+        if matches!(major, 4 | 5) && argument > 0 {
+            self.budget.spend(1)?;
+        }
+        Ok(match (major, size) {
+            (0, _) => argument.into(),
+            (1, _) => (-1 - i64::try_from(argument).map_err(|_| DecodeError::Malformed)?).into(),
+            (2 | 3, _) => String::from_utf8_lossy(self.take(argument)?).into(),
+            (4, _) => Value::Array((0..argument).map(|_| self.value(depth + 1)).collect::<Result<_, _>>()?),
+            (5, _) => {
+                let mut map = Map::new();
+                for _ in 0..argument {
+                    let Value::String(key) = self.value(depth + 1)? else {
+                        return Err(DecodeError::Malformed);
+                    };
+                    map.insert(key, self.value(depth + 1)?);
+                }
+                map.into()
+            }
+            (6, _) => self.value(depth + 1)?,
+            (_, 20 | 21) => (size == 21).into(),
+            (_, 22) => Value::Null,
+            (_, 25) => half_float(argument).into(),
+            (_, 26) => f64::from(f32::from_bits(argument as u32)).into(),
+            (_, 27) => f64::from_bits(argument).into(),
+            _ => return Err(DecodeError::Malformed),
+        })
+    }
+
+    fn take(&mut self, length: u64) -> Result<&'a [u8], DecodeError> {
+        self.rest.split_off(..usize::try_from(length).unwrap_or(usize::MAX)).ok_or(DecodeError::Malformed)
+    }
+}
+
+fn half_float(bits: u64) -> f64 {
+    let (exponent, fraction) = (((bits >> 10) & 31) as i32, (bits & 1023) as f64);
+    let size = if exponent == 0 { fraction } else { fraction + 1024.0 } * 2_f64.powi(exponent.max(1) - 25);
+    if bits >> 15 == 0 { size } else { -size }
+}
+
+/// A message, a JSON object or a list can take two bytes in a value, and most of a KiB in the tree.
+const MAX_CONTAINERS: usize = 100_000;
+
+/// Bounds the memory of a decoded tree.
+pub(crate) struct Budget {
+    containers: usize,
+}
+
+impl Budget {
+    pub(crate) fn new() -> Budget {
+        Budget { containers: MAX_CONTAINERS }
+    }
+
+    pub(crate) fn spend(&mut self, containers: usize) -> Result<(), DecodeError> {
+        self.containers = self.containers.checked_sub(containers).ok_or(DecodeError::TooComplex)?;
+        Ok(())
+    }
+
+    /// `None` if the text is not JSON. Empty objects, which fill `managedFields`, are free. Brackets in strings count.
+    pub(crate) fn parse_json(&mut self, text: &[u8]) -> Result<Option<Value>, DecodeError> {
+        self.spend(text.windows(2).filter(|pair| matches!(pair[0], b'{' | b'[') && pair[1] != b'}').count())?;
+        Ok(serde_json::from_slice(text).ok())
+    }
+}
+
+/// Why a value cannot be shown as an object. The caller can still show its bytes.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The API server encrypted the value.
+    #[error("encrypted by the API server with {provider}")]
+    Encrypted {
+        /// Such as `aescbc` or `kms`. It has only ASCII letters and digits.
+        provider: String,
+    },
+    /// The value is neither Kubernetes' protobuf, nor JSON or CBOR with an `apiVersion` and a `kind`.
+    #[error("not a Kubernetes object")]
+    NotAnObject,
+    /// The value begins like Kubernetes' protobuf or CBOR, but is not valid.
+    #[error("a malformed Kubernetes object")]
+    Malformed,
+    /// The value has more nested parts than the decoder accepts.
+    #[error("too complex to decode")]
+    TooComplex,
 }

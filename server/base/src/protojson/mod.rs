@@ -10,7 +10,6 @@
 //!
 //! Transactions can nest thousands of levels deep, so none of the three steps is recursive.
 
-mod pieces;
 #[cfg(test)]
 mod random_tests;
 mod read;
@@ -19,9 +18,8 @@ mod tokens;
 mod write;
 
 use bytes::{Buf, Bytes, BytesMut};
-pub use pieces::PieceWriter;
 pub use read::read;
-pub use write::{append_text, escape_for_html, write};
+pub use write::{PieceWriter, append_text, escape_for_html, write};
 
 /// Splits a stream of bytes into JSON values.
 #[derive(Default)]

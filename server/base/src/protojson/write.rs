@@ -3,7 +3,7 @@
 use api::schema::{Enum, Field, Kind, Message};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Buf;
+use bytes::{Buf, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 /// Appends `bytes`, a message of type `of`, as JSON. Fields are in declaration order, and default values are omitted.
@@ -32,12 +32,7 @@ pub fn write(bytes: &[u8], of: &'static Message, out: &mut String) -> Option<()>
 }
 
 /// Appends some complete fields of a message whose object is open.
-pub(crate) fn write_fields(
-    bytes: &[u8],
-    of: &'static Message,
-    members: &mut Members,
-    out: &mut String,
-) -> Option<()> {
+fn write_fields(bytes: &[u8], of: &'static Message, members: &mut Members, out: &mut String) -> Option<()> {
     for (position, value) in Level::read(bytes, of)?.found {
         let field = &of.fields[position];
         members.name(position, field, out);
@@ -205,14 +200,89 @@ pub fn escape_for_html(json: String) -> String {
     escaped.collect()
 }
 
+/// The longest key and length of a field.
+const MAX_FIELD_HEAD_BYTES: usize = 15;
+
+/// Converts one message whose bytes arrive in pieces.
+///
+/// Fields are written in their order of arrival, so the values of a repeated field must be adjacent.
+pub struct PieceWriter {
+    input: BytesMut,
+    /// The messages that have begun and not ended, the outermost first.
+    open: Vec<OpenMessage>,
+}
+
+struct OpenMessage {
+    of: &'static Message,
+    /// The bytes of the fields that have not begun.
+    remaining: usize,
+    members: Members,
+}
+
+impl PieceWriter {
+    /// Starts a message of `length` bytes.
+    pub fn new(of: &'static Message, length: usize, out: &mut String) -> PieceWriter {
+        let mut writer = PieceWriter { input: BytesMut::new(), open: Vec::new() };
+        writer.begin(of, length, out);
+        writer
+    }
+
+    /// Appends as much JSON as the bytes so far allow. `None` if they do not decode.
+    pub fn write(&mut self, piece: &[u8], out: &mut String) -> Option<()> {
+        self.input.extend_from_slice(piece);
+        while let Some(message) = self.open.last_mut() {
+            if message.remaining == 0 {
+                message.members.close(out);
+                self.open.pop();
+                continue;
+            }
+            if self.input.len() < message.remaining.min(MAX_FIELD_HEAD_BYTES) {
+                break;
+            }
+            let (number, head, length) = field_head(&self.input)?;
+            let whole = head.checked_add(length).filter(|whole| *whole <= message.remaining)?;
+            if let Some(field) = self.input.get(..whole) {
+                write_fields(field, message.of, &mut message.members, out)?;
+                message.remaining -= whole;
+                self.input.advance(whole);
+                continue;
+            }
+            let found = message.of.fields.iter().enumerate().find(|(_, field)| field.number == number);
+            let Some((position, field)) = found else { break };
+            let Kind::Message(of) = &field.kind else { break };
+            message.members.name(position, field, out);
+            message.remaining -= whole;
+            self.input.advance(head);
+            self.begin(of, length, out);
+        }
+        Some(())
+    }
+
+    fn begin(&mut self, of: &'static Message, length: usize, out: &mut String) {
+        out.push('{');
+        self.open.push(OpenMessage { of, remaining: length, members: Members::default() });
+    }
+}
+
+/// The number of the first field, the bytes before its contents, and their length. A varint has no contents.
+fn field_head(input: &[u8]) -> Option<(u32, usize, usize)> {
+    let mut rest = input;
+    let (number, wire_type) = decode_key(&mut rest).ok()?;
+    let value = decode_varint(&mut rest).ok()?;
+    let length = if wire_type == WireType::LengthDelimited { usize::try_from(value).ok()? } else { 0 };
+    Some((number, input.len() - rest.len(), length))
+}
+
 #[cfg(test)]
 mod tests {
+    use api::etcdserverpb::response_op::{self, Response};
     use api::etcdserverpb::{
         LeaseTimeToLiveResponse, Member, MemberListResponse, RangeResponse, ResponseHeader, ResponseOp,
-        TxnResponse, WatchResponse, response_op,
+        TxnResponse, WatchResponse,
     };
     use api::mvccpb::{Event, KeyValue};
     use api::schema::CALLS;
+    use prost::Message as _;
 
     use super::*;
 
@@ -282,5 +352,27 @@ mod tests {
             escape_for_html("{\"a\":\"<b>&\u{2028}\"}".into()),
             r#"{"a":"\u003cb\u003e\u0026\u2028"}"#
         );
+    }
+
+    #[test]
+    fn pieces_of_every_size_give_the_json_of_the_whole_message() {
+        let header = Some(ResponseHeader { cluster_id: u64::MAX, revision: 3, ..ResponseHeader::default() });
+        let kv =
+            |size| KeyValue { key: "k".into(), value: vec![7; size].into(), lease: -1, ..Default::default() };
+        let kvs = vec![kv(0), KeyValue::default(), kv(200), kv(1)];
+        let op = |response| ResponseOp { response: Some(response) };
+        let range = op(Response::ResponseRange(RangeResponse { header, kvs, more: true, count: 9 }));
+        let txn = |responses| TxnResponse { header, succeeded: true, responses };
+        let nested = op(Response::ResponseTxn(txn(vec![range.clone(), ResponseOp::default()])));
+        let bytes = txn(vec![range.clone(), nested, range]).encode_to_vec();
+        let of = CALLS.iter().find(|call| call.path == "/etcdserverpb.KV/Txn").unwrap().response;
+        let mut whole = String::new();
+        write(&bytes, of, &mut whole).unwrap();
+        for size in 1..=bytes.len() {
+            let mut out = String::new();
+            let mut writer = PieceWriter::new(of, bytes.len(), &mut out);
+            bytes.chunks(size).for_each(|piece| writer.write(piece, &mut out).unwrap());
+            assert_eq!(out, whole, "pieces of {size} bytes");
+        }
     }
 }

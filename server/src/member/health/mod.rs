@@ -1,24 +1,21 @@
 //! What a member knows about its own health.
 //!
-//! Only `availability.rs` and the phase of the start change what the member serves. The other files observe it: for the
-//! probes (`write_stalls.rs`), the metrics (`metrics_scrape.rs`), `gravenctl doctor`
+//! Only `availability.rs` and the phase of the start change what the member serves. That file also detects write stalls
+//! for the probes. The other files observe the member: for the metrics (`metrics_scrape.rs`), `gravenctl doctor`
 //! (`health_history.rs`) and the diagnostic record (`recording.rs`).
 
 mod availability;
 mod health_history;
 mod metrics_scrape;
 mod recording;
-mod write_stalls;
 
 use std::sync::{Arc, OnceLock};
 
-use availability::Availability;
-pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
+use availability::{Availability, WriteStalls};
+pub(crate) use availability::{LEARNER_NOT_READY, LogDisk, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 use health_history::{HealthHistory, HealthSettings};
 use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
-pub(crate) use write_stalls::LogDisk;
-use write_stalls::WriteStalls;
 
 use crate::call_queue::CachedRead;
 

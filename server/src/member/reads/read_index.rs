@@ -173,13 +173,13 @@ impl Member {
     ) {
         if self.elapsed(caller.received_at) > SLOW_READ_INDEX {
             self.metrics().server_slow_read_indexes_total.inc();
-            events::health::read_index_slow(SLOW_READ_INDEX);
+            events::read_index_slow(SLOW_READ_INDEX);
         }
         let response = match result {
             Ok(()) => read(self),
             Err(status) => {
                 self.metrics().server_read_indexes_failed_total.inc();
-                events::health::read_index_failed(
+                events::read_index_failed(
                     &status,
                     self.elapsed(caller.received_at),
                     self.limits.request_timeout,

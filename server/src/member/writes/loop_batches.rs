@@ -17,7 +17,7 @@ use net::front::loops::LoopId;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
 use state::kv::RequestIds;
 
-use super::write_bounds::Class;
+use super::Class;
 use crate::Member;
 use crate::apply::{Waiter, rejection};
 use crate::member::continuation::ParkedRead;

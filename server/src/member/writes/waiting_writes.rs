@@ -1,4 +1,4 @@
-//! Writes that wait at a bound (`write_bounds.rs`). A task proposes them, oldest first, as soon as they have room.
+//! Writes that wait at a bound (`mod.rs` lists them). A task proposes them, oldest first, as soon as they have room.
 //!
 //! A new write waits behind those of its class. A write leaves only under the queue's lock: it is proposed, rejected or
 //! canceled. So one that is rejected or canceled here is never applied.
@@ -14,7 +14,7 @@ use net::front::grpc::{self, CallId, Status};
 use replication::RejectReason;
 use tokio::sync::Notify;
 
-use super::write_bounds::{CALL_BYTES, Class, max_wait, memory_overload};
+use super::{CALL_BYTES, Class, max_wait, memory_overload};
 use crate::Member;
 use crate::apply::{Waiter, rejection};
 use crate::member::NOT_PROPOSED;

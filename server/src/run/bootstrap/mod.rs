@@ -1,7 +1,7 @@
 //! How a member without a log learns its id and its peers.
 //!
 //! ```text
-//!  --initial-cluster ─┐             ┌─ new:      ids from URLs and token (new_cluster.rs) ─┐
+//!  --initial-cluster ─┐             ┌─ new:      ids from URLs and token ──────────────────┐
 //!  SRV records ───────┼─> names and ┤                                                      ├─> InitialPeers
 //!  discovery service ─┘   URLs      └─ existing: ids from the cluster (join.rs) ───────────┘
 //! ```
@@ -15,21 +15,23 @@
 
 mod first_peers;
 mod join;
-mod new_cluster;
 pub(super) mod peer_queries;
-mod peer_releases;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use api::graven::MemberRecord;
 pub(super) use first_peers::{InitialPeers, Origin};
 pub(super) use join::check_versions;
-use net::discovery::Resolver;
-pub(super) use new_cluster::{confirm, single_member};
-pub(super) use peer_releases::{check_upgrade, record_release, reject_outdated};
+use net::discovery::{self, Resolver};
+pub(super) use peer_queries::{check_upgrade, record_release, reject_outdated};
+use replication::Identity;
+use state::cluster::{cluster_id, member_id};
+use tracing::warn;
 
 use super::hosting::Hosting;
-use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+use crate::config::{Cluster, Config, InitialCluster, InitialMember, MemberSource};
+use crate::run::hosting::Interrupted;
 
 /// How long to wait for the host names in URLs to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,7 +55,7 @@ pub(super) fn begin(config: &Config, client: &peers::Client, hosting: &Hosting) 
     };
     match config.cluster.bootstrap.joins {
         true => join::join(config, listed, client),
-        false => new_cluster::found(config, listed, client, hosting),
+        false => found(config, listed, client, hosting),
     }
 }
 
@@ -73,6 +75,118 @@ fn has_run_before(member_id: u64) -> anyhow::Error {
          empty directory with --initial-cluster-state existing"
     );
     anyhow!("member {member_id:x} has already been bootstrapped")
+}
+
+/// Short, because founders that start together already listen, but respond only after their own queries.
+const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `--initial-cluster-state new`: every member computes the same ids from the same list.
+fn found(
+    config: &Config,
+    mut listed: InitialCluster,
+    client: &peers::Client,
+    hosting: &Hosting,
+) -> Result<InitialPeers> {
+    let bootstrap = &config.cluster.bootstrap;
+    let own = own(&listed, &config.name)?;
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    discovery::check_advertised(&own.name, &own.peer_urls, &config.cluster.peer_urls, deadline)?;
+    reject_duplicate_urls(&listed)?;
+    let id = member_id(&own.peer_urls, &bootstrap.token, None);
+    if let MemberSource::Service(service) = &bootstrap.source {
+        listed = discover(service, id, &listed, hosting)?;
+    }
+    let mut first = founders(&listed, id, &bootstrap.token);
+    ensure!(
+        first.members.iter().any(|member| member.id == id),
+        "discovery cluster {listed} has another member called {:?}: each needs a --name of its own",
+        config.name
+    );
+    if !confirm(&first, &config.cluster, client, FIRST_QUERY_TIMEOUT)? {
+        first.origin = Origin::Unconfirmed;
+    }
+    Ok(first)
+}
+
+pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
+    let (urls, token) = (&config.cluster.peer_urls, &config.cluster.bootstrap.token);
+    founders(&InitialCluster::of_one(&config.name, urls), member_id(urls, token, None), token)
+}
+
+/// Whether this founder and the peers that confirm it never ran form a majority. Fails if a peer has seen it run, or
+/// runs an outdated release.
+pub(in crate::run) fn confirm(
+    first: &InitialPeers,
+    cluster: &Cluster,
+    client: &peers::Client,
+    limit: Duration,
+) -> Result<bool> {
+    let Identity { cluster_id, member_id } = first.identity;
+    let mut confirming_urls = Vec::new();
+    for reply in peer_queries::remotes(client, &first.peer_urls_of_others(), limit) {
+        let Ok(remote) = reply.response else { continue };
+        if remote.has_seen_running(member_id) {
+            return Err(has_run_before(member_id));
+        }
+        reject_if_added(first, &remote)?;
+        if remote.cluster_id == cluster_id && remote.member(member_id).is_some() {
+            confirming_urls.push(reply.url);
+        }
+    }
+    reject_outdated(cluster, client, cluster_id, &confirming_urls, limit)?;
+    let has_confirmed =
+        |member: &&MemberRecord| member.peer_urls.iter().any(|url| confirming_urls.contains(url));
+    Ok(first.members.iter().filter(has_confirmed).count() >= first.members.len() / 2)
+}
+
+/// `member add` creates a member without a name, with an id that no founder computes.
+fn reject_if_added(first: &InitialPeers, remote: &peer_queries::RemoteCluster) -> Result<()> {
+    let Some(own) = first.members.iter().find(|member| member.id == first.identity.member_id) else {
+        return Ok(());
+    };
+    let is_added = |member: &MemberRecord| {
+        member.id != own.id && member.name.is_empty() && member.peer_urls == own.peer_urls
+    };
+    ensure!(
+        !remote.members.iter().any(is_added),
+        "this member was added to the running cluster {:x}: start it with --initial-cluster-state existing, on an empty directory",
+        remote.cluster_id
+    );
+    Ok(())
+}
+
+fn founders(listed: &InitialCluster, own_id: u64, token: &str) -> InitialPeers {
+    let record = |InitialMember { name, peer_urls }| MemberRecord {
+        id: member_id(&peer_urls, token, None),
+        name,
+        peer_urls,
+        ..MemberRecord::default()
+    };
+    let mut members: Vec<_> = listed.0.iter().cloned().map(record).collect();
+    members.sort_by_key(|member| member.id);
+    let ids: Vec<_> = members.iter().map(|member| member.id).collect();
+    let identity = Identity { cluster_id: cluster_id(&ids), member_id: own_id };
+    InitialPeers { identity, origin: Origin::Founder, members }
+}
+
+fn discover(
+    service: &discovery::Service,
+    id: u64,
+    own: &InitialCluster,
+    hosting: &Hosting,
+) -> Result<InitialCluster> {
+    let failed = |why: &dyn std::fmt::Display| anyhow!("failed to join discovery cluster ({why})");
+    let found = discovery::register_while(service, id, &own.to_string(), &|| hosting.check().is_ok())
+        .map_err(|error| {
+            if error == discovery::Error::Full {
+                warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
+            }
+            failed(&error)
+        })?;
+    let listed = InitialCluster::parse(&found.ok_or(Interrupted)?)
+        .map_err(|_| failed(&"discovery: invalid peer URL"))?;
+    ensure!(!listed.has_duplicate_url(), "discovery cluster {listed} has duplicate url");
+    Ok(listed)
 }
 
 #[cfg(test)]

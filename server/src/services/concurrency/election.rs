@@ -12,7 +12,7 @@ use api::v3electionpb::{
 use bytes::Bytes;
 use net::front::grpc::{Code, Method, Status};
 
-use super::local_client::LocalClient;
+use super::LocalClient;
 use super::waiters::{self, found, if_created, is_deletion, oldest, revision, single_key};
 
 const NO_LEADER: Status = Status::fixed(Code::Unknown, "election: no leader");

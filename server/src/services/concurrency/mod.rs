@@ -10,30 +10,37 @@
 //!   name/694d...c  create revision 13   watches the key of revision 12
 //! ```
 //!
-//! Each call is an async function (`lock.rs`, `election.rs`). It uses the member's services through a `LocalClient`
+//! Each call is an async function. It uses the member's services through a `LocalClient`
 //! with the caller's metadata, so it has exactly the caller's permissions. A waiting call costs a stream and a watcher,
 //! but no thread. It ends when its client leaves, and then deletes its key.
 
 mod election;
-mod local_client;
-mod lock;
 mod waiters;
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{
+    DeleteRangeRequest, DeleteRangeResponse, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use base::mutants::fault;
 use bytes::{Bytes, BytesMut};
 pub(super) use election::{campaign, leader, observe, proclaim, resign};
-use local_client::{Action, LocalClient};
-pub(super) use lock::{lock, unlock};
 use net::front::grpc::{
     Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
     StreamOut, StreamWaker,
 };
+use prost::Message;
+use waiters::{found, if_created, oldest, revision, single_key};
 
 use super::admission::Handler;
 use super::router::Router;
@@ -241,6 +248,140 @@ fn as_client_error(status: Status) -> Status {
     }
     let is_known = status.message.starts_with("etcdserver: ");
     if is_known { Status { code: Code::Unknown, ..status } } else { status }
+}
+
+enum Action {
+    Call(Method, Bytes),
+    /// Open a watch stream with one watcher for each request.
+    Watch(Vec<Bytes>),
+    StopWatching,
+}
+
+#[derive(Default)]
+pub(super) struct LocalClient(RefCell<State>);
+
+#[derive(Default)]
+struct State {
+    action: Option<Action>,
+    result: Option<Result<Frame, Status>>,
+    events: VecDeque<Result<Frame, Status>>,
+    responses: Vec<Frame>,
+    cleanup: Option<(Method, Bytes)>,
+}
+
+/// The client through which a lock or election call uses the member's own services. It only records actions and
+/// results; `MultiStepCall` performs the actions.
+impl LocalClient {
+    async fn call<A: Message + Default>(&self, method: Method, request: &impl Message) -> Result<A, Status> {
+        self.0.borrow_mut().action = Some(Action::Call(method, request.encode_to_vec().into()));
+        let result = poll_fn(|_| match self.0.borrow_mut().result.take() {
+            Some(result) => Poll::Ready(result),
+            None => Poll::Pending,
+        });
+        decode(result.await).await
+    }
+
+    /// Starts watchers that replace the previous ones.
+    fn watch(&self, requests: impl IntoIterator<Item = WatchCreateRequest>) {
+        let union = |create| WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = requests.into_iter().map(|create| union(create).encode_to_vec().into()).collect();
+        let mut state = self.0.borrow_mut();
+        state.events.clear();
+        state.action = Some(Action::Watch(requests));
+    }
+
+    /// A canceled watcher is an error.
+    async fn next_watch_response(&self) -> Result<WatchResponse, Status> {
+        let event = poll_fn(|_| match self.0.borrow_mut().events.pop_front() {
+            Some(event) => Poll::Ready(event),
+            None => Poll::Pending,
+        });
+        let response: WatchResponse = decode(event.await).await?;
+        if response.compact_revision != 0 {
+            let text = "etcdserver: mvcc: required revision has been compacted";
+            return Err(Status::fixed(Code::Unknown, text));
+        }
+        if response.canceled {
+            return Err(Status::new(Code::Unknown, response.cancel_reason));
+        }
+        Ok(response)
+    }
+
+    fn stop_watching(&self) {
+        let mut state = self.0.borrow_mut();
+        state.events.clear();
+        state.action = Some(Action::StopWatching);
+    }
+
+    fn respond(&self, response: &impl Message) {
+        self.0.borrow_mut().responses.push(Frame::encode(response, &mut BytesMut::new()));
+    }
+
+    /// Sets the request to make if the call ends before `clear_cleanup`.
+    fn on_cancel(&self, method: Method, request: &impl Message) {
+        self.0.borrow_mut().cleanup = Some((method, request.encode_to_vec().into()));
+    }
+
+    /// Keeps the call's effects.
+    fn clear_cleanup(&self) {
+        self.0.borrow_mut().cleanup = None;
+    }
+
+    fn take_action(&self) -> Option<Action> {
+        self.0.borrow_mut().action.take()
+    }
+
+    fn put_response(&self, result: Result<Frame, Status>) {
+        self.0.borrow_mut().result = Some(result);
+    }
+
+    fn put_event(&self, event: Result<Frame, Status>) {
+        self.0.borrow_mut().events.push_back(event);
+    }
+
+    fn take_responses(&self) -> Vec<Frame> {
+        std::mem::take(&mut self.0.borrow_mut().responses)
+    }
+
+    fn take_cleanup(&self) -> Option<(Method, Bytes)> {
+        self.0.borrow_mut().cleanup.take()
+    }
+}
+
+async fn decode<A: Message + Default>(result: Result<Frame, Status>) -> Result<A, Status> {
+    let message = result.map_err(as_client_error)?.collect().await.map_err(as_client_error)?;
+    A::decode(message).map_err(|error| Status::undecodable(&error))
+}
+
+const EXPIRED: Status = Status::fixed(Code::Unknown, "mutex: session is expired");
+
+pub(super) async fn lock(client: Rc<LocalClient>, request: LockRequest) -> Result<(), Status> {
+    let lease = waiters::lease(&client, request.lease).await?;
+    let prefix = waiters::prefix(&request.name);
+    let key = waiters::waiter_key(&prefix, lease);
+    let owner = || Request::RequestRange(oldest(&prefix));
+    let enqueue = vec![waiters::put(&key, &Bytes::new(), lease), owner()];
+    let read = vec![Request::RequestRange(single_key(&key)), owner()];
+    let reply: TxnResponse = client.call(Method::Txn, &if_created(&key, 0, enqueue, read)).await?;
+    let now = revision(reply.header.as_ref());
+    let own_revision = found(&reply, 0).map_or(now, |queued| queued.create_revision);
+    let is_free = found(&reply, 1).is_none_or(|owner| owner.create_revision == own_revision);
+    let header = if is_free {
+        reply.header
+    } else {
+        client.on_cancel(Method::Txn, &waiters::dequeue(&key, own_revision));
+        Some(waiters::wait_for_predecessors(&client, &prefix, &key, own_revision).await?.ok_or(EXPIRED)?)
+    };
+    client.clear_cleanup();
+    client.respond(&LockResponse { header, key });
+    Ok(())
+}
+
+pub(super) async fn unlock(client: Rc<LocalClient>, request: UnlockRequest) -> Result<(), Status> {
+    let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+    let reply: DeleteRangeResponse = client.call(Method::DeleteRange, &delete).await?;
+    client.respond(&UnlockResponse { header: reply.header });
+    Ok(())
 }
 
 #[cfg(test)]

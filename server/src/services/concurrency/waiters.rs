@@ -13,7 +13,7 @@ use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 use net::front::grpc::{Method, Status};
 
-use super::local_client::LocalClient;
+use super::LocalClient;
 
 /// The TTL in seconds of a lease that is granted for a caller without one.
 const DEFAULT_TTL: i64 = 60;

@@ -7,16 +7,15 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use base::files::OsDisk;
-use base::{files, threads};
+use base::files::{self, OsDisk};
+use base::threads;
 use engine::{Applied, OsFile, Store, SystemBucket};
 use replication::EntryKind;
 use state::snapshot::{CONF_STATE_KEY, Membership};
 
-use crate::convert::source::Database;
+use super::Database;
 use crate::convert::{Directories, Error, Release, RequiredSpace, Swap};
-use crate::etcd;
-use crate::etcd::{Directory, RaftState, record_of};
+use crate::etcd::{self, Directory, RaftState, record_of};
 
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BATCH_BYTES: usize = 1 << 20;

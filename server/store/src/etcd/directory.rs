@@ -12,11 +12,10 @@ use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 use state::bolt::{Entry, Reader};
 
+use super::snapshot::V2Store;
 use crate::etcd::log::{Log, TornTail, between};
 use crate::etcd::members::{Member, Members};
-use crate::etcd::snapshot;
-use crate::etcd::v2_store::V2Store;
-use crate::etcd::{Error, RaftState, covering};
+use crate::etcd::{Error, RaftState, covering, snapshot};
 
 /// A stopped member's directory, read-only. Its lock prevents etcd from starting while this value exists.
 ///

@@ -16,7 +16,6 @@ mod members;
 mod record;
 mod request;
 mod snapshot;
-mod v2_store;
 mod wire;
 mod write;
 
@@ -30,7 +29,7 @@ pub(crate) use members::{DEFAULT_MAX_LEARNERS, Members};
 pub use members::{Member, member_of, record_of};
 pub use replication::{Identity, Position};
 pub(crate) use request::portable;
-pub use v2_store::{decode_v2_store, encode_v2_store};
+pub use snapshot::{decode_v2_store, encode_v2_store};
 pub use wal::HardState;
 pub use write::{LogStart, LogWriter};
 

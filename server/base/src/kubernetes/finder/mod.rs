@@ -13,7 +13,6 @@
 mod deleted;
 mod grouping;
 mod list;
-mod removals;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +20,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use api::mvccpb::KeyValue;
 use deleted::{DEFINITIONS, Deleted, NAMESPACES};
-pub use list::{DeletedKey, Deletion, DeletionId};
-pub use removals::{Found, Removal};
+pub use list::{DeletedKey, Deletion, DeletionId, Found, Removal};
 
 use crate::kubernetes::edit::deletion_timestamp;
 use crate::kubernetes::keys::ObjectKey;

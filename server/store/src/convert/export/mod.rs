@@ -3,32 +3,32 @@
 //! The database holds the member's last checkpoint, and etcd applies the later log entries when it starts.
 
 mod log;
-mod members;
 mod quota;
 #[cfg(test)]
 mod tests;
 
-use std::fs;
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use base::files;
-use base::files::{Contents, OsDisk};
+use self::log::Log;
+use self::quota::Forecast;
+pub use self::quota::record_quota;
+use api::graven::MemberRecord;
+use base::files::{self, Contents, OsDisk};
 use base::text::{Counted, Progress, ProgressReport};
-use engine::{Options, OsFile, Store, SystemBucket, View};
+use engine::{Applied, Options, OsFile, Store, SystemBucket, View};
 use replication::witness::is_witness;
 use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 
-use self::log::Log;
-use self::members::ExportedMembership;
-use self::quota::Forecast;
-pub use self::quota::record_quota;
 use crate::convert::{Directories, Error, Release, RequiredSpace, Swap};
-use crate::etcd::{Cluster, DEFAULT_MAX_LEARNERS, LogStart, LogWriter, Position, covering, member_of};
+use crate::etcd::{
+    Cluster, DEFAULT_MAX_LEARNERS, LogEntry, LogStart, LogWriter, Members, Position, covering, member_of,
+    record_of,
+};
 
 /// etcd extends the last file of its log to 64 MB, and preallocates the next.
 const ETCD_LOG_BYTES: u64 = 128_000_000;
@@ -116,7 +116,7 @@ impl Export {
         let (log, removed) = (Log::read(&self.dirs.wal(), meta.applied)?, self.removed(&view)?);
         if meta.applied.index == 0 {
             self.check_restored(&view)?;
-            (meta.applied, meta.members) = members::founders(&log)?.ok_or_else(not_listed)?;
+            (meta.applied, meta.members) = founders(&log)?.ok_or_else(not_listed)?;
         }
         let membership = ExportedMembership::of(&log, meta.applied.index, &meta.members, &removed)?;
         if membership.has_witness || self.stores_witness(&view)? {
@@ -324,4 +324,84 @@ impl Drop for Target {
             }
         }
     }
+}
+
+/// Applies the committed entries at the start of the log that only add members, and returns the last one's position.
+/// etcd's files need that for a database that has applied nothing: if its log began with entry 1, etcd would send a new
+/// member that log instead of a snapshot, and restored keys are not in it.
+fn founders(log: &Log) -> Result<Option<(Applied, Vec<MemberRecord>)>, Error> {
+    let (mut members, mut found) = (Members::default(), None);
+    for (index, change) in (1..=log.hard_state.commit.max(1)).zip(&log.changes) {
+        apply(&mut members, change, &log.dir)?;
+        if change.at.index != index || members.current().count() as u64 != index {
+            break;
+        }
+        found = Some((Applied { index, term: change.at.term }, members.current().map(record_of).collect()));
+    }
+    Ok(found)
+}
+
+/// What the membership changes after the exported database lead to.
+struct ExportedMembership {
+    /// Whether the member is in the database, or an entry adds it.
+    is_listed: bool,
+    /// Whether an entry adds a witness.
+    has_witness: bool,
+    stored_learners: usize,
+    /// The most learners at any entry.
+    max_learners: usize,
+}
+
+impl ExportedMembership {
+    /// Fails if the member was removed.
+    fn of(
+        log: &Log,
+        after: u64,
+        stored: &[MemberRecord],
+        removed: &[u64],
+    ) -> Result<ExportedMembership, Error> {
+        let (id, mut members) = (log.identity.member_id, Members::new(stored.iter().map(member_of), removed));
+        let is_listed = |members: &Members| members.current().any(|member| member.id == id);
+        let learners = |members: &Members| members.current().filter(|member| member.is_learner).count();
+        let (stored_learners, mut is_removed) = (learners(&members), members.is_removed(id));
+        let mut membership = ExportedMembership {
+            is_listed: is_listed(&members),
+            has_witness: stored.iter().any(|member| is_witness(member.id)),
+            stored_learners,
+            max_learners: stored_learners,
+        };
+        for change in log.changes.iter().filter(|change| change.at.index > after) {
+            apply(&mut members, change, &log.dir)?;
+            is_removed |= members.is_removed(id) && change.at.index <= log.hard_state.commit;
+            membership.is_listed |= is_listed(&members);
+            membership.has_witness |= members.current().any(|member| is_witness(member.id));
+            membership.max_learners = membership.max_learners.max(learners(&members));
+        }
+        if is_removed { Err(crate::etcd::Error::Removed(id).into()) } else { Ok(membership) }
+    }
+
+    /// With more learners than its `limit`, etcd does not start, or rejects an entry that its peers have applied. The
+    /// error says what to do.
+    fn check_learners(&self, limit: usize, cluster: Option<Release>) -> Result<(), String> {
+        let learners = self.max_learners;
+        if cluster == Some(Release::OLDEST) && learners > self.stored_learners.max(DEFAULT_MAX_LEARNERS) {
+            return Err(
+                "its log adds a second learner, which etcd 3.5 would reject: run the member until it is \
+                        ready, and stop it with SIGTERM"
+                    .into(),
+            );
+        }
+        if learners > limit {
+            return Err(format!(
+                "the cluster has {learners} learners, and etcd's limit is {limit}. Give --max-learners={learners} to \
+                 this command and, from version 3.6 on, to etcd, or promote or remove learners first"
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn apply(members: &mut Members, change: &LogEntry, log_dir: &Path) -> Result<(), Error> {
+    let invalid = |reason| Error::unusable(log_dir, format_args!("entry {} {reason}", change.at.index));
+    members.apply_entry(&change.data).map_err(invalid)
 }
