@@ -29,7 +29,7 @@ pub(crate) struct CallResult<'a> {
     pub(crate) sent: Instant,
     /// When its response was read.
     pub(crate) at: Instant,
-    pub(crate) response: std::result::Result<&'a [u8], &'a Failure>,
+    pub(crate) response: Result<&'a [u8], &'a Failure>,
 }
 
 impl CallResult<'_> {
@@ -150,7 +150,7 @@ pub trait Login {
     ///
     /// # Errors
     /// The reason why the login failed.
-    fn renew(&self) -> std::result::Result<Option<String>, String>;
+    fn renew(&self) -> Result<Option<String>, String>;
 
     /// Reports that a call has succeeded.
     fn accepted(&self);

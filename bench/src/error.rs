@@ -44,7 +44,7 @@ pub enum Error {
     CheckFailed,
 }
 
-pub type Result<T> = std::result::Result<T, Error>;
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     /// 2 for a usage error or a lost server, 130 after an interruption, 1 otherwise.

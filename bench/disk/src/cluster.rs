@@ -157,7 +157,7 @@ struct RoundTripArgument {
 impl FromStr for RoundTripArgument {
     type Err = String;
 
-    fn from_str(text: &str) -> std::result::Result<RoundTripArgument, String> {
+    fn from_str(text: &str) -> Result<RoundTripArgument, String> {
         let (pair, times) = match text.split_once('=') {
             Some((pair, times)) => {
                 (Some(parse_pair(pair).ok_or("give two different member numbers, as in 1-3=30ms")?), times)

@@ -32,7 +32,7 @@ fn is_fault_of_disk(error: &io::Error) -> bool {
     kinds.contains(&error.kind()) || Errno::from_io_error(error) == Some(Errno::IO)
 }
 
-fn make_calls(dir: &Path) -> std::result::Result<(), Failure> {
+fn make_calls(dir: &Path) -> Result<(), Failure> {
     let cannot = |call| move |error| Failure(call, error);
     let (draft, database) = (dir.join("db.tmp"), dir.join("db"));
     fs::create_dir(dir).map_err(cannot("create a directory"))?;

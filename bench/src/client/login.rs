@@ -22,7 +22,7 @@ pub(crate) fn call_unary<A: Message + Default>(
     connection: usize,
     method: Method,
     request: &impl Message,
-) -> std::result::Result<A, Failure> {
+) -> Result<A, Failure> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     let mut events = Events::new();
     client.call(connection, method, &request.encode_to_vec(), 0);

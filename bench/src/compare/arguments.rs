@@ -262,7 +262,7 @@ impl Workload {
     }
 }
 
-fn byte_rate(text: &str) -> std::result::Result<u64, &'static str> {
+fn byte_rate(text: &str) -> Result<u64, &'static str> {
     let text = text.strip_suffix("/s").unwrap_or(text);
     let parse = |(unit, shift): (&str, u32)| {
         text.strip_suffix(unit)?.parse::<u32>().ok().map(|count| u64::from(count) << shift)
@@ -347,7 +347,7 @@ impl Arguments {
     }
 
     /// Checks the flags that depend on the number of members.
-    fn check_members(&self) -> std::result::Result<(), String> {
+    fn check_members(&self) -> Result<(), String> {
         let members = usize::from(self.members);
         let (latencies, dirs) = (self.sync_latency.len(), self.member_dirs.len());
         if latencies > 1 && latencies != members {

@@ -220,7 +220,7 @@ pub(super) fn make_certificates(dir: &Path) -> Result<Settings> {
     })
 }
 
-fn pems() -> std::result::Result<(String, String, String), rcgen::Error> {
+fn pems() -> Result<(String, String, String), rcgen::Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "graven-bench's authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -26,7 +26,7 @@ pub(crate) fn join(mut parts: Vec<(&Path, Document)>) -> Result<Document> {
     Ok(whole)
 }
 
-fn check(parts: &[(&Path, Document)]) -> std::result::Result<(), String> {
+fn check(parts: &[(&Path, Document)]) -> Result<(), String> {
     let (first_name, first) = (parts[0].0.display(), &parts[0].1);
     let mut seen: Vec<Part> = Vec::new();
     for (path, one) in parts {

@@ -229,7 +229,7 @@ impl Replay {
     }
 
     /// Checks a response, and returns the kind of its request.
-    fn acknowledged(&mut self, call: Call, response: &[u8]) -> std::result::Result<usize, Violation> {
+    fn acknowledged(&mut self, call: Call, response: &[u8]) -> Result<usize, Violation> {
         let (_, change) = locate(&self.load, call.position);
         let revision = response::revision(response).map_err(|_| MALFORMED)?;
         // A deletion of a key that does not exist makes no revision.

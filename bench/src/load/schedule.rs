@@ -84,7 +84,7 @@ impl Part {
 impl FromStr for Part {
     type Err = String;
 
-    fn from_str(text: &str) -> std::result::Result<Part, String> {
+    fn from_str(text: &str) -> Result<Part, String> {
         let part = |(number, count): (&str, &str)| {
             Some(Part { number: number.parse().ok()?, count: count.parse().ok()? })
         };
@@ -101,7 +101,7 @@ impl fmt::Display for Part {
     }
 }
 
-pub(super) fn parse_time(text: &str) -> std::result::Result<SystemTime, &'static str> {
+pub(super) fn parse_time(text: &str) -> Result<SystemTime, &'static str> {
     let unix = || SystemTime::UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(text.parse().ok()?).ok()?);
     let time = chrono::DateTime::parse_from_rfc3339(text).ok().map(SystemTime::from).or_else(unix);
     time.ok_or("give a time with its zone, such as 2030-01-31T12:00:00Z, or seconds since 1970")

@@ -164,7 +164,7 @@ impl Workload for BackgroundPuts {
         RequestInfo { kind: if is_alone { PUT_ALONE } else { PUT_DURING }, ..self.put.next(message, key) }
     }
 
-    fn check(&self, expected: Expected<'_>, response: &[u8]) -> std::result::Result<Success, Violation> {
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
         self.put.check(expected, response)
     }
 }
@@ -197,12 +197,7 @@ struct Reader {
 
 impl<'a> Streams<'a> {
     /// `client` must have one connection per stream.
-    pub(super) fn new(
-        client: &'a mut Client,
-        load: &'a SnapshotLoad,
-        end: End,
-        clock: Clock,
-    ) -> Streams<'a> {
+    pub(super) fn new(client: &'a mut Client, load: &'a SnapshotLoad, end: End, clock: Clock) -> Streams<'a> {
         let mut stats = Stats::new(load.kinds());
         stats.headline = Some(SNAPSHOT);
         let left = match end {
@@ -280,7 +275,7 @@ impl<'a> Streams<'a> {
         // Ignore data that was in flight when the stream was canceled.
         let Some(reader) = &mut self.readers[at] else { return };
         let (begun, now) = (since(reader.begun), since(event.at));
-        let result: std::result::Result<(), Violation> = match event.outcome {
+        let result: Result<(), Violation> = match event.outcome {
             Outcome::Message(message) => {
                 if !reader.has_first_byte {
                     reader.has_first_byte = true;

@@ -55,7 +55,7 @@ impl DirectIo {
     }
 
     /// Switches an open file to direct I/O of whole [`BLOCK`]s, or says why the file system has none. It does no I/O.
-    pub fn enable(file: &File) -> std::result::Result<(), String> {
+    pub fn enable(file: &File) -> Result<(), String> {
         match reported_alignments(file) {
             Some([0, _] | [_, 0]) => return Err(IGNORED.to_owned()),
             Some(alignments) if !alignments.iter().all(|bytes| BLOCK.is_multiple_of(*bytes as usize)) => {

@@ -94,7 +94,7 @@ pub(crate) fn slow_call<A: Message + Default>(
 struct OneCall {
     method: Method,
     request: Option<Vec<u8>>,
-    response: Option<std::result::Result<Vec<u8>, Failure>>,
+    response: Option<Result<Vec<u8>, Failure>>,
 }
 
 impl CallSource for OneCall {

@@ -100,7 +100,7 @@ fn memory(target: &Target, when: &str) -> Result<f64> {
 }
 
 /// The resident memory of the first endpoint's process, or an error message.
-fn resident_bytes(target: &Target) -> std::result::Result<f64, String> {
+fn resident_bytes(target: &Target) -> Result<f64, String> {
     let page = match read_metrics(target) {
         // A port that serves only gRPC has no metrics.
         Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),

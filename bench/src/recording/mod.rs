@@ -66,10 +66,7 @@ impl Recording {
         Ok(Recording { path: path.to_owned(), ..recording.map_err(|error| rejected(error.to_string()))? })
     }
 
-    pub(crate) fn read<'a>(
-        mut input: impl BufRead + 'a,
-        max_bytes: u64,
-    ) -> std::result::Result<Recording, Corruption> {
+    pub(crate) fn read<'a>(mut input: impl BufRead + 'a, max_bytes: u64) -> Result<Recording, Corruption> {
         let at_start = |reason: String| Corruption { offset: 0, reason };
         let first = input.fill_buf().map_err(|error| at_start(error.to_string()))?.first().copied();
         let mut input: Box<dyn BufRead + 'a> = if first == Some(ZSTD_FIRST_BYTE) {

@@ -185,7 +185,7 @@ impl Recorder<'_> {
     }
 
     /// The current revision, by a linearizable read on a client that has no watch.
-    fn current_revision(&mut self, client: &mut Client) -> Result<std::result::Result<i64, Failure>> {
+    fn current_revision(&mut self, client: &mut Client) -> Result<Result<i64, Failure>> {
         let request = RangeRequest { key: self.range().0, count_only: true, ..RangeRequest::default() };
         let header = match call_unary::<RangeResponse>(client, 0, Method::Range, &request) {
             Ok(response) => response.header.unwrap_or_default(),

@@ -210,7 +210,7 @@ fn is_leader(member: &Target) -> bool {
     status(member).is_some_and(|status| status.header.is_some_and(|header| header.member_id == status.leader))
 }
 
-fn request_transfer(leader: &Target, to: &Target) -> std::result::Result<(), String> {
+fn request_transfer(leader: &Target, to: &Target) -> Result<(), String> {
     let header = status(to).and_then(|status| status.header).ok_or("it does not report its status")?;
     let mut client = Client::connect(leader, 1).map_err(|error| error.to_string())?;
     let request = MoveLeaderRequest { target_id: header.member_id };

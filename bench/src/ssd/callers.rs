@@ -166,9 +166,7 @@ fn runnable_time() -> Duration {
 }
 
 /// Returns the time that `call` takes, with its result.
-pub(crate) fn timed<T, E>(
-    call: impl FnOnce() -> std::result::Result<T, E>,
-) -> std::result::Result<(Duration, T), E> {
+pub(crate) fn timed<T, E>(call: impl FnOnce() -> Result<T, E>) -> Result<(Duration, T), E> {
     let started = Instant::now();
     let result = call()?;
     Ok((started.elapsed(), result))

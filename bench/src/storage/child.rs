@@ -12,10 +12,9 @@ use clap::{Args, ValueEnum};
 use engine::{CheckpointPolicy, KeyRange};
 use serde::{Deserialize, Serialize};
 
-use super::arguments::Sizes;
 use super::drive::{Pace, drive};
 use super::load::{fill, random_puts};
-use super::{Bench, load};
+use super::{Bench, Sizes, load};
 use crate::error::{Error, Result};
 use crate::measure::{Stop, WalMethod, cpu, print_line};
 

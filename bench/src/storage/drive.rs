@@ -47,7 +47,7 @@ struct InFlight<'m> {
 }
 
 /// The start of a request, and its result.
-type Completion = (Instant, std::result::Result<(), graven::Error>);
+type Completion = (Instant, Result<(), graven::Error>);
 
 impl InFlight<'_> {
     fn send(&mut self, request: &Batch, since: Instant) -> Result<()> {

@@ -69,7 +69,7 @@ pub(crate) struct Arguments {
     allow_tmpfs: bool,
 }
 
-fn total_time(text: &str) -> std::result::Result<Duration, String> {
+fn total_time(text: &str) -> Result<Duration, String> {
     let time = Some(parse_duration(text)?).filter(|time| (1.0..=3600.0).contains(&time.as_secs_f64()));
     time.ok_or_else(|| "give a duration between 1s and 1h".to_owned())
 }

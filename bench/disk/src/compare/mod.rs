@@ -170,7 +170,7 @@ fn check_all_comparable(files: &[PathBuf], disks: &[Disk]) -> Result<()> {
 }
 
 /// Fails if the two runs used different settings.
-fn check_comparable(one: &Document, other: &Document) -> std::result::Result<(), &'static str> {
+fn check_comparable(one: &Document, other: &Document) -> Result<(), &'static str> {
     if one.quick != other.quick {
         return Err("only one of them was measured with --quick");
     }

@@ -3,7 +3,7 @@
 use bench::measure::units::{bytes, seconds};
 use bench::measure::{Error, Reserve, Result, Space, public_path};
 
-use super::arguments::Arguments;
+use super::Arguments;
 use crate::endurance::Load;
 use crate::phase::Cost;
 

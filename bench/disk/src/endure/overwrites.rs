@@ -12,9 +12,8 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::budget::min_steady_bytes;
-use super::recording::Recording;
 use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_space};
-use super::writers::{Files, Writers};
+use super::writers::{Files, Recording, Writers};
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Endurance, Load, Reads, TestFiles, is_at_rate, last};
 use crate::stall_monitor::StallMonitor;

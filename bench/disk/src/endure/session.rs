@@ -11,10 +11,9 @@ use bench::measure::{
     note,
 };
 
-use super::arguments::Arguments;
+use super::Arguments;
 use super::budget::{Budget, RESERVE};
-use super::recording::Recording;
-use super::writers::{Files, Writers};
+use super::writers::{Files, Recording, Writers};
 use crate::OWNER;
 use crate::check::Plan;
 use crate::document::Measurement;

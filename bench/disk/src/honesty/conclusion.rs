@@ -40,7 +40,7 @@ pub(super) struct Arguments {
     clean: bool,
 }
 
-fn run_id(text: &str) -> std::result::Result<u64, String> {
+fn run_id(text: &str) -> Result<u64, String> {
     u64::from_str_radix(text, 16)
         .map_err(|_| "give the sixteen hexadecimal digits that write printed".to_owned())
 }

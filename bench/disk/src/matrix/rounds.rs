@@ -40,7 +40,7 @@ fn unmeasured_writes(way: WriteMethod) -> usize {
 
 pub(super) struct Rounds {
     cell_samples: Vec<CellSamples>,
-    files: Vec<std::result::Result<TestFile, String>>,
+    files: Vec<Result<TestFile, String>>,
     writers: Writers,
     generator: ChaCha8Rng,
 }
@@ -129,7 +129,7 @@ impl Rounds {
 
 /// One writer per file and method, kept open between visits.
 struct Writers {
-    open: HashMap<(usize, WriteMethod), std::result::Result<Writer, String>>,
+    open: HashMap<(usize, WriteMethod), Result<Writer, String>>,
     bytes: Vec<u8>,
 }
 
@@ -138,7 +138,7 @@ fn visit(
     test_file: &mut TestFile,
     writers: &mut Writers,
     time: Duration,
-) -> std::result::Result<Visit, String> {
+) -> Result<Visit, String> {
     let bounds = Bounds { writes: writes(samples.bytes), time };
     let open = || Writer::open(samples.way, test_file.path(), &writers.bytes);
     let writer = writers.open.entry((samples.test_file, samples.way)).or_insert_with(open);

@@ -81,7 +81,7 @@ fn measure(
     phases: &[&'static Phase],
     session: &mut Session,
     json: Option<&Path>,
-) -> std::result::Result<(), (&'static str, Error)> {
+) -> Result<(), (&'static str, Error)> {
     for phase in phases {
         let failed = |error| (phase.name, error);
         session.run(phase).map_err(failed)?;

@@ -44,7 +44,7 @@ pub(crate) fn judge(path: &Path, program: Program) -> Result<Verdict> {
 }
 
 /// An error continues a sentence that begins with the file's name.
-pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> std::result::Result<Verdict, String> {
+pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> Result<Verdict, String> {
     if bytes.len() as u64 > MAX_BYTES {
         return Err("is larger than 64 MiB: give fio's output, not its test file".to_owned());
     }
@@ -68,7 +68,7 @@ pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> std::result::Result
 }
 
 /// Fails if no part of the text can be judged.
-fn read(text: &str) -> std::result::Result<Results, String> {
+fn read(text: &str) -> Result<Results, String> {
     let mut results = Results::default();
     fio::read(text, &mut results);
     metrics::read(text, &mut results);

@@ -56,12 +56,12 @@ const MAX_RATE: f64 = 10.0;
 /// About four writes per hour. A lower rate would detect nothing.
 const MIN_RATE: f64 = 0.001;
 
-fn rate(text: &str) -> std::result::Result<f64, String> {
+fn rate(text: &str) -> Result<f64, String> {
     let found = text.parse::<f64>().ok().filter(|rate| (MIN_RATE..=MAX_RATE).contains(rate));
     found.ok_or_else(|| format!("give a number from {MIN_RATE} to {MAX_RATE} writes per second"))
 }
 
-fn size(text: &str) -> std::result::Result<usize, String> {
+fn size(text: &str) -> Result<usize, String> {
     let found = text.parse::<usize>().ok();
     found
         .filter(|size| (4096..=1 << 20).contains(size) && size.is_multiple_of(4096))

@@ -138,12 +138,7 @@ impl Client {
     }
 
     /// Updates the link's epoll interest after a send, or fails the link.
-    fn handle_send_result(
-        &mut self,
-        index: usize,
-        result: std::result::Result<Sent, CloseReason>,
-        events: &mut Events,
-    ) {
+    fn handle_send_result(&mut self, index: usize, result: Result<Sent, CloseReason>, events: &mut Events) {
         let link = &mut self.links[index];
         match result {
             Ok(sent) => {
@@ -281,7 +276,7 @@ impl Link {
     }
 
     /// Sends the preface and waits for the server's SETTINGS.
-    fn handshake(&mut self, buffer: &mut [u8]) -> std::result::Result<(), CloseReason> {
+    fn handshake(&mut self, buffer: &mut [u8]) -> Result<(), CloseReason> {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let mut nothing = Events::new();
         self.send()?;
@@ -297,7 +292,7 @@ impl Link {
         }
     }
 
-    fn send(&mut self) -> std::result::Result<Sent, CloseReason> {
+    fn send(&mut self) -> Result<Sent, CloseReason> {
         let Some(socket) = &mut self.socket else { return Ok(Sent::All) };
         if self.connection.out.len() > MAX_UNSENT_BYTES {
             return Err(CloseReason::Protocol("the server does not read the requests"));
@@ -308,7 +303,7 @@ impl Link {
         Ok(socket.send(&mut self.connection.out)?)
     }
 
-    fn receive(&mut self, buffer: &mut [u8], events: &mut Events) -> std::result::Result<(), CloseReason> {
+    fn receive(&mut self, buffer: &mut [u8], events: &mut Events) -> Result<(), CloseReason> {
         let Some(socket) = &mut self.socket else { return Ok(()) };
         match socket.receive(buffer)? {
             None => return Err(CloseReason::Closed),

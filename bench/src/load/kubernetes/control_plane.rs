@@ -257,12 +257,7 @@ impl ControlPlane {
     }
 
     /// Checks a response and decides the next step.
-    fn on_response(
-        &mut self,
-        client: usize,
-        response: &[u8],
-        at: Instant,
-    ) -> std::result::Result<NextStep, Violation> {
+    fn on_response(&mut self, client: usize, response: &[u8], at: Instant) -> Result<NextStep, Violation> {
         let Operation { sent, max_revision, intended, .. } = self.operations[client];
         let malformed = |_| MALFORMED;
         match &mut self.operations[client].step {

@@ -112,7 +112,7 @@ pub(crate) struct Cluster {
     pub(crate) prefix: String,
 }
 
-fn factor(text: &str) -> std::result::Result<f64, String> {
+fn factor(text: &str) -> Result<f64, String> {
     let factor = text.parse::<f64>().ok().filter(|factor| (1e-3..=1e6).contains(factor));
     factor.ok_or_else(|| "give a speed factor, such as 10".to_owned())
 }

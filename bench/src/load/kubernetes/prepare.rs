@@ -142,7 +142,7 @@ pub(super) fn clean(target: &Target, root: &str, leases: &[i64], mark: &Bytes) {
     }
 }
 
-fn remove(grpc: &mut Client, root: &str, leases: &[i64], mark: &Bytes) -> std::result::Result<(), Failure> {
+fn remove(grpc: &mut Client, root: &str, leases: &[i64], mark: &Bytes) -> Result<(), Failure> {
     for id in leases {
         // An expired lease is not found, which is fine.
         call_with_retries::<LeaseRevokeResponse>(grpc, Method::LeaseRevoke, &LeaseRevokeRequest { id: *id })?;
@@ -161,7 +161,7 @@ fn call_with_retries<A: Message + Default>(
     grpc: &mut Client,
     method: Method,
     request: &impl Message,
-) -> std::result::Result<(), Failure> {
+) -> Result<(), Failure> {
     for _ in 0..MAX_ATTEMPTS {
         match call_unary::<A>(grpc, 0, method, request) {
             Err(Failure::Status { .. }) => {}

@@ -155,7 +155,7 @@ impl WatchGet {
     }
 
     /// Checks the next event of a watch.
-    fn event(&mut self, watch: usize, event: Event<'_>) -> std::result::Result<(), Violation> {
+    fn event(&mut self, watch: usize, event: Event<'_>) -> Result<(), Violation> {
         let key = watch % self.names.len();
         let Event { is_delete, kv, .. } = event;
         if kv.key != self.names[key] {

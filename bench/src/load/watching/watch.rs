@@ -156,7 +156,7 @@ impl Watch {
     }
 
     /// The number of the put that caused an event.
-    fn number(&self, watch: usize, event: Event<'_>) -> std::result::Result<u64, Violation> {
+    fn number(&self, watch: usize, event: Event<'_>) -> Result<u64, Violation> {
         let Event { is_delete, kv, .. } = event;
         if kv.key != self.names[watch % self.names.len()] {
             return Err(OTHER_KEY);
@@ -167,7 +167,7 @@ impl Watch {
         }
     }
 
-    fn check_prev_kv(&self, event: Event<'_>) -> std::result::Result<(), Violation> {
+    fn check_prev_kv(&self, event: Event<'_>) -> Result<(), Violation> {
         let Event { kv, prev_kv, .. } = event;
         match prev_kv {
             None if self.watching.prev_kv && kv.version > 1 => Err(NO_PREV_KV),

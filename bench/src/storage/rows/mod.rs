@@ -13,9 +13,8 @@ mod open;
 mod put;
 mod read;
 
-use super::Bench;
-use super::arguments::Sizes;
 use super::report::Row;
+use super::{Bench, Sizes};
 use crate::error::Result;
 
 pub(crate) struct RowKind {

@@ -74,7 +74,7 @@ impl Runs {
     }
 
     /// Validates a line against the earlier lines, and reports whether it is a duplicate.
-    fn check(&self, line: &Line) -> std::result::Result<LineStatus, String> {
+    fn check(&self, line: &Line) -> Result<LineStatus, String> {
         let known = |run: &u64| self.0.get(run).ok_or_else(|| format!("run {run:016x} was not announced"));
         match line {
             Line::Run(run) => match self.0.get(&run.id) {
@@ -270,7 +270,7 @@ impl RecordFile {
     }
 
     /// Appends the lines and syncs them. Skips duplicates.
-    pub(crate) fn append(&mut self, lines: &[Line]) -> std::result::Result<(), String> {
+    pub(crate) fn append(&mut self, lines: &[Line]) -> Result<(), String> {
         if self.poisoned {
             return Err("the record is not writable after an earlier error".to_owned());
         }

@@ -104,7 +104,7 @@ impl Reporter {
     }
 
     /// Waits until all acks are recorded, then reports the end of the run to the witness.
-    pub(crate) fn finish(mut self) -> std::result::Result<(), String> {
+    pub(crate) fn finish(mut self) -> Result<(), String> {
         self.shared.lock().ending = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
@@ -296,7 +296,7 @@ impl ConnectError {
 }
 
 /// Connects and announces the run. Returns the connection and the last recorded write of each lane.
-fn handshake(address: &str, run: &Run) -> std::result::Result<(TcpStream, Vec<u64>), ConnectError> {
+fn handshake(address: &str, run: &Run) -> Result<(TcpStream, Vec<u64>), ConnectError> {
     let away = |error: io::Error| ConnectError::Unreachable(error.to_string());
     let stream = dial(address, &Line::Run(run.clone()))?;
     // The witness sends only one line before the first ack, so dropping the buffer loses nothing.
@@ -312,7 +312,7 @@ fn handshake(address: &str, run: &Run) -> std::result::Result<(TcpStream, Vec<u6
 }
 
 /// Connects, and sends the protocol version and `request`.
-fn dial(address: &str, request: &Line) -> std::result::Result<TcpStream, ConnectError> {
+fn dial(address: &str, request: &Line) -> Result<TcpStream, ConnectError> {
     let away = |error: io::Error| ConnectError::Unreachable(error.to_string());
     let found = address.to_socket_addrs().map_err(|error| ConnectError::BadAddress(error.to_string()))?;
     let mut stream = Err(ConnectError::BadAddress("does not resolve to an address".to_owned()));

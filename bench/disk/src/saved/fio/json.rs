@@ -4,8 +4,7 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::job::{Direction, Job, Options};
-use super::latencies::{Latencies, MAX_PERCENTILES};
+use super::job::{Direction, Job, Latencies, MAX_PERCENTILES, Options};
 use crate::saved::results::MAX_RESULTS;
 use crate::verdict::rules::P99_US;
 

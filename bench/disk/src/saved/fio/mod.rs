@@ -3,7 +3,6 @@
 
 mod job;
 mod json;
-mod latencies;
 mod normal;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::job::{Direction, Job, Options};
-use super::latencies::{Latencies, MAX_PERCENTILES};
+use super::job::{Direction, Job, Latencies, MAX_PERCENTILES, Options};
 use crate::saved::results::MAX_RESULTS;
 use crate::verdict::rules::STALL_US;
 
