@@ -43,7 +43,7 @@ pub use error::Error;
 pub use markers::MarkerFile;
 pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use startup::bootstrap::{decode_identity, encode_identity};
-pub use startup::logged_changes::LoggedChange;
+pub use startup::long_log::{LoggedChange, decode_change_in};
 pub use startup::sole_member::{SoleLog, apply_followed};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
@@ -52,13 +52,10 @@ pub use state_machine::{
 };
 pub use status::{Lag, PeerProgress, Status};
 // For the driver of `graven-replication`.
-pub use {
-    entry::{ENTRY_OVERHEAD, from_wal, to_wal},
-    markers::Markers,
-    membership::ConfChange,
-    startup::logged_changes::decode_change_in,
-    startup::replay::{PREFETCH_ENTRIES, prefetch},
-    status::{Cells, StageTime, set_flag, set_number},
-};
+pub use entry::{ENTRY_OVERHEAD, from_wal, to_wal};
+pub use markers::Markers;
+pub use membership::ConfChange;
+pub use startup::replay::{PREFETCH_ENTRIES, prefetch};
+pub use status::{Cells, StageTime, set_flag, set_number};
 // For its tests, which compare these with raft.
 pub use {membership::after_change, startup::bootstrap::bootstrap_entries, startup::replay::Replay};

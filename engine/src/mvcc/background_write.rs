@@ -1,10 +1,17 @@
-//! Background writes: checkpoints, and the compression and early writes of extents.
+//! Background writes: checkpoints, spills, and the compression and early writes of extents.
+//!
+//! An ordinary write may spill if its owner has it in a log and cannot reject it. It may then move all changes to the
+//! file between any two of its keys, as an exclusive write does (`btree::checkpoint::spill`). But it begins at any
+//! state, the observer sees its changes, and it is not durable before the next checkpoint. Readers keep their view until
+//! [`Store::publish`], which also ends the spills.
+//!
+//! The list of deferred changes would grow with the write too, so a spill drops it. The changes are in the history.
 
 use super::compression::{Job, JobDone};
-use super::{Checkpoint, CheckpointDone, Store};
-use crate::btree;
+use super::{Checkpoint, CheckpointDone, Store, Write};
 use crate::error::Error;
-use crate::schema::{self, Bucket};
+use crate::schema::Bucket;
+use crate::{btree, schema};
 
 /// A job for a background thread, which calls [`BackgroundWrite::run`]. Dropping the job aborts it. The next job can
 /// start only after the store has received the result of this one.
@@ -156,5 +163,49 @@ impl Store {
             self.end_compression(*job)?;
         }
         Ok(())
+    }
+}
+
+impl Store {
+    /// The memory of the dirty pages, and the memory that the events of the deferred changes would take.
+    #[inline]
+    pub fn changed_bytes(&self) -> usize {
+        self.tree.dirty_bytes() + self.reporter.deferred_bytes()
+    }
+
+    /// Call it when the changes are published.
+    #[cold]
+    pub(super) fn end_spills(&mut self) {
+        self.has_spills = false;
+        self.tree.end_spills();
+        self.compress_stored_history();
+    }
+}
+
+impl Write<'_> {
+    /// The store with the changes so far. Its revision is still the one before this write.
+    #[inline]
+    pub fn store(&self) -> &Store {
+        self.store
+    }
+
+    /// The caller must neither publish nor change a key.
+    pub(crate) fn store_mut(&mut self) -> &mut Store {
+        self.store
+    }
+
+    /// Moves all changes from memory to the file. No background write may be in progress. `pace` and the errors are as
+    /// in [`Checkpoint::run`](super::Checkpoint::run), and the reserve of the file counts as used. After any spill, the
+    /// owner calls [`Store::discard_incomplete_changes`] when it has published.
+    pub fn spill(&mut self, pace: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        let store = &mut *self.store;
+        assert!(store.exclusive.is_none(), "an exclusive write has its own spills");
+        if !store.has_spills {
+            store.has_spills = true;
+            store.tree.begin_spills();
+        }
+        store.reporter.drop_deferred();
+        store.close_tail_or_poison()?;
+        store.tree.spill(pace)
     }
 }

@@ -22,12 +22,12 @@ use std::ops::RangeInclusive;
 use base::mutants::fault;
 use bytes::Bytes;
 
-use super::deferred_changes::ChangeSummary;
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use super::layout::head::StoredHead;
 use super::layout::long_keys::is_long;
 use super::layout::record::{self, Links, NewRecord};
 use super::read::contents::{Contents, decode_head};
+use super::reporter::ChangeSummary;
 use super::store::Store;
 use super::{Head, Revision};
 use crate::btree::{Descent, Weight};

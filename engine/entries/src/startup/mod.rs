@@ -13,7 +13,6 @@
 //! - A marker stays until the state and the log agree, so the next start completes the installation of a snapshot.
 
 pub(crate) mod bootstrap;
-pub(crate) mod logged_changes;
 mod long_log;
 mod offline;
 pub(crate) mod replay;

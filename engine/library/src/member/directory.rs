@@ -1,5 +1,8 @@
-//! Locks the data directory, waits for that lock, and rejects those that only the server can use.
+//! Locks the data directory, waits for that lock, and rejects those that only the server can use. Systems on which a
+//! store would not be safe are rejected before any file is created.
 
+use std::fs::{File, TryLockError};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,10 +10,11 @@ use std::time::{Duration, Instant};
 use base::files;
 use engine::LockQueue;
 use entries::MarkerFile;
+use rustix::io::Errno;
 use state::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
 
 use super::failures::{Paths, corrupt, io_error, unusable};
-use super::{Error, Settings, check_platform, membership};
+use super::{Error, Settings, membership};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -234,4 +238,73 @@ fn pause(position: usize, since_last_move: Duration) -> Duration {
     let for_waiters = PAUSE_PER_WAITER.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
     let backoff = (since_last_move / BACKOFF_DIVISOR).min(MAX_BACKOFF);
     (FIRST_PAUSE + for_waiters).max(backoff).min(MAX_PAUSE)
+}
+
+/// Fails if this system cannot keep a store in `dir`, which need not exist. On Linux it makes no system call.
+pub(crate) fn check_platform(dir: &Path, is_read_only: bool) -> Result<(), Error> {
+    let open_nearest = || {
+        let nearest = dir.ancestors().find(|dir| dir.is_dir());
+        File::open(nearest.unwrap_or(Path::new(".")))
+    };
+    let sync = || open_nearest()?.sync_all();
+    let lock = || match open_nearest()?.try_lock_shared() {
+        Err(TryLockError::Error(error)) => Err(error),
+        Ok(()) | Err(TryLockError::WouldBlock) => Ok(()),
+    };
+    match problem(std::env::consts::OS, is_read_only, sync, lock) {
+        Some(reason) => Err(Error::Unusable { path: dir.to_owned(), reason: reason.to_owned() }),
+        None => Ok(()),
+    }
+}
+
+/// Why `system` cannot keep a store, if it cannot. Other errors of `sync` and `lock` are left to the opening.
+fn problem(
+    system: &str,
+    is_read_only: bool,
+    sync: impl Fn() -> io::Result<()>,
+    lock: impl Fn() -> io::Result<()>,
+) -> Option<&'static str> {
+    let writes = !is_read_only;
+    match system {
+        "openbsd" if writes => Some(
+            "on OpenBSD a memory map may not show what is written to its file, so a store can only be opened read-only",
+        ),
+        "macos" | "ios" if writes && sync().is_err_and(|error| is_unsupported(&error)) => Some(
+            "its file system rejects F_FULLFSYNC, as SMB does, so no write would be durable; use a local disk",
+        ),
+        "android" if lock().is_err_and(|error| is_unsupported(&error)) => Some(
+            "files cannot be locked on Android with this version of Rust or this file system, so a second process \
+             could corrupt the store",
+        ),
+        _ => None,
+    }
+}
+
+fn is_unsupported(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::Unsupported || Errno::from_io_error(error) == Some(Errno::NOTSUP)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_system_that_lacks_a_call_is_rejected_with_the_reason() {
+        for (system, is_read_only, errno, expected) in [
+            ("openbsd", false, None, Some("memory map")),
+            ("openbsd", true, None, None),
+            ("macos", false, Some(Errno::NOTSUP), Some("F_FULLFSYNC")),
+            ("macos", true, Some(Errno::NOTSUP), None),
+            ("macos", false, Some(Errno::ACCESS), None),
+            ("android", true, Some(Errno::NOSYS), Some("locked")),
+            ("android", false, None, None),
+            ("linux", false, Some(Errno::NOTSUP), None),
+        ] {
+            let call = || errno.map_or(Ok(()), |errno| Err(errno.into()));
+            let found = problem(system, is_read_only, call, call);
+            let names_it =
+                found.zip(expected).map_or(found == expected, |(found, word)| found.contains(word));
+            assert!(names_it, "{system} {is_read_only} {errno:?}: {found:?}");
+        }
+    }
 }

@@ -7,28 +7,30 @@
 mod checkpoints;
 mod clock;
 mod expired;
-mod ids;
 mod snapshots;
 mod stored_deadlines;
 mod wall_times;
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-pub(super) use checkpoints::encode_checkpoints;
-pub(crate) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
 use entries::SpaceEffect;
-pub(crate) use expired::Expired;
-pub(super) use ids::LeaseIds;
 use prost::Message;
-pub(crate) use snapshots::restore_deadlines;
 use state::kv::Operation;
-use state::lease::{ExactCheckpoint, Grant, Lessor, Remaining, Renewal, RevocationPacer, lease_exists};
-use stored_deadlines::StoredClock;
+use state::lease::{
+    ExactCheckpoint, Grant, KEY_LEASE_IDS, Lessor, Remaining, Renewal, RevocationPacer, lease_exists,
+};
 
 use super::propose::Proposals;
 use super::request::{Origin, Request};
 use super::{Error, Response, Settings};
+use stored_deadlines::StoredClock;
+
+pub(super) use checkpoints::encode_checkpoints;
+pub(crate) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
+pub(crate) use expired::Expired;
+pub(crate) use snapshots::restore_deadlines;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 pub(super) const MAX_CHECKPOINTS: usize = 1000;
@@ -245,5 +247,49 @@ fn revocation_outcome(result: Result<(), Error>) -> Result<(), String> {
     match result {
         Ok(()) | Err(Error::LeaseNotFound) => Ok(()),
         Err(error) => Err(error.to_string()),
+    }
+}
+
+const COUNTER_BITS: u32 = 48;
+const MAX_COUNTER: i64 = (1 << COUNTER_BITS) - 1;
+/// As in a server's ids, each millisecond has 256 of them.
+const BITS_PER_MILLISECOND: u32 = 8;
+
+const KEY_LEASE_PREFIX: i64 = *KEY_LEASE_IDS.start();
+
+/// The ids of new leases: a prefix of 16 bits, and a counter that starts at the time of the opening.
+pub(in crate::member) struct LeaseIds {
+    /// Of the other leases.
+    prefix: i64,
+    last_counter: AtomicI64,
+}
+
+impl LeaseIds {
+    fn new(member_id: u64, since_epoch: Duration, lessor: &Lessor) -> LeaseIds {
+        let mut prefix = (member_id << COUNTER_BITS).cast_signed() & i64::MAX;
+        if prefix == KEY_LEASE_PREFIX {
+            prefix += 1 << COUNTER_BITS;
+        }
+
+        // The wall clock may have been set back, so the counter also starts after those of the existing leases.
+        let mut counter = (since_epoch.as_millis() << BITS_PER_MILLISECOND) as i64 & MAX_COUNTER;
+        for ids in [prefix..=prefix | MAX_COUNTER, KEY_LEASE_IDS] {
+            let last_id = lessor.last_id(ids).unwrap_or(0);
+            counter = counter.max(last_id & MAX_COUNTER);
+        }
+        LeaseIds { prefix, last_counter: AtomicI64::new(counter) }
+    }
+
+    fn next(&self) -> i64 {
+        // The id 0 means "no lease".
+        (self.prefix | self.next_counter()).max(1)
+    }
+
+    pub(in crate::member) fn next_for_key(&self) -> i64 {
+        KEY_LEASE_PREFIX | self.next_counter()
+    }
+
+    fn next_counter(&self) -> i64 {
+        (self.last_counter.fetch_add(1, Ordering::Relaxed) + 1) & MAX_COUNTER
     }
 }

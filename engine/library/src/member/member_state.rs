@@ -15,7 +15,7 @@ use state::data_dir::DataDir;
 use super::Error;
 use super::failures::Paths;
 use super::retention::oldest_revision;
-use super::timer::Timer;
+use super::tasks::Timer;
 use crate::hub::Hub;
 
 /// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.

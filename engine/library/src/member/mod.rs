@@ -52,7 +52,6 @@ mod membership;
 mod offline;
 mod open;
 mod parker;
-mod platform;
 mod progress;
 mod propose;
 mod queue;
@@ -65,9 +64,9 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod ticket;
-mod timer;
 
 pub(crate) use commit::KeyWriter;
+pub(crate) use directory::check_platform;
 pub(crate) use exclusive_handle::Exclusive;
 pub(crate) use handle::Member;
 pub(crate) use leases::{BOOT_ID, Expired, restore_deadlines};
@@ -75,7 +74,6 @@ pub(crate) use member_state::{MaintenanceStatus, MemberState};
 pub use offline::erase_log;
 pub(crate) use open::{Recovery, open};
 pub(crate) use parker::Parker;
-pub(crate) use platform::check_platform;
 pub(crate) use progress::MaintenanceStep;
 pub(crate) use propose::Pending;
 pub(crate) use request::{Request, Response, check_size};

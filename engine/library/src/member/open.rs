@@ -144,7 +144,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         let entries = log.replayed;
         // A later write that is too large for the memory takes another route.
         machine.state_mut().set_overflow(Overflow::Keep);
-        // Processes that take turns usually replay a few entries: see `commit/closing.rs`.
+        // Processes that take turns usually replay a few entries: see `commit.rs`.
         let saves_empty_entry = options.takes_turns() && log.is_committed;
         let log = log_for_writing(log, identity, &data_dir, options);
         // Only for the term in responses. A leader's first entry would add an election timeout to every lease.

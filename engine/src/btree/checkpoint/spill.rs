@@ -8,7 +8,7 @@
 //! All of this runs on the writer's thread. Only large values can be spilled by another thread, as an early write
 //! (`early_values`). No other background write may start in between.
 //!
-//! A write that a log contains spills in the same way (`mvcc::logged_spills`). It is never aborted, so it needs no
+//! A write that a log contains spills in the same way (`mvcc::background_write`). It is never aborted, so it needs no
 //! checkpoint at its beginning, and the next ordinary checkpoint stores it.
 //!
 //! # Crash safety

@@ -24,7 +24,6 @@ pub(super) mod old_records;
 mod prepared;
 pub(super) mod read_ahead;
 pub(super) mod repack;
-mod revision_list;
 mod summaries;
 
 use std::fmt;

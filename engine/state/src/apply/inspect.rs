@@ -1,10 +1,12 @@
-//! Answers the questions of [`Inspect`] about a proposal, without applying it.
+//! Answers questions about a proposal without applying it: those of [`Inspect`], and whether etcd would differ.
 
+use api::Rejection;
 use bytes::Bytes;
 use entries::{Inspect, SpaceEffect};
 
+use crate::alarm::ActiveAlarms;
 use crate::cluster::{Members, Version};
-use crate::kv::{Operation, Proposal, SimpleWrite, Txn};
+use crate::kv::{Op, Operation, Proposal, SimpleWrite, Txn};
 
 /// Examines proposals on any thread.
 #[derive(Clone)]
@@ -49,4 +51,44 @@ impl Inspect for ProposalInspector {
         !Proposal::is_put(proposal)
             && Proposal::operation_of(proposal).is_some_and(Operation::changes_permissions)
     }
+}
+
+/// Whether an etcd member may have applied a proposal that this member rejected. `cluster/versions.rs` lists the
+/// releases. The result of the entry does not depend on this.
+pub fn may_have_diverged(
+    members: &Members,
+    alarms: &ActiveAlarms,
+    proposal: &Proposal,
+    why: Rejection,
+) -> bool {
+    let is_denied =
+        matches!(why, Rejection::PermissionDenied | Rejection::UserEmpty | Rejection::AuthOldRevision);
+    let is_unreadable = why == Rejection::Compacted || why == Rejection::FutureRevision;
+    let is_out_of_space = why == Rejection::NoSpace;
+    if !is_denied && !is_unreadable && !is_out_of_space {
+        return false;
+    }
+
+    // While an alarm is active, an outdated etcd may apply any request without permission.
+    let is_outdated = members.may_have_outdated_etcd();
+    if is_outdated && is_denied && !alarms.all().is_empty() {
+        return true;
+    }
+
+    // All other differences concern transactions.
+    let skips_ranges = members.has_etcd(|release| release.skips_ranges());
+    let may_differ = is_outdated || skips_ranges;
+    if proposal.operation != Operation::Txn || !may_differ {
+        return false;
+    }
+    let Ok(txn) = Txn::decode_committed(proposal.body.clone()) else { return false };
+    if is_out_of_space {
+        return is_outdated && txn.has_only_nested_puts();
+    }
+    txn.outermost().operations().any(|op| match op {
+        Op::Range(_) => skips_ranges,
+        Op::Put(put) => is_outdated && is_denied && (put.prev_kv || put.lease != 0),
+        Op::Txn(_) => is_outdated && is_denied,
+        Op::DeleteRange(_) | Op::Unknown => false,
+    })
 }

@@ -45,7 +45,6 @@
 mod alarm;
 mod auth;
 mod delete;
-mod divergence;
 mod errors;
 mod host;
 mod inspect;
@@ -58,10 +57,9 @@ mod spills;
 mod txn;
 
 pub use auth::AuthApplier;
-pub use divergence::may_have_diverged;
 pub use errors::{ApplyError, InstallError};
 pub use host::{ApplyResult, Host, Received, Reporter};
-pub use inspect::ProposalInspector;
+pub use inspect::{ProposalInspector, may_have_diverged};
 pub use lease::stored as stored_leases;
 pub use machine::{Caller, Parts, Published, StateMachine};
 pub use simple_write::{SimpleResult, prepare_writes};

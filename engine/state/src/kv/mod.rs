@@ -10,13 +10,12 @@
 //! | encode it as a log entry | `canonical.rs`, `proposal.rs`, `wrapped.rs` |
 //! | decide whether the entry may be compressed | `secrets.rs` |
 //! | decode the committed entry | `simple_write.rs`, or else `proposal.rs` and `known_fields.rs` |
-//! | choose the branches of a transaction | `txn.rs`, `compare.rs` |
+//! | choose the branches of a transaction | `txn.rs` |
 //!
 //! The steps before the log run on one member, and may reject a request for local reasons. The steps after it run on
 //! every member and in every replay, so their results depend only on the entry and the store.
 
 mod canonical;
-mod compare;
 mod describe;
 mod flat_txn;
 pub mod go_sort;
@@ -38,7 +37,6 @@ mod tests;
 
 use api::Rejection;
 pub use canonical::Canonical;
-pub use compare::succeeds_among;
 pub use describe::{Describe, describe};
 pub use flat_txn::{Op, Txn};
 pub use hash::{CompactionHashes, hash_after_compaction, hash_kv};
@@ -49,7 +47,7 @@ pub use quota::{Quota, QuotaCost, StoreSizes};
 pub use request_ids::RequestIds;
 pub use secrets::entry_filter;
 pub(crate) use simple_write::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite};
-pub use txn::{Path, Step, check_revision};
+pub use txn::{Path, Step, check_revision, succeeds_among};
 pub use validate::{
     check_delete, check_put, check_range, check_range_stream, check_txn, has_revision_filters,
     is_default_order,

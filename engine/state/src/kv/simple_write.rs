@@ -180,7 +180,7 @@ impl<'e> SimpleCompare<'e> {
             CompareTarget::Lease => head.lease,
             CompareTarget::Value => unreachable!("a simple compare tests a number"),
         };
-        super::compare::satisfies_result(number.cmp(&self.operand), self.result)
+        super::txn::satisfies_result(number.cmp(&self.operand), self.result)
     }
 }
 

@@ -5,19 +5,22 @@
 
 mod library;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+#[cfg(any(test, feature = "testing"))]
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
-pub use library::ExactCheckpoint;
-use library::Expired;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
 use super::exact::CheckpointSchedule;
-use super::map::LeaseMap;
+use library::Expired;
+
+pub use library::{ExactCheckpoint, ExpiredList};
 
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -384,6 +387,78 @@ impl Expiries {
     pub(super) fn sorted_ids(mut self) -> Vec<i64> {
         self.0.sort_unstable();
         self.0.into_iter().map(|(_, id)| id).collect()
+    }
+}
+
+/// The map of the leases by id. It is a tree, because a hash table moves all its entries when it grows or shrinks.
+#[derive(Debug)]
+struct LeaseMap<T> {
+    leases: BTreeMap<i64, T>,
+    steps: Steps,
+}
+
+/// Counts the visited leases, but only in tests.
+#[derive(Debug, Default)]
+struct Steps {
+    #[cfg(any(test, feature = "testing"))]
+    count: AtomicU64,
+}
+
+impl Steps {
+    fn add_one(&self) {
+        #[cfg(any(test, feature = "testing"))]
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl<T> Default for LeaseMap<T> {
+    fn default() -> LeaseMap<T> {
+        LeaseMap { leases: BTreeMap::new(), steps: Steps::default() }
+    }
+}
+
+impl<T> LeaseMap<T> {
+    fn len(&self) -> usize {
+        self.leases.len()
+    }
+
+    fn get(&self, id: i64) -> Option<&T> {
+        self.steps.add_one();
+        self.leases.get(&id)
+    }
+
+    fn get_mut(&mut self, id: i64) -> Option<&mut T> {
+        self.steps.add_one();
+        self.leases.get_mut(&id)
+    }
+
+    fn insert(&mut self, id: i64, lease: T) {
+        self.steps.add_one();
+        self.leases.insert(id, lease);
+    }
+
+    fn remove(&mut self, id: i64) -> Option<T> {
+        self.steps.add_one();
+        self.leases.remove(&id)
+    }
+
+    /// The range must not be empty.
+    fn ids(&self, range: RangeInclusive<i64>) -> impl DoubleEndedIterator<Item = i64> {
+        self.leases.range(range).inspect(|_| self.steps.add_one()).map(|(&id, _)| id)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&i64, &T)> {
+        self.leases.iter().inspect(|_| self.steps.add_one())
+    }
+
+    fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        let steps = &self.steps;
+        self.leases.values_mut().inspect(|_| steps.add_one())
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    fn steps(&self) -> u64 {
+        self.steps.count.load(Ordering::Relaxed)
     }
 }
 

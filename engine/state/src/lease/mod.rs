@@ -15,18 +15,15 @@
 mod checkpoint;
 mod deadlines;
 mod exact;
-mod expired_list;
 mod lessor;
-mod map;
 mod pacer;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
-pub use deadlines::{ExactCheckpoint, Remaining, Renewal};
+pub use deadlines::{ExactCheckpoint, ExpiredList, Remaining, Renewal};
 pub use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
-pub use expired_list::ExpiredList;
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
 

@@ -22,10 +22,8 @@
 //! and a slice is either part of the next checkpoint or lost entirely.
 
 mod background;
-mod erasure;
 mod long_views;
 mod maintainer;
-mod memory_pressure;
 mod scrub;
 #[cfg(test)]
 mod tests;
@@ -34,8 +32,8 @@ mod tests;
 pub use background::HAS_FIXED_PRIORITIES;
 pub use background::{Worked, Worker, enable_low_priorities, urgent_cpu_time};
 pub use engine::CheckpointPolicy;
-pub use erasure::ErasureFailure;
 pub use long_views::LONG_VIEW_THRESHOLD;
-pub use maintainer::{Compacted, Maintainer, Options, Report, ThreadStats};
-pub use memory_pressure::{MemoryEffect, MemoryPressure};
+pub use maintainer::{
+    Compacted, ErasureFailure, Maintainer, MemoryEffect, MemoryPressure, Options, Report, ThreadStats,
+};
 pub use scrub::ScrubParts;

@@ -5,8 +5,7 @@ use engine::{Applied, Store, SystemBucket};
 use prost::Message as _;
 
 use crate::bolt::{Reader, Source};
-use crate::snapshot::Error;
-use crate::snapshot::records::each_record;
+use crate::snapshot::{Error, each_record};
 
 // A lease's remaining TTL is meaningful only in its own cluster. In another cluster its client has had no chance to
 // renew it, and an etcd without lease checkpoints would reset the lease to that TTL after every election.

@@ -11,8 +11,7 @@ use prost::Message as _;
 use sha1::{Digest, Sha1};
 
 use crate::bolt::{Reader, Source};
-use crate::snapshot::records::{each_record, invalid_record};
-use crate::snapshot::{DOWNGRADE_KEY, Error, VERSION_KEY};
+use crate::snapshot::{DOWNGRADE_KEY, Error, VERSION_KEY, each_record, invalid_record};
 
 /// The buckets `members`, `members_removed` and `cluster`.
 #[derive(Debug, Default)]

@@ -19,29 +19,25 @@ mod membership;
 mod meta;
 mod new_directory;
 mod new_member;
-mod records;
 mod restore;
 mod restore_writer;
 mod save;
 mod secrets;
-mod sole_member;
-mod stored;
 
 use std::fmt;
+
+use crate::bolt;
+use crate::bolt::{Entry, Reader, Source};
 
 pub use auth::name_key;
 pub use leases::LeaseTimes;
 pub use membership::{Membership, cluster_id, decode_member, encode_member, member_id};
 pub use meta::SnapshotMeta;
-pub use new_member::{InitialLog, NewMember};
-pub use restore::{Compacted, compact, restore, restore_stream};
+pub use new_member::{InitialLog, NewMember, default_identity, default_member, restore_sole_member};
+pub use restore::{Compacted, compact, restore, restore_stored, restore_stream};
 pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
 pub use save::SnapshotWriter;
 pub use secrets::is_secret_record;
-pub use sole_member::{default_identity, default_member, restore_sole_member};
-pub use stored::restore_stored;
-
-use crate::bolt;
 
 /// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
@@ -116,4 +112,29 @@ impl From<entries::Error> for Error {
     fn from(error: entries::Error) -> Error {
         Error::Log(error)
     }
+}
+
+/// An error shows this much of a key.
+const MAX_SHOWN_KEY_BYTES: usize = 64;
+
+/// Returns whether the bucket exists.
+fn each_record<S: Source>(
+    snapshot: &Reader<S>,
+    name: &str,
+    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+) -> Result<bool, Error> {
+    let Some(bucket) = snapshot.bucket(name.as_bytes())? else { return Ok(false) };
+    let mut cursor = snapshot.cursor(bucket)?;
+    while let Some(entry) = cursor.next()? {
+        match entry {
+            Entry::Record { key, value } => each(key, value)?,
+            Entry::Bucket { name: within, .. } => return Err(invalid_record(name, within)),
+        }
+    }
+    Ok(true)
+}
+
+fn invalid_record(bucket: &str, key: &[u8]) -> Error {
+    let shown = key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
+    Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
 }

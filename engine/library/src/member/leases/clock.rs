@@ -15,7 +15,7 @@ use base::threads;
 use engine::{Contents, SystemBucket};
 use state::lease::{Clock, ClockReading, ExactDeadline, KEY_LEASE_IDS, Lessor};
 
-use super::ids::LeaseIds;
+use super::LeaseIds;
 use super::wall_times::{SystemClocks, TOLERANCE_MICROS, WallTimes, signed};
 use crate::member::Settings;
 

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 use std::{fmt, ops};
 
-use super::codec::Codec;
+use super::Codec;
 use super::key::{FromTuple, KeyPrefix, encode};
 use super::tuple::above_elements;
 use crate::{KeyRange, Result};

@@ -1,8 +1,7 @@
 //! A table within a view.
 
-use super::codec::Codec;
 use super::range::encode_range;
-use super::{AsKey, BorrowedValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
+use super::{AsKey, BorrowedValue, Codec, Key, KeyPrefix, Table, TableIter, TableRange, Value};
 use crate::{Iter, Keys, LeaseId, Result, View, ViewKeyspace};
 
 /// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision.

@@ -4,8 +4,7 @@ use std::iter::FusedIterator;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::codec::Codec;
-use super::{Key, Table, TableRange, Value, encode_range};
+use super::{Codec, Key, Table, TableRange, Value, encode_range};
 use crate::{Event, Result, Revision, Watcher};
 
 /// # Watches

@@ -1,18 +1,17 @@
 //! The writes of a transaction, in a form that it can read.
 //!
-//! The bytes of all keys and values are in one allocation (`cells.rs`), and two indexes order them (`index.rs`).
+//! The bytes of all keys and values are in one allocation ([`Cells`]), and two indexes order them (`index.rs`).
 
-mod cells;
 mod index;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
+use std::hint::black_box;
 
 use base::mutants::fault;
-use cells::{Cells, Offset};
+use bytes::Buf as _;
 use engine::{End, KeyRange};
-use index::Index;
 
 use super::ENTRY_OVERHEAD_BYTES;
 use super::range_set::RangeSet;
@@ -22,6 +21,7 @@ use crate::member::check_size;
 use crate::operation::{NO_END, Operation};
 use crate::view::owned_iter::Side;
 use crate::{Batch, Error, LeaseId, MAX_WRITE_BYTES, Result};
+use index::Index;
 
 /// The caller keeps [`Writes::memory_bytes`] about below this. An insertion into a larger index would be slow.
 pub(super) const MAX_MEMORY_BYTES: usize = 256 << 20;
@@ -227,4 +227,95 @@ impl Write<'_> {
 fn range_operation(range: &KeyRange) -> Operation<'_> {
     let range_end = if let End::Before(end) = &range.end { &end[..] } else { NO_END };
     Operation::Delete { key: &range.start, range_end }
+}
+
+const CACHE_LINE_BYTES: usize = 64;
+/// The CPU's own prefetching takes the rest of a longer cell.
+const LOADED_LINES: usize = 4;
+
+const LEASE_AT: usize = 8;
+const HEADER_BYTES: usize = 16;
+const DELETED: u32 = u32::MAX;
+
+/// Where a cell begins.
+type Offset = u32;
+
+/// The bytes of a transaction's writes, in one allocation.
+///
+/// ```text
+///   cell:   length of the key (4 bytes), length of the value or DELETED (4 bytes), lease (8 bytes), key, value
+/// ```
+///
+/// Cells are only appended. A removed one keeps its memory.
+#[derive(Default)]
+struct Cells {
+    bytes: Vec<u8>,
+    removed_bytes: usize,
+}
+
+impl Cells {
+    /// Includes the removed cells.
+    fn memory_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn removed_bytes(&self) -> usize {
+        self.removed_bytes
+    }
+
+    fn push(&mut self, key: &[u8], write: &Write<'_>) -> Offset {
+        let narrow = |bytes: usize| u32::try_from(bytes).expect("a buffer is far below 4 GiB");
+        let offset = narrow(self.bytes.len());
+        let value = write.value.as_deref();
+        let value_len = value.map_or(DELETED, |value| narrow(value.len()));
+        let value = value.unwrap_or_default();
+
+        self.bytes.reserve(HEADER_BYTES + key.len() + value.len());
+        self.bytes.extend_from_slice(&narrow(key.len()).to_le_bytes());
+        self.bytes.extend_from_slice(&value_len.to_le_bytes());
+        self.bytes.extend_from_slice(&write.lease.map_or(0, LeaseId::get).to_le_bytes());
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        offset
+    }
+
+    #[inline]
+    fn key(&self, offset: Offset) -> &[u8] {
+        let (mut header, rest) = self.bytes[offset as usize..].split_at(HEADER_BYTES);
+        &rest[..header.get_u32_le() as usize]
+    }
+
+    /// `None` for a deletion.
+    #[inline]
+    fn value(&self, offset: Offset) -> Option<&[u8]> {
+        let (mut header, rest) = self.bytes[offset as usize..].split_at(HEADER_BYTES);
+        let key_len = header.get_u32_le() as usize;
+        let value_len = header.get_u32_le();
+        (value_len != DELETED).then(|| &rest[key_len..][..value_len as usize])
+    }
+
+    #[inline]
+    fn get(&self, offset: Offset) -> (&[u8], Write<'_>) {
+        let mut lease = &self.bytes[offset as usize + LEASE_AT..];
+        let value = self.value(offset).map(Cow::Borrowed);
+        (self.key(offset), Write { value, lease: LeaseId::new(lease.get_i64_le()) })
+    }
+
+    /// Reads the beginning of a cell into the CPU's cache.
+    #[inline]
+    fn load(&self, offset: Offset) {
+        let lines = self.bytes[offset as usize..].chunks(CACHE_LINE_BYTES).take(LOADED_LINES);
+        black_box(lines.fold(0, |bits, line| bits | line[0]));
+    }
+
+    fn remove(&mut self, offset: Offset) {
+        let value_len = self.value(offset).map_or(0, <[u8]>::len);
+        self.removed_bytes += HEADER_BYTES + self.key(offset).len() + value_len;
+    }
+
+    /// Keeps the memory for the next cells.
+    fn clear(&mut self) {
+        self.bytes.clear();
+        self.removed_bytes = 0;
+    }
 }

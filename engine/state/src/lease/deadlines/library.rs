@@ -1,12 +1,14 @@
 //! The deadlines in the library, which stores them exactly and follows a [`CheckpointSchedule`].
 
+use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
 use super::{Deadlines, Lease, REVOKE_RETRY_INTERVAL, seconds};
 use crate::lease::checkpoint::max_drift_seconds;
 use crate::lease::exact::CheckpointSchedule;
-use crate::lease::{ExpiredList, seconds_rounded_up};
+use crate::lease::seconds_rounded_up;
 
 /// The delay before a checkpoint that was not applied is due again.
 const CHECKPOINT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -205,5 +207,50 @@ impl Deadlines {
                 expired.list.add(id);
             }
         }
+    }
+}
+
+/// The leases that have expired. Readers hide their keys until their revocations are published.
+///
+/// The list only grows. A clone shares the memory, and keeps the leases that the list had then.
+#[derive(Clone, Debug, Default)]
+pub struct ExpiredList {
+    /// The position of each lease.
+    positions: Arc<RwLock<BTreeMap<i64, usize>>>,
+    len: usize,
+}
+
+impl ExpiredList {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn contains(&self, id: i64) -> bool {
+        !self.is_empty() && self.positions().get(&id).is_some_and(|position| *position < self.len)
+    }
+
+    pub fn ids(&self) -> Vec<i64> {
+        self.positions().iter().filter(|(_, position)| **position < self.len).map(|(id, _)| *id).collect()
+    }
+
+    /// True only if both have the same leases.
+    pub fn is_same(&self, other: &ExpiredList) -> bool {
+        Arc::ptr_eq(&self.positions, &other.positions) && self.len == other.len
+    }
+
+    /// Returns whether the lease is new. A clone must not call it.
+    pub(in crate::lease) fn add(&mut self, id: i64) -> bool {
+        let mut positions = self.positions.write().unwrap_or_else(PoisonError::into_inner);
+        let is_new = *positions.entry(id).or_insert(self.len) == self.len;
+        self.len = positions.len();
+        is_new
+    }
+
+    fn positions(&self) -> RwLockReadGuard<'_, BTreeMap<i64, usize>> {
+        self.positions.read().unwrap_or_else(PoisonError::into_inner)
     }
 }

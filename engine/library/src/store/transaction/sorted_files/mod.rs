@@ -20,13 +20,13 @@
 //! nothing.
 
 mod file;
-mod filter;
 mod merge;
 mod temporary_file;
 #[cfg(test)]
 pub(super) mod tests;
 
 use std::cell::{Cell, OnceCell};
+use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::Arc;
 
 use engine::{End, KeyRange};
@@ -35,11 +35,11 @@ use super::writes::{Write, Writes};
 use crate::Result;
 use crate::store::Store;
 use crate::view::owned_iter::Side;
-pub(super) use file::Kind;
 use file::{FileCursor, FileWriter, SortedFile};
-use filter::KeyFilter;
-pub(super) use merge::{Change, Merge};
 use temporary_file::TemporaryFile;
+
+pub(super) use file::Kind;
+pub(super) use merge::{Change, Merge};
 
 /// Each level copies every write once more, and may leave one file fewer than this to each read.
 const MERGE_WIDTH: usize = 16;
@@ -240,5 +240,42 @@ impl NewFile<'_> {
         }
         self.sorted_files.files.push(Arc::new(writer.finish(0)?));
         self.sorted_files.merge_full_levels(self.store)
+    }
+}
+
+/// All bits of a key are in one word, so a lookup costs one cache miss.
+const BITS_PER_KEY: u32 = 4;
+
+/// A Bloom filter of a fixed size. It lets most reads of keys that a transaction has not written skip its files.
+struct KeyFilter {
+    words: Vec<u64>,
+}
+
+impl KeyFilter {
+    fn new(bytes: usize) -> KeyFilter {
+        KeyFilter { words: vec![0; (bytes / size_of::<u64>()).max(1)] }
+    }
+
+    fn insert(&mut self, key: &[u8]) {
+        let (index, bits) = self.position(key);
+        self.words[index] |= bits;
+    }
+
+    fn may_contain(&self, key: &[u8]) -> bool {
+        let (index, bits) = self.position(key);
+        self.words[index] & bits == bits
+    }
+
+    /// The index of a key's word, and its bits there.
+    fn position(&self, key: &[u8]) -> (usize, u64) {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        let mut hash = hasher.finish();
+        let mut bits = 0;
+        for _ in 0..BITS_PER_KEY {
+            bits |= 1 << (hash % 64);
+            hash /= 64;
+        }
+        (hash as usize % self.words.len(), bits)
     }
 }

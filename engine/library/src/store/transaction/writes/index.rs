@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::mem;
 use std::ops::Bound;
 
-use super::cells::{CACHE_LINE_BYTES, Cells, Offset};
+use super::{CACHE_LINE_BYTES, Cells, Offset};
 
 /// A leaf is split when it reaches this length.
 const MAX_SLOTS: usize = 256;
