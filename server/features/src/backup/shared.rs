@@ -9,13 +9,11 @@ use tracing::{info, warn};
 
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::clock::{Clock, micros};
-use crate::backup::descent::Anchor;
-use crate::backup::digest::Digest;
+use crate::backup::descent::{Anchor, Digest};
 use crate::backup::head::Head;
-use crate::backup::location::Location;
+use crate::backup::location::{Location, Risk};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
-use crate::backup::risk::Risk;
 use crate::backup::schedule::{MAX_HEAD_INTERVAL, MAX_ROUND_INTERVAL, UploadRequests};
 use crate::backup::timeline::Timeline;
 use crate::backup::{Error, compress};

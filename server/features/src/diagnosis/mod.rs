@@ -15,7 +15,6 @@ mod backup_risk;
 mod brief;
 mod cluster;
 mod counters;
-mod coverage;
 mod diagnostic_record;
 mod loads;
 mod log_code;
@@ -31,9 +30,8 @@ mod witness;
 mod words;
 
 pub use backup_risk::add_backup_risk;
-pub use cluster::{ClientUrlCheck, Cluster, DataReading, Endpoint, FailureCounts, Observations};
+pub use cluster::{ClientUrlCheck, Cluster, Coverage, DataReading, Endpoint, FailureCounts, Observations};
 pub use counters::Counters;
-pub use coverage::Coverage;
 pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use log_code::LogCode;
