@@ -1,5 +1,7 @@
 //! Locks the data directory, waits for that lock, and rejects those that only the server can use. Systems on which a
 //! store would not be safe are rejected before any file is created.
+//!
+//! The directory must belong to a sole member. A write to any other would make it differ from its peers.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -7,14 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::graven::MemberRecord;
 use base::files;
 use engine::LockQueue;
-use entries::MarkerFile;
+use entries::{LoggedChange, MarkerFile};
 use rustix::io::Errno;
+use state::cluster;
+use state::cluster::{Effect, Membership};
 use state::data_dir::{DataDir, DataDirError, ID_FILE, Ownership, Writers};
 
 use super::failures::{Paths, corrupt, io_error, unusable};
-use super::{Error, Settings, membership};
+use super::{Error, Settings};
 
 /// The entries of `member/` that exist while the server moves files.
 const UNFINISHED: [(&str, &str); 2] = [
@@ -152,7 +157,7 @@ pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
 /// Rejects a member that is joining a cluster. Such a member stores its peers before it creates its log.
 pub(super) fn reject_joiner(paths: &Paths) -> Result<(), Error> {
     match peer_files(paths).find(|file| exists(file)) {
-        Some(file) => Err(membership::in_cluster(&paths.dir, &membership::listed_in(&file))),
+        Some(file) => Err(in_cluster(&paths.dir, &listed_in(&file))),
         None => Ok(()),
     }
 }
@@ -282,6 +287,77 @@ fn problem(
 
 fn is_unsupported(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::Unsupported || Errno::from_io_error(error) == Some(Errno::NOTSUP)
+}
+
+/// Whether `id` is the only member, and a voter.
+pub(super) fn is_sole(membership: &Membership, id: u64) -> bool {
+    matches!(&membership.members[..], [member] if member.id == id && !member.is_learner)
+}
+
+/// Fails unless `id` is the only member once it has applied the changes in its log.
+pub(super) fn check_sole(
+    paths: &Paths,
+    stored: Membership,
+    changes: &[LoggedChange],
+    id: u64,
+) -> Result<(), Error> {
+    let membership = after_changes(stored, changes, id);
+    if is_sole(&membership, id) { Ok(()) } else { Err(in_cluster(&paths.dir, &membership.members)) }
+}
+
+/// Like [`check_sole`], for a store that has applied the whole log.
+pub(super) fn check_replayed(paths: &Paths, store: &engine::Store, id: u64) -> Result<(), Error> {
+    // A crash right after the log was created has left no entry, and no member.
+    if store.applied().index == 0 {
+        return Ok(());
+    }
+    let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+    check_sole(paths, members, &[], id)
+}
+
+/// The membership that `id` reaches from its own log, without a peer.
+fn after_changes(mut membership: Membership, changes: &[LoggedChange], id: u64) -> Membership {
+    for logged in changes {
+        // The only voter commits its whole log.
+        let is_only_voter = membership.voters().map(|voter| voter.id).eq([id]);
+        if !logged.is_committed && !is_only_voter {
+            break;
+        }
+        match cluster::validate(&membership, &logged.change, usize::MAX) {
+            Ok(Effect::Upsert(member)) => {
+                membership.members.retain(|other| other.id != member.id);
+                membership.members.push(member);
+            }
+            Ok(Effect::Remove(removed)) => {
+                membership.members.retain(|other| other.id != removed);
+                membership.removed.push(removed);
+            }
+            // An invalid change has no effect.
+            Err(_) => {}
+        }
+    }
+    membership
+}
+
+fn in_cluster(dir: &Path, members: &[MemberRecord]) -> Error {
+    let describe = |member: &MemberRecord| {
+        let role = if member.is_learner { "learner " } else { "" };
+        match member.name.as_str() {
+            "" => format!("{role}{:x}", member.id),
+            name => format!("{role}{name}={:x}", member.id),
+        }
+    };
+    Error::InCluster { path: dir.to_owned(), members: members.iter().map(describe).collect() }
+}
+
+/// The members in `member/first-peers` or `member/peers`. Empty if the file is unreadable: they only serve a message.
+fn listed_in(file: &Path) -> Vec<MemberRecord> {
+    let read = || {
+        let text = std::fs::read(file).ok()?;
+        let members: nojson::RawJsonOwned = cluster::json::field(&text, "members")?;
+        cluster::members_from_json(members.text().as_bytes())
+    };
+    read().unwrap_or_default()
 }
 
 #[cfg(test)]

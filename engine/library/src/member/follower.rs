@@ -23,7 +23,7 @@ use state::storage::StorageError;
 use super::failures::{Paths, io_error, unusable};
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::{Error, MaintenanceStatus, Member, Settings, directory, membership, on_own_stack};
+use super::{Error, MaintenanceStatus, Member, Settings, directory, on_own_stack};
 
 /// An attempt fails if the writer changes a file that it reads. An error that lasts this long has another cause.
 const MAX_ATTEMPTS: u32 = 30;
@@ -126,7 +126,7 @@ impl Replica {
         let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };
         replica.apply(entries, source)?;
 
-        membership::check_replayed(paths, replica.store(), identity.member_id)?;
+        directory::check_replayed(paths, replica.store(), identity.member_id)?;
         Ok(replica)
     }
 

@@ -26,7 +26,7 @@
 //! # Assumptions
 //!
 //! - The member has no peers. It is its own quorum, so an entry is committed as soon as it is durable, without raft. A
-//!   directory with other members is rejected (`membership.rs`).
+//!   directory with other members is rejected (`directory.rs`).
 //! - Only the process that has opened the member uses it. The child of a `fork` has none of the member's threads, and
 //!   its copies of their locks may be held forever. So every call fails there before it takes a lock, and dropping the
 //!   member does nothing.
@@ -48,7 +48,6 @@ mod leases;
 mod log;
 mod machine;
 mod member_state;
-mod membership;
 mod offline;
 mod open;
 mod parker;

@@ -38,7 +38,7 @@ use super::queue::Queue;
 use super::request::{Origin, Request};
 use super::settings::WriteMode;
 use super::tasks::Tasks;
-use super::{Error, Member, Settings, directory, membership, read_only};
+use super::{Error, Member, Settings, directory, read_only};
 
 /// The memory of a process as a multiple of [`Settings::max_changed_bytes`], for the limits of a replay.
 const MEMORY_PER_CHANGED_BYTE: u64 = 8;
@@ -263,7 +263,7 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
             // The log was only just created.
             directory::reject_joiner(paths)?;
         } else {
-            membership::check_sole(paths, Membership::default(), &changes, id)?;
+            directory::check_sole(paths, Membership::default(), &changes, id)?;
         }
     }
 
@@ -286,10 +286,10 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
         opener = storage::reject_foreign_database(&store, opener, data_dir).map_err(failed)?;
     }
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
-    let may_have_peers = has_peer_file || !membership::is_sole(&members, id);
+    let may_have_peers = has_peer_file || !directory::is_sole(&members, id);
     // The replay of a long log writes checkpoints, so a later check would come too late.
     if has_state && (may_have_peers || opener.is_long()) {
-        membership::check_sole(paths, members, &read_changes(&opener)?, id)?;
+        directory::check_sole(paths, members, &read_changes(&opener)?, id)?;
     }
     Ok(OpenedFiles { config, store, opener })
 }
@@ -402,7 +402,7 @@ fn replay(
     let store = machine.state().store();
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
     let changes = log.membership_changes(store.applied().index).map_err(failed)?;
-    membership::check_sole(paths, members, &changes, id)?;
+    directory::check_sole(paths, members, &changes, id)?;
     reject_corrupt(shared)?;
 
     // The rest of the replay may write a checkpoint.

@@ -13,7 +13,7 @@ use state::storage::{StorageError, unsynced};
 use super::failures::{Paths, io_error, unusable};
 use super::machine::Machine;
 use super::member_state::MemberState;
-use super::{Error, Settings, directory, membership};
+use super::{Error, Settings, directory};
 
 /// Rejects writes, whatever the file below allows.
 struct ReadOnlyFile(Arc<dyn File>);
@@ -99,7 +99,7 @@ pub(super) fn replay(
     let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
     let from_unsynced_file = apply_unsynced(machine, paths, data_dir)?;
 
-    membership::check_replayed(paths, machine.state().store(), id)?;
+    directory::check_replayed(paths, machine.state().store(), id)?;
     Ok(from_log + from_unsynced_file)
 }
 

@@ -6,7 +6,7 @@
 //! | input | affects |
 //! |---|---|
 //! | the caller, which only the member whose client waits has | whether results are reported |
-//! | `--max-learners` | only etcd's entries, and only the first time (`cluster/learner_limits.rs`) |
+//! | `--max-learners` | only etcd's entries, and only the first time (`cluster/changes.rs`) |
 //! | `--election-timeout` | when a lease expires; the stored TTL only of etcd's entries (`lease/mod.rs`) |
 //! | `--auth-token`, and whether the member has had a leader | tokens, which are not stored |
 //! | the leadership | lease expiry |

@@ -4,15 +4,16 @@
 mod changes;
 mod corruption;
 pub mod json;
-mod learner_limits;
 mod members;
 mod options;
 mod versions;
 mod witness;
 
-pub use changes::{Connections, Effect, is_caught_up, promotion_context, store_change, validate};
+pub use changes::{
+    Connections, Effect, LearnerLimits, is_caught_up, learner_context, promotion_context, store_change,
+    validate,
+};
 pub use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
-pub use learner_limits::{LearnerLimits, learner_context};
 pub use members::{
     Members, Membership, conf_state, listed, members_from_json, members_to_json, store_conf_state,
 };

@@ -16,7 +16,6 @@
 mod auth;
 mod leases;
 mod membership;
-mod meta;
 mod new_directory;
 mod new_member;
 mod restore;
@@ -32,11 +31,10 @@ use crate::bolt::{Entry, Reader, Source};
 pub use auth::name_key;
 pub use leases::LeaseTimes;
 pub use membership::{Membership, cluster_id, decode_member, encode_member, member_id};
-pub use meta::SnapshotMeta;
 pub use new_member::{InitialLog, NewMember, default_identity, default_member, restore_sole_member};
 pub use restore::{Compacted, compact, restore, restore_stored, restore_stream};
 pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
-pub use save::SnapshotWriter;
+pub use save::{SnapshotMeta, SnapshotWriter};
 pub use secrets::is_secret_record;
 
 /// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.

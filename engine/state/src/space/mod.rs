@@ -65,7 +65,7 @@
 //! | question | answered by | the server asks in | the library asks in |
 //! |---|---|---|---|
 //! | What does a write cost? | `write_cost` | `services/kv.rs` | `member/commit/route.rs` |
-//! | Does a deletion fit? | `range_deletions`; in the library `waiting_deletion` | `services/kv.rs` | `member/commit/route.rs` |
+//! | Does a deletion fit? | `deletions` | `services/kv.rs` | `member/commit/route.rs` |
 //! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `member/commit/admission.rs`, `route.rs` |
 //! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `member/commit/admission.rs` |
 //! | Has a quorum room? | the followers' reports of their room | `raft_core/quorum_space.rs` | |
@@ -91,9 +91,7 @@
 //! 4. The client does so, and compacts. The changed pages go into the reserve, and a checkpoint frees the old ones.
 //! 5. The next attempt to grow finds enough free pages in the file. The state is `Available`, and puts are accepted.
 
-mod range_deletions;
-mod waiting_deletion;
+mod deletions;
 pub mod write_cost;
 
-pub use range_deletions::{DISK_TOO_FULL, Deletions};
-pub use waiting_deletion::{Decision, WaitingDeletion};
+pub use deletions::{DISK_TOO_FULL, Decision, Deletions, WaitingDeletion};

@@ -25,9 +25,8 @@
 //!
 //! A transaction that outgrows its memory or a log entry takes none of these steps. It becomes *exclusive*
 //! (`growth.rs`): all other writes wait, and its full buffers go to sorted files (`sorted_files/`), or to the tree
-//! if they have only ascending puts (`ascending.rs`). `exclusive_commit.rs` commits it.
+//! if they have only ascending puts. `exclusive_commit.rs` commits it.
 
-mod ascending;
 mod commit;
 mod count;
 mod cursor;
@@ -57,9 +56,9 @@ use engine::End;
 use super::Store;
 use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
-use ascending::AscendingPuts;
 pub(super) use commit::Sequencer;
 use cursor::Cursors;
+use growth::AscendingPuts;
 pub use iter::{TransactionIter, TransactionKeys};
 pub use leases::TransactionEntry;
 use owner::Ownership;
