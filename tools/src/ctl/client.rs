@@ -149,6 +149,7 @@ services!(
     gravenpb::about_client::AboutClient<Channel>,
     gravenpb::doctor_client::DoctorClient<Channel>,
     gravenpb::limits_client::LimitsClient<Channel>,
+    gravenpb::recorder_client::RecorderClient<Channel>,
     gravenpb::replica_client::ReplicaClient<Channel>,
     gravenpb::usage_client::UsageClient<Channel>,
     gravenpb::witness_client::WitnessClient<Channel>

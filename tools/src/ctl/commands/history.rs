@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 
 use super::watch_stream::WatchStream;
 use crate::cli::Exit;
-use crate::ctl::client::{CallError, StatusText};
+use crate::ctl::client::{CallError, Retry, StatusText};
 use crate::ctl::range::{Extent, ZERO, bounds};
 use crate::ctl::session::Session;
 
@@ -150,7 +150,7 @@ impl<'s> Prefix<'s> {
 
     /// `None` if the member is etcd.
     pub(super) fn times(&self, request: RevisionTimesRequest) -> Result<Option<RevisionTimesResponse>, Exit> {
-        match self.session.retried(UsageClient::new, UsageClient::revision_times, &request) {
+        match self.session.unary(Retry::Yes, UsageClient::revision_times, &request) {
             Err(CallError::Status(StatusText { code: tonic::Code::Unimplemented, .. })) => Ok(None),
             response => response.map(Some).map_err(Exit::error),
         }

@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use crate::cli::{Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_out};
-use crate::ctl::client::{CallError, Retry};
+use crate::ctl::client::{CallError, Retry, Service as _};
 use crate::ctl::print::{Format, Output};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
@@ -122,7 +122,8 @@ async fn keep_alive_once(
 ) -> Result<tonic::Response<pb::LeaseKeepAliveResponse>, tonic::Status> {
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
     let request = session.client.request(requests, None);
-    let mut responses = LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
+    let mut client = LeaseClient::open(channel, session.client.limits().1);
+    let mut responses = client.lease_keep_alive(request).await?.into_inner();
     let response = responses.message().await?;
     response.map(tonic::Response::new).ok_or_else(|| tonic::Status::unavailable("transport is closing"))
 }
@@ -174,7 +175,8 @@ async fn keep_alive_over_one_stream(
     // The server sends no response headers before the first request.
     send_keep_alive().await.expect("the receiver is alive");
     let request = session.client.request(ReceiverStream::new(receiver), None);
-    let mut responses = match LeaseClient::new(channel).lease_keep_alive(request).await {
+    let mut client = LeaseClient::open(channel, session.client.limits().1);
+    let mut responses = match client.lease_keep_alive(request).await {
         Ok(responses) => responses.into_inner(),
         Err(status) => return broken(status),
     };

@@ -15,7 +15,7 @@ use server_base::admin_api::gravenpb::{self as pb};
 
 use super::du;
 use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, note, printable, write_out};
-use crate::ctl::client::{CallError, Client, Deadline, Retry};
+use crate::ctl::client::{CallError, Client, Deadline, Retry, Service as _};
 use crate::ctl::session::Session;
 
 const ID_DIGITS: usize = 12;
@@ -99,7 +99,7 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let (client, deadline) = (&session.client, session.deadline());
     let send = async |channel| {
-        let (mut limits, request) = (LimitsClient::new(channel), request.clone());
+        let (mut limits, request) = (LimitsClient::open(channel, client.limits().1), request.clone());
         let Some(seconds) = seconds else { return limits.set(client.request(request, deadline)).await };
         let request = pb::SetExpiringLimitRequest { limit: Some(request), seconds };
         limits.set_expiring(client.request(request, deadline)).await

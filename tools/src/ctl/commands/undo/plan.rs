@@ -20,6 +20,7 @@ use super::report::{Outcome, Report};
 use super::scope::Exclusion;
 use super::source::Source;
 use crate::cli::{Exit, printable};
+use crate::ctl::client::Retry;
 use crate::ctl::session::Session;
 
 /// A larger plan moves to an unlinked file.
@@ -243,7 +244,7 @@ pub(super) fn is_alive(session: &Session, cache: &mut HashMap<i64, bool>, id: i6
         return Ok(*is_alive);
     }
     let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-    let response = session.retried(LeaseClient::new, LeaseClient::lease_time_to_live, &request);
+    let response = session.unary(Retry::Yes, LeaseClient::lease_time_to_live, &request);
     let is_alive = response.map_err(Exit::error)?.ttl >= 0;
     if cache.len() == MAX_CACHED_LEASES {
         cache.clear();

@@ -17,6 +17,7 @@ use super::pages::Pages;
 use super::rejected;
 use super::source::Source;
 use crate::cli::{Exit, Flags, Invocation, Progress, backup_flags, note, printable};
+use crate::ctl::client::Retry;
 use crate::ctl::commands::backup_log;
 use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
 use crate::ctl::range::Extent;
@@ -139,7 +140,7 @@ impl<'a> Search<'a, '_> {
             return flags.is_changed("backup-url");
         }
         let request = RecordRequest { seconds: 1, ..RecordRequest::default() };
-        let response = session.retried(RecorderClient::new, RecorderClient::read, &request);
+        let response = session.unary(Retry::Yes, RecorderClient::read, &request);
         let members = response.map(|found| found.members).unwrap_or_default();
         for setting in members.iter().flat_map(|member| &member.backup_flags) {
             if let Some(name) =
