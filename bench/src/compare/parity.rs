@@ -151,9 +151,7 @@ fn interquartile_range(values: &[f64]) -> f64 {
     if values.is_empty() { f64::MAX } else { at(0.75) - at(0.25) }
 }
 
-/// The puts of the durability check.
-///
-/// Sends one put at a time until a deadline.
+/// The puts of the durability check: one at a time, until a deadline.
 pub(super) struct SequentialPuts {
     until: Instant,
     request: Vec<u8>,

@@ -159,10 +159,8 @@ impl Stats {
     }
 }
 
-/// Latencies for the progress line. The load threads only hand off their samples, and the main thread computes the
+/// One load thread's latencies for the progress line. It only hands off its samples, and the main thread computes the
 /// percentiles.
-///
-/// The handoff slot of one thread.
 #[derive(Default)]
 pub(super) struct LiveLatencies {
     slot: Mutex<Latencies>,

@@ -296,9 +296,7 @@ fn parse(stat: &str) -> Option<Counts> {
     Some(Counts { writes: number(4)?, written_bytes: number(6)? * SECTOR_BYTES, flushes: number(15) })
 }
 
-/// Finds the device of a journal that is outside its file system. Without it, a power cut loses synced metadata.
-///
-/// Where a file system keeps its journal.
+/// Where a file system keeps its journal. If it is on another device, synced metadata also depends on that device.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Journal {
     /// On its own device, or it has none.

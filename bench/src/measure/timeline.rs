@@ -233,10 +233,8 @@ impl<'de> Deserialize<'de> for Timeline {
     }
 }
 
-/// A compact histogram for closed intervals: value deltas and counts, both encoded as LEB128. Size matters, because one
-/// second on a busy disk has about 1,000 distinct values and a run may last a day.
-///
-/// (value, count) pairs in ascending order of value.
+/// A compact histogram for closed intervals: (value delta, count) pairs in ascending order of value, encoded as LEB128.
+/// Size matters, because one second on a busy disk has about 1,000 distinct values and a run may last a day.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Buckets(Box<[u8]>);
 

@@ -150,7 +150,7 @@ impl Worker {
                 .parse()
                 .map_err(|_| Error::Wrong("the member exited before it could be killed".to_owned()))?;
         }
-        self.child.kill().map_err(Error::io("kill the member in", Path::new("")))?;
+        self.child.kill().map_err(|error| Error::Wrong(format!("cannot kill the member: {error}")))?;
         Ok(newest)
     }
 

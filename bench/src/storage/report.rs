@@ -36,7 +36,7 @@ pub(crate) struct Row {
     pub(crate) floor: BaselineProbes,
     /// The rounds that were kept, repeated because the baseline changed, or kept although it changed.
     pub(crate) rounds: Rounds,
-    /// The total duration, including the setup.
+    /// The duration of all rounds and baseline probes, without the setup before the first probe.
     pub(crate) seconds: f64,
     /// Why the row was not measured.
     pub(crate) skipped: Option<String>,

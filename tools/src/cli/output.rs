@@ -46,9 +46,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const BAR_COLUMNS: u64 = 30;
 const ERASE_LINE: &str = "\r\x1b[K";
 
-/// One line of progress on stderr, if that is a terminal.
-///
-/// Erases its line when dropped.
+/// One line of progress on stderr, if that is a terminal. The line is erased on drop.
 pub(crate) struct Progress {
     is_terminal: bool,
     /// `None` while no line is shown.

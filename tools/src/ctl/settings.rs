@@ -177,9 +177,7 @@ fn found(resolver: &Resolver, domain: &str, flags: &Flags) -> Result<Vec<String>
     Ok(found)
 }
 
-/// The TLS flags.
-///
-/// The TLS settings, before any file is read.
+/// The TLS flags, before any file is read.
 #[derive(Clone, Debug)]
 pub(crate) struct Security {
     files: tls::Settings,

@@ -208,9 +208,7 @@ pub(super) fn run_load(
     Ok((puts, figures.connections))
 }
 
-/// Reads a member's counters from its `/metrics` endpoint.
-///
-/// Totals since the member started.
+/// A member's totals since it started, from its `/metrics` endpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Counters {
     /// The time of the scrape.
@@ -245,9 +243,7 @@ impl Counters {
     }
 }
 
-/// Measures the CPU use of processes other than the member and its clients.
-///
-/// CPU seconds of the machine since boot, and of this process since its start.
+/// CPU seconds of the machine since boot and of this process since its start, to find the CPU use of other processes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct CpuUsage {
     busy: f64,

@@ -157,9 +157,7 @@ fn watch(
 /// The number of blocks in the file.
 const WRITES: u64 = 64;
 
-/// The file that `watch` writes to.
-///
-/// A small, preallocated file whose blocks are overwritten in rotation.
+/// A small, preallocated file whose blocks `watch` overwrites in rotation.
 struct Probe {
     path: PathBuf,
     io: OsIo,

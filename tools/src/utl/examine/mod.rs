@@ -205,7 +205,7 @@ fn check_membership(dir: &DataDir, opened: &OpenDatabase, member_id: u64, findin
         let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
         Ok(has(SystemBucket::Members)? || has(SystemBucket::MembersRemoved)?)
     });
-    // The database check has already reported an error.
+    // If the read failed, the database check has already reported that.
     if matches!(known, Ok(false)) {
         let reason = format_args!(
             "it does not know member {member_id:x}, whose log is in {}: they do not belong together",

@@ -194,8 +194,6 @@ impl Requests {
 
 /// The time that a disk takes to make data durable, by the kernel's counters. It can be measured for each disk of a
 /// stack, whatever the file system above it does for a sync.
-///
-/// The counters of one disk at several moments.
 #[derive(Clone, Debug)]
 pub(super) struct ServiceTime {
     pub(super) disk: Disk,
