@@ -354,8 +354,8 @@ impl Coverage {
 mod tests {
     use server_base::admin_api::gravenpb::RecordedMember;
 
-    use crate::diagnosis::DEFAULT_SINCE;
     use crate::diagnosis::rules::tests::healthy;
+    use crate::diagnosis::{Cluster, DEFAULT_SINCE, DataReading, Observations};
 
     #[test]
     fn a_subject_is_checked_only_for_the_members_that_gave_its_input() {
