@@ -13,7 +13,7 @@
 //! - A marker stays until the state and the log agree, so the next start completes the installation of a snapshot.
 
 pub(crate) mod bootstrap;
-mod long_log;
+pub(crate) mod long_log;
 mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;

@@ -208,7 +208,7 @@ impl ChangeIds {
 /// entries have no value, and each etcd member uses its own flag. So does Graven, and it records the value in a file
 /// before the result is visible. A replay after a change of the flag then has the same result.
 ///
-/// The limits that this member has used for entries without one.
+/// This holds the limits that the member has used for entries without one.
 pub struct LearnerLimits {
     /// The current value of `--max-learners`.
     flag: usize,
