@@ -399,7 +399,7 @@ struct ComparedPeers(BTreeMap<u64, (i64, PeerChecksum)>);
 
 impl ComparedPeers {
     /// etcd's hash of `peer` at `revision` equals the local one.
-    pub(super) fn record(&mut self, peer: u64, revision: i64, checksums: &[(u64, PeerChecksum)]) {
+    fn record(&mut self, peer: u64, revision: i64, checksums: &[(u64, PeerChecksum)]) {
         self.0.retain(|known, _| checksums.iter().any(|(id, _)| id == known));
         if let Some((_, checksum)) = checksums.iter().find(|(id, _)| *id == peer) {
             let last = self.0.entry(peer).or_insert((revision, *checksum));
