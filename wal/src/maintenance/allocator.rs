@@ -1,18 +1,17 @@
 //! Preallocates, recycles and removes segment files.
 
 use std::collections::VecDeque;
-use std::io;
-use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
+use std::{io, mem};
 
 use base::mutants::fault;
 
-use super::failure::{Failure, SYNC, step};
 use super::fill::{NewFile, clear_file, clear_header};
 use super::handoff::Worker;
 use super::state::AllocatorState;
+use super::{Failure, SYNC, step};
 use crate::io::{Access, File, Io, Method, Overwriting};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::segment::name::Name;

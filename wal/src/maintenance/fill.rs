@@ -6,9 +6,9 @@ use std::{io, thread};
 
 use base::mutants::fault;
 
-use super::failure::{Failure, SYNC, step};
 use super::fill_pacer::{FILL_BYTES, FillPacer, Urgency};
 use super::state::AllocatorState;
+use super::{Failure, SYNC, step};
 use crate::io::{AlignedBuffer, File};
 use crate::options::SMALL_SEGMENT_BYTES;
 use crate::segment::sector::BLOCK;
