@@ -9,7 +9,6 @@
 //! so no peer counts on a batch that is lost.
 
 pub(crate) mod batches;
-mod erasure;
 pub(crate) mod job;
 pub(crate) mod space;
 #[cfg(test)]
@@ -21,8 +20,7 @@ use std::time::Duration;
 use entries::Error;
 
 use self::batches::{Batch, Batches};
-use self::erasure::Erasure;
-use self::job::{Job, LogWrite, NewLog, Task};
+use self::job::{Erasure, Job, LogWrite, NewLog, Task};
 use crate::node::ready::Persist;
 
 pub(crate) struct Storage {
