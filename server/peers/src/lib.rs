@@ -24,7 +24,6 @@
 //!
 //! This crate does not know the contents of entries or snapshots.
 
-mod admission;
 mod body;
 mod client;
 mod codec;
@@ -32,7 +31,6 @@ mod dial;
 mod error;
 mod handlers;
 mod headers;
-mod membership;
 mod metrics;
 mod options;
 mod peer;

@@ -3,12 +3,10 @@
 //! The attempts overlap: the next one starts when an earlier one fails, or after 300 ms. The first connection wins.
 
 mod lookup;
-mod resolv_conf;
 
 use std::error::Error as _;
 use std::future::poll_fn;
-use std::io;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::Poll;
@@ -18,8 +16,7 @@ use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::body::Bytes;
 use hyper::{Request, Response, header};
 use hyper_util::rt::TokioIo;
-pub use lookup::{is_unknown_host, lookup_host, lookups, resolve};
-pub use resolv_conf::ResolvConf;
+pub use lookup::{ResolvConf, is_unknown_host, lookup_host, lookups, resolve};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -13,7 +13,6 @@ mod der;
 mod error_text;
 mod files;
 mod general_name;
-mod key_pair;
 mod keys;
 mod p521;
 mod pem;
@@ -21,7 +20,6 @@ mod signature;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod trust;
-mod verify;
 mod x509;
 
 use std::path::PathBuf;
@@ -31,16 +29,15 @@ pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
 pub use error_text::{Rejection, error_text, io_error_text};
 pub(crate) use files::parse_crl_file;
-pub use files::{Bundle, FileError, certificates};
-pub use key_pair::{KeyPairError, parse_key_pair};
+pub use files::{Bundle, FileError, KeyPairError, certificates, parse_key_pair};
 pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
 pub use pem::read;
 use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
+pub use signature::verify_handshake_signature;
 pub use trust::server_name;
-pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
 
 /// The TLS settings of a client, named like etcdctl's flags.

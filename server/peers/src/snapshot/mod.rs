@@ -9,11 +9,10 @@
 //! around secrets. If etcd received such a body, it would read an invalid length and reject it.
 //!
 //! A transfer has no time limit and no minimum rate. The receiver gives up after a long silence, and the sender as
-//! `watchdog.rs` describes.
+//! `send::watch` describes.
 
 mod receive;
 mod send;
-mod watchdog;
 
 pub(crate) use receive::{CurrentReception, receive};
 pub use send::SnapshotSink;

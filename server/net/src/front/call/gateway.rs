@@ -19,8 +19,7 @@ use super::counters::ClientCounter;
 use super::errors::STOPPED;
 use super::frame::Frame;
 use super::gateway_codec::{GatewayCodec, GatewayRpc, LargeResponse, NEEDS_WHOLE_MESSAGES, PIECE_BYTES};
-use super::http_context::HttpContext;
-use super::http_message::{HttpRequest, HttpResponse};
+use super::http_message::{HttpContext, HttpRequest, HttpResponse};
 use super::inbox::InboxItem;
 use super::lifecycle::{
     ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, UnaryOutcome, start_span,

@@ -22,7 +22,6 @@ mod event_loop;
 mod frame;
 mod gateway;
 mod gateway_codec;
-mod http_context;
 mod http_message;
 mod inbox;
 mod lifecycle;
@@ -51,8 +50,7 @@ pub(crate) use frame::Pieces;
 pub use frame::{Frame, FrameBuilder, PieceSource};
 pub(crate) use gateway::{GatewayCall, ResponsePart};
 pub use gateway_codec::{GatewayCodec, GatewayRpc};
-pub(crate) use http_context::HttpContext;
-pub(crate) use http_message::http_date;
+pub(crate) use http_message::{HttpContext, http_date};
 pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
 #[cfg(feature = "testing")]
 pub(crate) use inbox::InboxContents;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, HeaderValue};
 
-use super::gzip::Encoding;
+use super::deframe::Encoding;
 use super::request::{self, ParsedHead, Rejection};
 use crate::front::call::{ClientCounter, EventLoop, Metadata, Method, start_span};
 use crate::front::net::Origin;

@@ -7,8 +7,6 @@ mod call_table;
 mod calls;
 mod connection;
 mod deframe;
-mod gateway;
-mod gzip;
 mod heads;
 mod moves;
 mod plain_http;
@@ -21,4 +19,6 @@ mod unary;
 
 pub(crate) use connection::serve;
 #[cfg(feature = "testing")]
-pub(crate) use {deframe::Deframer, gzip::Encoding, request::parse as parse_head};
+pub(crate) use deframe::{Deframer, Encoding};
+#[cfg(feature = "testing")]
+pub(crate) use request::parse as parse_head;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::text::quote;
 
-use super::gzip::Encoding;
+use super::deframe::Encoding;
 use crate::front::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, metadata};
 
 /// The headers that matter of a valid call.

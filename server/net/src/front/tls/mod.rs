@@ -19,7 +19,6 @@ mod certificate_file;
 mod connector;
 mod handshake;
 mod invalid_server_name;
-mod key_pair;
 mod reload;
 mod suites;
 mod verifier;
@@ -33,7 +32,7 @@ pub use connector::{ConnectError, Connector};
 pub(crate) use handshake::Established;
 pub use handshake::FailedHandshakes;
 use handshake::Rejections;
-pub use key_pair::ClientCertificateMonitor;
+pub use reload::ClientCertificateMonitor;
 use reload::Reloadable;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
@@ -147,7 +146,7 @@ struct AlpnConfigs {
 impl Tls {
     /// Reads the files.
     pub fn open(settings: Settings) -> Result<Tls, TlsError> {
-        let certified = key_pair::open(&settings.certificate, &settings.key, Purpose::Server)?;
+        let certified = reload::open_key_pair(&settings.certificate, &settings.key, Purpose::Server)?;
         let client_auth = settings.callers.as_ref();
         let cas = client_auth
             .map(|client_auth| {

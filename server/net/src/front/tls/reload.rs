@@ -3,12 +3,15 @@
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::text::since_epoch;
+use rustls::sign::CertifiedKey;
 
 use super::TlsError;
 use super::certificate_file::{CertificateExpiry, CertificateFile, Logged, Purpose};
+use crate::tls::KeyPairError;
 
 /// File timestamps advance in ticks of up to 10 ms, so two changes within one tick look the same.
 const TIMESTAMP_GRANULARITY: Duration = Duration::from_millis(20);
@@ -154,6 +157,44 @@ fn stamps(sources: &[Source]) -> Vec<Option<FileStamp>> {
 /// Returns `None` if a stamp is too recent to rely on.
 fn if_stable(stamps: Vec<Option<FileStamp>>, now: Duration) -> Option<Vec<Option<FileStamp>>> {
     stamps.iter().flatten().all(|stamp| stamp.is_stable(now)).then_some(stamps)
+}
+
+/// Loads a certificate chain and its key from files.
+pub(super) fn open_key_pair(
+    certificate: &Path,
+    key: &Path,
+    purpose: Purpose,
+) -> Result<Reloadable<Arc<CertifiedKey>>, TlsError> {
+    let sources = vec![(certificate.to_owned(), Some(purpose)), (key.to_owned(), None)];
+    Reloadable::open(sources, |files: &[PathBuf]| read(&files[0], &files[1]).map(Arc::new))
+}
+
+fn read(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
+    crate::tls::parse_key_pair(&crate::tls::read(certificate)?, &crate::tls::read(key)?).map_err(|error| {
+        let (path, reason) = match error {
+            KeyPairError::Certificate(reason) => (certificate, reason),
+            KeyPairError::Key(reason) => (key, reason),
+        };
+        TlsError(format!("{}: {reason}", path.display()))
+    })
+}
+
+/// Monitors the certificate with which a member connects to its peers.
+#[derive(Debug)]
+pub struct ClientCertificateMonitor(Mutex<Reloadable<Arc<CertifiedKey>>>);
+
+impl ClientCertificateMonitor {
+    /// Loads the files, and logs the problems of the certificate.
+    pub fn open(certificate: &Path, key: &Path) -> Result<ClientCertificateMonitor, TlsError> {
+        Ok(ClientCertificateMonitor(Mutex::new(open_key_pair(certificate, key, Purpose::Client)?)))
+    }
+
+    /// Reloads changed files, and returns when the certificates of the chain expire.
+    pub fn expiries(&self) -> Vec<CertificateExpiry> {
+        let mut pair = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pair.refresh("client certificate and key");
+        pair.expiries().collect()
+    }
 }
 
 #[cfg(test)]
