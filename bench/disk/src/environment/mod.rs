@@ -1,8 +1,7 @@
 //! The `environment` phase: facts about the machine and the disk, each with the reason why it matters.
 //!
-//! All files are read under a root directory, which is `/` except in tests. `queue.rs` and `mount.rs`
-//! describe the disks and the file system. `limits.rs` and `machine.rs` describe the cgroups and the machine.
-//! `probes.rs` finds the remaining facts by experiment.
+//! All files are read under a root directory, which is `/` except in tests. They describe the file system, the cgroups
+//! and the machine, and in `queue.rs` the disks. `probes.rs` finds the remaining facts by experiment.
 
 mod probes;
 mod queue;
