@@ -163,7 +163,7 @@ fn has_run_in(member: &Path) -> bool {
 /// The responses to `GET /version`, each with its URL.
 fn ask(client: &peers::Client, urls: &[String], limit: Duration) -> Vec<(String, peers::Response)> {
     let request = peers::Request::get("/version");
-    let replies = peer_queries::all(client, urls, &request, limit, |response| Some(response.clone()));
+    let replies = all(client, urls, &request, limit, |response| Some(response.clone()));
     replies.into_iter().filter_map(|reply| Some((reply.url, reply.response.ok()?))).collect()
 }
 
