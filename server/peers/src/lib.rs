@@ -55,4 +55,5 @@ pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::Options;
 pub use server::pages::{PageServer, serve_pages};
 pub use snapshot::{SnapshotForm, SnapshotSink};
+pub use stream_writer::StreamCompression;
 pub use transport::Peers;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
+use prometheus::{GaugeVec, HistogramVec, IntCounterVec, IntGaugeVec};
 
 /// The transport's metrics.
 #[derive(Clone, Debug)]
@@ -21,6 +21,8 @@ pub struct Metrics {
     pub received_failures: IntCounterVec,
     /// By `To`, in seconds.
     pub round_trip: HistogramVec,
+    /// By `To`: by how many seconds the peer's clock is ahead.
+    pub clock_drift: GaugeVec,
     /// By `To`.
     pub snapshots_sent: SnapshotMetrics,
     /// By `From`.

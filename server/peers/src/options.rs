@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use crate::stream_writer::StreamCompression;
+
 /// A message's allowance beyond one maximum-size request. Peers may be configured with a larger limit.
 const MESSAGE_ALLOWANCE_BYTES: usize = 64 << 20;
 
 /// This member's identity and limits.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Options {
     /// Member ID.
     pub member_id: u64,
@@ -26,6 +28,13 @@ pub struct Options {
     pub max_connections: usize,
     /// A caller's certificate must be valid for a peer URL host of the member that it claims to be.
     pub bind_ids: bool,
+    /// How many bytes of entries may wait for each peer's socket, clamped to between 64 KiB and 64 MiB. One message
+    /// may exceed that.
+    pub max_unsent_entry_bytes: usize,
+    /// For the streams from and to the peers that agree. With `None`, neither streams nor snapshots are compressed.
+    pub compression: Option<StreamCompression>,
+    /// The name of the form, besides etcd's, in which this member sends and accepts snapshots.
+    pub stored_form: Option<String>,
 }
 
 impl Options {

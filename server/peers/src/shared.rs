@@ -1,13 +1,12 @@
 //! The state shared by all tasks of the transport.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use net::front::tls::ConnectError;
-use prometheus::GaugeVec;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::warn;
@@ -22,13 +21,10 @@ use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::{Peer, UNKNOWN_LABEL, UnflushedStreams, log};
 use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
-use crate::stream_writer::StreamCompression;
 
 pub(crate) struct TransportState {
     pub(crate) client: Client,
     pub(crate) options: Options,
-    /// The limit of each `msgapp` stream.
-    pub(crate) max_unsent_entry_bytes: AtomicUsize,
     pub(crate) unflushed: UnflushedStreams,
     /// A flush for raft leaves more bytes than this to the stream's own thread.
     pub(crate) max_inline_bytes: usize,
@@ -37,11 +33,6 @@ pub(crate) struct TransportState {
     /// This process's [`PROCESS`](headers::PROCESS) header.
     pub(crate) process: String,
     pub(crate) metrics: Metrics,
-    pub(crate) clock_drift: OnceLock<GaugeVec>,
-    /// `Some(None)` turns off the compression of snapshots too.
-    pub(crate) compression: OnceLock<Option<StreamCompression>>,
-    /// The name of the form, besides etcd's, in which this member sends and accepts snapshots.
-    pub(crate) stored_form: OnceLock<String>,
     pub(crate) has_witness: AtomicBool,
     pub(crate) membership: Mutex<Membership>,
     pub(crate) log_limiter: LogLimiter,
@@ -58,16 +49,8 @@ impl TransportState {
         self.has_witness.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn stream_compression(&self) -> Option<&StreamCompression> {
-        self.compression.get()?.as_ref()
-    }
-
-    pub(crate) fn compresses_snapshots(&self) -> bool {
-        self.compression.get().is_none_or(Option::is_some)
-    }
-
     pub(crate) fn with_stored_form(&self, request: Request) -> Request {
-        match self.stored_form.get() {
+        match &self.options.stored_form {
             Some(form) => request.header(headers::STORED_FORM, form),
             None => request,
         }
@@ -75,8 +58,9 @@ impl TransportState {
 
     /// Whether a peer's headers name this member's stored form.
     pub(crate) fn is_own_stored_form(&self, head: &http::HeaderMap) -> bool {
-        self.stored_form
-            .get()
+        self.options
+            .stored_form
+            .as_ref()
             .is_some_and(|own| headers::text(head, headers::STORED_FORM) == Some(own.as_str()))
     }
 

@@ -2,13 +2,12 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use base::threads::CoreCount;
 use net::front::loops::Listener;
-use prometheus::GaugeVec;
 use replication::{Flush, Message, MessageKind, WritePolicy};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -25,7 +24,6 @@ use crate::peer::PeerKind;
 use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::TransportState;
-use crate::stream_writer::{MAX_UNSENT_BYTES, StreamCompression};
 use crate::tasks::probe;
 use crate::{headers, lock, snapshot, tasks};
 
@@ -47,11 +45,7 @@ impl Peers {
             label: hex(options.member_id),
             process: new_process_id(options.member_id),
             options,
-            max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
-            compression: Default::default(),
-            stored_form: Default::default(),
-            clock_drift: OnceLock::new(),
             has_witness: Default::default(),
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
@@ -65,33 +59,6 @@ impl Peers {
     /// Whether a flush leaves large writes to other threads.
     pub fn offloads_writes(&self) -> bool {
         self.0.max_inline_bytes != usize::MAX
-    }
-
-    /// Sets how many bytes of entries may wait for each peer's socket, between 64 KiB and the default of 64 MiB. One
-    /// message may exceed that. Call this before [`Peers::serve`].
-    pub fn limit_unsent_entries(&self, bytes: usize) {
-        self.0.max_unsent_entry_bytes.store(bytes.clamp(64 << 10, MAX_UNSENT_BYTES), Ordering::Relaxed);
-    }
-
-    /// Compresses the streams from and to the peers that agree. Only entries whose data `filter` accepts are compressed.
-    /// The counters get the bytes sent on such streams, before and after compression. Without a filter, neither streams
-    /// nor snapshots are compressed. Only the first call has an effect.
-    pub fn set_compression(
-        &self,
-        filter: Option<wal::CompressionFilter>,
-        cpu_shortage: wal::CpuShortage,
-        uncompressed_bytes: prometheus::IntCounter,
-        sent_bytes: prometheus::IntCounter,
-    ) {
-        let compression =
-            filter.map(|filter| StreamCompression { filter, cpu_shortage, uncompressed_bytes, sent_bytes });
-        self.0.compression.get_or_init(|| compression);
-    }
-
-    /// Reports in `gauge` by how many seconds each peer's clock is ahead. Its one label is the peer's ID. Only the first
-    /// call has an effect.
-    pub fn report_clock_drift(&self, gauge: GaugeVec) {
-        self.0.clock_drift.get_or_init(|| gauge);
     }
 
     /// Adds or updates members with their peer URLs, and removes the IDs in `removed`. A member stays until it is
@@ -168,20 +135,15 @@ impl Peers {
         &self.0.client
     }
 
-    /// Tells peers that this member accepts snapshots in the stored form of this name. Call it before any is dialed.
-    pub fn set_stored_form(&self, name: String) {
-        assert!(self.0.stored_form.set(name).is_ok(), "the stored form is set once");
-    }
-
     /// Whether a connected peer has named the same stored form as this member.
     pub fn accepts_stored_form(&self, id: u64) -> bool {
         let peer = lock(&self.0.membership).member(id);
         peer.is_some_and(|peer| peer.accepts_stored_form())
     }
 
-    /// Whether [`Peers::set_stored_form`] was called.
+    /// Whether this member has an [`Options::stored_form`].
     pub fn has_stored_form(&self) -> bool {
-        self.0.stored_form.get().is_some()
+        self.0.options.stored_form.is_some()
     }
 
     /// Sends a snapshot, and resolves when the peer has stored it. It holds no thread while it waits for the peer. The

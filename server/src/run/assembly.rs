@@ -137,11 +137,10 @@ pub(super) fn assemble(
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
     let periodic_thread = PeriodicThread::start(Arc::clone(&data_dir), hosting.fail_stop())?;
-    let links = PeerLinks::new(config, first, client, &metrics, hosting);
-    links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
+    let links = PeerLinks::new(config, first, client, &replication, &metrics, hosting);
     let log_watch = replication.wal.watch.clone();
     let compression = entry_filter(&config.storage.compression);
-    connect_compression(compression.clone(), &links.peers, log_watch.clone(), &metrics);
+    report_log_compression(log_watch.clone(), &metrics);
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
     let quota_file = data_dir.locked(&data_dir.quota_file())?;
@@ -165,9 +164,6 @@ pub(super) fn assemble(
         witness_host: Some(Arc::new(ServerWitnessHost::new(config.witness.clone(), &data_dir)?)),
         max_read_threads: (!config.clients.has_forced_loops).then_some(config.cores.get()),
     });
-    if let Some(name) = crate::transport::stored_form_name(&config.storage.compression) {
-        links.peers.set_stored_form(name);
-    }
     let replica_path = ReplicaFile::path(&data_dir)?;
     let start_raft = |mut machine: Applier, handles: &Handles| {
         if config.cluster.allow_outdated_etcd {
@@ -307,19 +303,8 @@ fn connect_role_metrics(member: &Arc<Member>) {
     });
 }
 
-/// Sets the compression of the streams to peers, and the metrics of their sizes and the log's.
-fn connect_compression(
-    filter: Option<wal::CompressionFilter>,
-    peers: &peers::Peers,
-    log: wal::SyncMonitor,
-    metrics: &Metrics,
-) {
-    peers.set_compression(
-        filter,
-        log.cpu_shortage().clone(),
-        metrics.peer_uncompressed_bytes_total.clone(),
-        metrics.peer_compressed_bytes_total.clone(),
-    );
+/// Reports the log's bytes before and after compression.
+fn report_log_compression(log: wal::SyncMonitor, metrics: &Metrics) {
     metrics.on_scrape(move |families| {
         let (uncompressed, compressed) = log.frame_bytes();
         advance_counter(&families.wal_uncompressed_bytes_total, uncompressed);

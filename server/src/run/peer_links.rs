@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use peers::{Client, DialOptions, Peers};
+use peers::{Client, DialOptions, Peers, StreamCompression};
 use replication::witness::is_witness;
 use replication::{Flush, LoggedChange, MembershipKind, Message, Snapshot, Transport};
 use state::cluster::Members;
+use state::kv::entry_filter;
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
@@ -71,6 +72,7 @@ impl PeerLinks {
         config: &Config,
         first: InitialPeers,
         client: Client,
+        replication: &replication::Config,
         metrics: &Metrics,
         hosting: &Hosting,
     ) -> PeerLinks {
@@ -85,9 +87,16 @@ impl PeerLinks {
             max_request_bytes: config.clients.max_request_bytes,
             max_connections: descriptors::for_peers(),
             bind_ids: cluster.bind_ids,
+            max_unsent_entry_bytes: replication.limits.unsent_bytes() as usize,
+            compression: entry_filter(&config.storage.compression).map(|filter| StreamCompression {
+                filter,
+                cpu_shortage: replication.wal.watch.cpu_shortage().clone(),
+                uncompressed_bytes: metrics.peer_uncompressed_bytes_total.clone(),
+                sent_bytes: metrics.peer_compressed_bytes_total.clone(),
+            }),
+            stored_form: crate::transport::stored_form_name(&config.storage.compression),
         };
         let peers = Peers::new(client, options, crate::transport::meters(metrics), config.cores);
-        peers.report_clock_drift(metrics.peer_clock_drift_seconds.clone());
         let removal = Removal::new(hosting);
         let has_forceable_peer = Arc::new(AtomicBool::new(false));
         let (reported, is_in_doubt) = (removal.clone(), Arc::clone(&has_forceable_peer));

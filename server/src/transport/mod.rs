@@ -69,6 +69,7 @@ pub(crate) fn meters(families: &Families) -> Metrics {
         received_bytes: families.network_peer_received_bytes_total.clone(),
         received_failures: families.network_peer_received_failures_total.clone(),
         round_trip: families.network_peer_round_trip_time_seconds.clone(),
+        clock_drift: families.peer_clock_drift_seconds.clone(),
         snapshots_sent: SnapshotMetrics {
             in_flight: families.network_snapshot_send_inflights_total.clone(),
             successes: families.network_snapshot_send_success.clone(),

@@ -4,7 +4,6 @@ pub(crate) mod pages;
 mod routes;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -95,7 +94,7 @@ impl Server {
             Box::pin(Arc::clone(&self).serve_requests(wire)).await
         {
             let max_unsent_bytes = match kind {
-                StreamKind::Appends => self.shared.max_unsent_entry_bytes.load(Ordering::Relaxed),
+                StreamKind::Appends => options.max_unsent_entry_bytes.clamp(64 << 10, MAX_UNSENT_BYTES),
                 // Raft does not resend forwarded proposals.
                 StreamKind::Messages => MAX_UNSENT_BYTES,
             };
@@ -103,14 +102,14 @@ impl Server {
             if wire.set_user_timeout(write_timeout).is_err() {
                 return;
             }
-            let blocks = self.shared.stream_compression().filter(|_| accepts_blocks).cloned();
+            let blocks = options.compression.clone().filter(|_| accepts_blocks);
             let mut writer = StreamWriter::new(
                 wire,
                 kind,
                 blocks,
                 max_unsent_bytes,
                 options,
-                (&self.shared.process, self.shared.stored_form.get().map(String::as_str)),
+                &self.shared.process,
                 peer.sent_bytes.clone(),
             );
             writer.compression = compression;

@@ -103,7 +103,7 @@ impl Server {
         if headers::id(&head.headers, headers::TO) != Some(self.shared.options.member_id) {
             return Err(Rejection::Receiver);
         }
-        let compression = match self.shared.compresses_snapshots() {
+        let compression = match self.shared.options.compression.is_some() {
             true => compression(head, headers::ACCEPT_COMPRESSION),
             false => Compression::None,
         };
@@ -116,7 +116,7 @@ impl Server {
         let timeout = self.shared.options.read_timeout;
         if head.uri.path() == snapshot::PATH {
             // This member may have restarted with other flags since the sender chose the form.
-            let own_form = self.shared.stored_form.get().map(String::as_str);
+            let own_form = self.shared.options.stored_form.as_deref();
             if let Some(form) =
                 headers::text(&head.headers, headers::STORED_FORM).filter(|form| Some(*form) != own_form)
             {

@@ -11,11 +11,15 @@ use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
 
 /// How this member compresses the streams that it writes.
 #[derive(Clone)]
-pub(crate) struct StreamCompression {
-    pub(crate) filter: wal::CompressionFilter,
-    pub(crate) cpu_shortage: wal::CpuShortage,
-    pub(crate) uncompressed_bytes: IntCounter,
-    pub(crate) sent_bytes: IntCounter,
+pub struct StreamCompression {
+    /// Only entries whose data it accepts are compressed.
+    pub filter: wal::CompressionFilter,
+    /// Whether no core is free for compression.
+    pub cpu_shortage: wal::CpuShortage,
+    /// The bytes sent on compressed streams, before compression.
+    pub uncompressed_bytes: IntCounter,
+    /// The same bytes after compression.
+    pub sent_bytes: IntCounter,
 }
 
 pub(super) struct ChunkEncoder {

@@ -25,7 +25,7 @@ use prometheus::IntCounter;
 use replication::Message;
 use tokio::time;
 
-pub(crate) use self::chunks::StreamCompression;
+pub use self::chunks::StreamCompression;
 use self::chunks::{ChunkEncoder, LinkSpeed, SentChunk};
 use self::socket::{Socket, Unsent};
 use crate::codec::{Output, StreamKind};
@@ -92,12 +92,13 @@ impl StreamWriter {
         blocks: Option<StreamCompression>,
         max_unsent_bytes: usize,
         options: &Options,
-        (process, stored_form): (&str, Option<&str>),
+        process: &str,
         sent_bytes: IntCounter,
     ) -> StreamWriter {
         let agreement =
             if blocks.is_some() { format!("{STREAM_COMPRESSION}: {ZSTD}\r\n") } else { String::new() };
-        let form = stored_form.map(|form| format!("{STORED_FORM}: {form}\r\n")).unwrap_or_default();
+        let form =
+            options.stored_form.as_ref().map(|form| format!("{STORED_FORM}: {form}\r\n")).unwrap_or_default();
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\n{PROCESS}: {process}\r\n\
              {WITNESS}: {WITNESS_VERSION}\r\n{agreement}{form}Transfer-Encoding: chunked\r\n\r\n",

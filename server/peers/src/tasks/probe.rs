@@ -71,7 +71,7 @@ struct DriftSeries<'a> {
 
 impl DriftSeries<'_> {
     fn set(&self, seconds: Option<f64>) {
-        let Some(gauge) = self.shared.clock_drift.get() else { return };
+        let gauge = &self.shared.metrics.clock_drift;
         match seconds {
             Some(seconds) => gauge.with_label_values(&[self.label]).set(seconds),
             None => drop(gauge.remove_label_values(&[self.label])),

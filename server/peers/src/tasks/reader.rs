@@ -102,7 +102,7 @@ impl Reader<'_> {
             .header(headers::TO, &peer.label)
             .header(headers::ACCEPT_COMPRESSION, headers::ZSTD)
             .with_process(&shared.process);
-        let request = match shared.stream_compression() {
+        let request = match shared.options.compression {
             Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
             None => request,
         };

@@ -1,31 +1,17 @@
 //! The agreement on compressed streams.
 
-use prometheus::IntCounter;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::CpuShortage;
 
 use super::*;
-
-/// Turns compression on or off, and returns the counters of bytes before and after it.
-fn set_compression(member: &Member, is_on: bool) -> [IntCounter; 2] {
-    let [before, after] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
-    let filter: wal::CompressionFilter = Arc::new(|data| !data.starts_with(b"secret"));
-    member.peers.set_compression(
-        is_on.then_some(filter),
-        CpuShortage::default(),
-        before.clone(),
-        after.clone(),
-    );
-    [before, after]
-}
 
 #[test]
 fn a_stream_is_compressed_only_if_both_ends_agree() {
     for (at_sender, at_receiver) in [(true, true), (true, false), (false, true)] {
-        let (one, two) = (Member::start(1), Member::start(2));
-        let [before, after] = set_compression(&one, at_sender);
-        set_compression(&two, at_receiver);
+        let settings = compression();
+        let (before, after) = (settings.uncompressed_bytes.clone(), settings.sent_bytes.clone());
+        let one = Member::compressing(1, at_sender.then_some(settings));
+        let two = Member::compressing(2, at_receiver.then(compression));
         one.connect_to(&two);
         wait_until("both streams are open", || one.peers.has_both_streams_to(2));
         let mut proposal =
@@ -48,15 +34,15 @@ fn a_stream_is_compressed_only_if_both_ends_agree() {
 
 #[test]
 fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_it() {
-    let (one, two) = (Member::start(1), Member::start(2));
-    let [filtered, before, after] = [(); 3].map(|()| IntCounter::new("a", "a").unwrap());
+    let filtered = IntCounter::new("a", "a").unwrap();
     let calls = filtered.clone();
     let filter: wal::CompressionFilter = Arc::new(move |_| {
         calls.inc();
         true
     });
-    one.peers.set_compression(Some(filter), CpuShortage::default(), before.clone(), after.clone());
-    set_compression(&two, true);
+    let settings = StreamCompression { filter, ..compression() };
+    let (before, after) = (settings.uncompressed_bytes.clone(), settings.sent_bytes.clone());
+    let (one, two) = (Member::compressing(1, Some(settings)), Member::compressing(2, Some(compression())));
     one.connect_to(&two);
     wait_until("both streams are open", || one.peers.has_both_streams_to(2));
     let mut rng = ChaCha8Rng::seed_from_u64(1);
@@ -80,12 +66,9 @@ fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_i
 
 #[test]
 fn forwarded_proposals_are_plain_only_while_the_appends_are_and_no_core_is_free() {
-    let (one, two) = (Member::start(1), Member::start(2));
-    set_compression(&one, true);
-    let [uncompressed, forwarded] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
-    let shortage = CpuShortage::default();
-    let filter: wal::CompressionFilter = Arc::new(|_| true);
-    two.peers.set_compression(Some(filter), shortage.clone(), uncompressed, forwarded.clone());
+    let settings = StreamCompression { filter: Arc::new(|_| true), ..compression() };
+    let (shortage, forwarded) = (settings.cpu_shortage.clone(), settings.sent_bytes.clone());
+    let (one, two) = (Member::compressing(1, Some(compression())), Member::compressing(2, Some(settings)));
     one.connect_to(&two);
     wait_until("all streams are open", || {
         one.peers.has_both_streams_to(2) && two.peers.has_both_streams_to(1)
@@ -108,7 +91,6 @@ fn forwarded_proposals_are_plain_only_while_the_appends_are_and_no_core_is_free(
 
 #[test]
 fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
-    let [one, two, three] = [1, 2, 3].map(Member::start);
     let ((report, filtering), (resume, resumed)) = (channel(), channel::<()>());
     let resumed = std::sync::Mutex::new(resumed);
     let filter: wal::CompressionFilter = Arc::new(move |data| {
@@ -118,10 +100,9 @@ fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
         }
         true
     });
-    let [before, after] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
-    one.peers.set_compression(Some(filter), CpuShortage::default(), before, after);
+    let one = Member::compressing(1, Some(StreamCompression { filter, ..compression() }));
+    let [two, three] = [2, 3].map(|id| Member::compressing(id, Some(compression())));
     for other in [&two, &three] {
-        set_compression(other, true);
         one.connect_to(other);
         wait_until("both streams are open", || one.peers.has_both_streams_to(other.peers.member_id()));
     }
@@ -140,10 +121,7 @@ fn the_stored_form_is_used_only_if_both_ends_name_the_same() {
     for names in
         [[Some("a"), Some("a")], [Some("a"), Some("b")], [Some("a"), None], [None, Some("a")], [None, None]]
     {
-        let (one, two) = (Member::start(1), Member::start(2));
-        for (member, name) in [&one, &two].into_iter().zip(names) {
-            name.into_iter().for_each(|name| member.peers.set_stored_form(name.to_owned()));
-        }
+        let (one, two) = (Member::storing(1, names[0]), Member::storing(2, names[1]));
         one.connect_to(&two);
         wait_until("the peer is active", || one.peers.active_since(2).is_some());
         assert_eq!(one.peers.accepts_stored_form(2), names == [Some("a"); 2], "{names:?}");
@@ -153,9 +131,7 @@ fn the_stored_form_is_used_only_if_both_ends_name_the_same() {
 #[test]
 fn the_stored_form_is_known_before_the_peer_requests_a_stream() {
     for name in ["a", "b"] {
-        let (one, two) = (Member::start(1), Member::start(2));
-        one.peers.set_stored_form("a".to_owned());
-        two.peers.set_stored_form(name.to_owned());
+        let (one, two) = (Member::storing(1, Some("a")), Member::storing(2, Some(name)));
         two.add_peer_without_url(1);
         one.add_peer(2, &two.url);
         wait_until("the peer is active", || one.peers.active_since(2).is_some());
@@ -167,8 +143,7 @@ fn the_stored_form_is_known_before_the_peer_requests_a_stream() {
 
 #[test]
 fn a_posted_message_declares_the_stored_form() {
-    let one = Member::start(1);
-    one.peers.set_stored_form("a".to_owned());
+    let one = Member::storing(1, Some("a"));
     one.add_peer_without_url(2);
     for name in ["a", "b"] {
         let mut body = bytes::BytesMut::new();

@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 use harness::test_support::{TIMEOUT, http, wait_until};
 use net::front::http::{HttpRequest, HttpResponse};
 use net::front::loops::{BoundSocket, Listener, Protocols, Security};
-use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
+use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
 
 use crate::*;
@@ -80,6 +80,14 @@ impl HttpHandler for Recorder {
 impl Member {
     fn start(id: u64) -> Member {
         Member::with(options(id))
+    }
+
+    fn compressing(id: u64, compression: Option<StreamCompression>) -> Member {
+        Member::with(Options { compression, ..options(id) })
+    }
+
+    fn storing(id: u64, form: Option<&str>) -> Member {
+        Member::with(Options { stored_form: form.map(str::to_owned), ..options(id) })
     }
 
     fn with(options: Options) -> Member {
@@ -159,6 +167,19 @@ fn options(member_id: u64) -> Options {
         max_request_bytes: 0,
         max_connections: 100,
         bind_ids: false,
+        max_unsent_entry_bytes: usize::MAX,
+        compression: None,
+        stored_form: None,
+    }
+}
+
+/// Compresses all data that is no secret.
+fn compression() -> StreamCompression {
+    StreamCompression {
+        filter: Arc::new(|data| !data.starts_with(b"secret")),
+        cpu_shortage: wal::CpuShortage::default(),
+        uncompressed_bytes: IntCounter::new("a", "a").unwrap(),
+        sent_bytes: IntCounter::new("a", "a").unwrap(),
     }
 }
 
@@ -185,6 +206,7 @@ fn metrics() -> Metrics {
         received_bytes: counter(one),
         received_failures: counter(one),
         round_trip: histogram(),
+        clock_drift: GaugeVec::new(Opts::new("a", "a"), one).unwrap(),
         snapshots_sent: snapshots(),
         snapshots_received: snapshots(),
     }

@@ -23,7 +23,7 @@ fn head() -> SnapshotHeader {
 
 /// If `compresses` is set, the second member has requested a stream and so accepts compression.
 fn pair(compresses: bool) -> (Member, Member) {
-    let (one, two) = (Member::start(1), Member::start(2));
+    let [one, two] = [1, 2].map(|id| Member::compressing(id, Some(compression())));
     one.add_peer(2, &two.url);
     two.add_peer_without_url(1);
     if compresses {
@@ -224,9 +224,9 @@ fn only_a_snapshot_in_etcds_format_is_accepted_from_another_stored_form() {
         (None, SnapshotForm::StoredCompressed, false),
         (Some("2-b"), SnapshotForm::Etcd, true),
     ] {
-        let (one, two) = pair(false);
-        one.peers.set_stored_form("2-a".to_owned());
-        own_form.into_iter().for_each(|name| two.peers.set_stored_form(name.to_owned()));
+        let (one, two) = (Member::storing(1, Some("2-a")), Member::storing(2, own_form));
+        one.add_peer(2, &two.url);
+        two.add_peer_without_url(1);
         let sent = send_parts(&one, form, &[(&b"data"[..], false)]);
         assert_eq!(
             [sent.is_ok(), two.snapshots.try_recv().is_ok()],

@@ -132,8 +132,7 @@ fn a_call_is_one_chunk_per_stream() {
 
 #[test]
 fn the_backlog_fits_its_limit_and_is_released_when_the_peer_reconnects() {
-    let one = Member::start(1);
-    one.peers.limit_unsent_entries(2 << 20);
+    let one = Member::with(Options { max_unsent_entry_bytes: 2 << 20, ..options(1) });
     one.add_peer_without_url(2);
     let _unread = one.raw_request("GET /raft/stream/msgapp/2", "");
     let sent: Vec<_> = (0..40).map(|index| append(index, 1, 1 << 20)).collect();
