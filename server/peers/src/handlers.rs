@@ -15,7 +15,8 @@ pub trait Raft: Send + Sync {
     /// Returns how many were dropped.
     fn deliver(&self, messages: Vec<Message>) -> usize;
 
-    /// Reports that messages to `member` were lost, possibly inside [`Peers::send`](crate::Peers::send). Must not block.
+    /// Reports that messages to `member` were lost, possibly inside [`Peers::queue`](crate::Peers::queue). Must not
+    /// block.
     fn unreachable(&self, member: u64);
 
     /// Reports that the process of `member` seems to have ended: its connections were closed, and it accepts no new

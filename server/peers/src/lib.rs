@@ -18,9 +18,9 @@
 //! - Bad input costs a peer at most its connection (`rejection.rs`). The only exception is a "removed member" response
 //!   from the same cluster.
 //!
-//! The thread that calls [`Peers::send`] writes to the stream's socket itself. Raft does the same in two steps, and
-//! holds its lock only for the first (`stream_writer/`). One thread, `graven-peers`, writes what is left and does all
-//! other I/O. It holds no lock while it calls [`Raft`], so raft may run and send inside those calls.
+//! Raft sends in two steps, and holds its lock only for the first, [`Peers::queue`]. The thread that then flushes
+//! writes to the stream's socket itself (`stream_writer/`). One thread, `graven-peers`, writes what is left and does
+//! all other I/O. It holds no lock while it calls [`Raft`], so raft may run and send inside those calls.
 //!
 //! This crate does not know the contents of entries or snapshots.
 

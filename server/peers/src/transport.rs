@@ -171,14 +171,8 @@ impl Peers {
         self.0.raft.send_replace(None);
     }
 
-    /// Sends messages without blocking, from any thread or runtime, also inside [`Raft::deliver`]. Drops are reported
-    /// to [`Raft::unreachable`] before this returns.
-    pub fn send(&self, messages: Vec<Message>) {
-        self.queue(messages);
-        self.flush_streams(usize::MAX);
-    }
-
-    /// The first part of [`Peers::send`], which only fixes the order of the messages. [`Flush::flush`] must follow.
+    /// Fixes the order of the messages; [`Flush::flush`] must follow. Neither blocks, and both may be called from any
+    /// thread or runtime, also inside [`Raft::deliver`]. Drops are reported to [`Raft::unreachable`] before this returns.
     pub fn queue(&self, mut messages: Vec<Message>) {
         if messages.iter().any(|message| message.kind == MessageKind::Heartbeat) {
             lock(&self.0.membership).record_heartbeat();

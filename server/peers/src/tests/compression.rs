@@ -20,7 +20,7 @@ fn a_stream_is_compressed_only_if_both_ends_agree() {
         proposal.entries.iter_mut().for_each(|entry| (entry.index, entry.term) = (0, 0));
         proposal.entries[1].data = "secret".into();
         for message in [append(0, 100, 5000), append(100, 1, 10), proposal] {
-            one.peers.send(vec![message.clone()]);
+            one.send(vec![message.clone()]);
             assert!(two.next_message() == message);
         }
         let sent = one.metrics.sent_bytes.with_label_values(&["2"]).get();
@@ -47,7 +47,7 @@ fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_i
     wait_until("both streams are open", || one.peers.has_both_streams_to(2));
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let send = |message: Message| {
-        one.peers.send(vec![message.clone()]);
+        one.send(vec![message.clone()]);
         assert!(two.next_message() == message);
     };
     for round in 0..100 {
@@ -80,10 +80,10 @@ fn forwarded_proposals_are_plain_only_while_the_appends_are_and_no_core_is_free(
         shortage.set(lacks_cpu);
         let mut sent = append(index, 1, 0);
         sent.entries[0].data = start.repeat(100_000).into();
-        one.peers.send(vec![sent.clone()]);
+        one.send(vec![sent.clone()]);
         assert!(two.next_message() == sent);
         let before = forwarded.get();
-        two.peers.send(vec![proposal.clone()]);
+        two.send(vec![proposal.clone()]);
         assert!(one.next_message() == proposal);
         assert_eq!(forwarded.get() - before < 1000, is_compressed, "{index}");
     }
@@ -110,7 +110,7 @@ fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
     one.peers.flush_streams(1000);
     filtering.recv_timeout(TIMEOUT).unwrap();
     let others = [Message { to: 3, ..append(0, 1, 10) }, message(MessageKind::Heartbeat, 1, 2)];
-    one.peers.send([&[append(1, 1, 10)][..], &others[..]].concat());
+    one.send([&[append(1, 1, 10)][..], &others[..]].concat());
     assert_eq!([three.next_message(), two.next_message()], others);
     resume.send(()).unwrap();
     assert_eq!([two.next_message().index, two.next_message().index], [0, 1]);

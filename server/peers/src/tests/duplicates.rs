@@ -16,11 +16,11 @@ fn a_second_process_is_rejected_and_finds_the_first() {
     copy.add_peer(1, &first.url);
     assert_eq!(found.recv_timeout(TIMEOUT).unwrap(), original.url);
 
-    copy.peers.send(vec![acknowledgment(9)]);
+    copy.send(vec![acknowledgment(9)]);
     assert_eq!(copy.unreachable.recv_timeout(TIMEOUT).unwrap(), 1);
-    original.peers.send(vec![acknowledgment(3)]);
+    original.send(vec![acknowledgment(3)]);
     assert_eq!(first.next_message(), acknowledgment(3));
-    first.peers.send(vec![message(MessageKind::Heartbeat, 1, 2)]);
+    first.send(vec![message(MessageKind::Heartbeat, 1, 2)]);
     assert_eq!(original.next_message().kind, MessageKind::Heartbeat);
 
     // A member that has moved is accepted once its predecessor is gone.

@@ -22,7 +22,7 @@ use harness::test_support::{TIMEOUT, http, wait_until};
 use net::front::http::{HttpRequest, HttpResponse};
 use net::front::loops::{BoundSocket, Listener, Protocols, Security};
 use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts};
-use replication::{Entry, EntryKind, Message, MessageKind};
+use replication::{Entry, EntryKind, Flush, Message, MessageKind};
 
 use crate::*;
 
@@ -102,7 +102,9 @@ impl Member {
         options: Options,
     ) -> Member {
         let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
-        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone(), CoreCount::detected());
+        // With one core, a flush leaves no write to another thread.
+        let cores = CoreCount::new(1).unwrap();
+        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone(), cores);
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =
             (channel(), channel(), channel());
         let (on_delivery, (report_gone, gone)) = (OnDelivery::default(), channel());
@@ -126,6 +128,11 @@ impl Member {
         wait_until("both are connected", || {
             self.peers.active_since(theirs).and(other.peers.active_since(own)).is_some()
         });
+    }
+
+    fn send(&self, messages: Vec<Message>) {
+        self.peers.queue(messages);
+        self.peers.flush();
     }
 
     fn next_message(&self) -> Message {

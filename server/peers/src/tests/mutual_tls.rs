@@ -84,7 +84,7 @@ fn s09_a_member_id_can_be_bound_to_the_certificate() {
     let [one, two] = [1, 2].map(|id| files.member(Options { bind_ids: true, ..options(id) }));
     one.connect_to(&two);
     for bytes in [10, 60_000, 900_000] {
-        one.peers.send(vec![append(1, 1, bytes)]);
+        one.send(vec![append(1, 1, bytes)]);
         assert!(two.next_message() == append(1, 1, bytes));
     }
     assert_eq!(vote(&Client::start(files.dial_as("hostless")).unwrap(), &one).unwrap(), 412);

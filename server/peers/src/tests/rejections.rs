@@ -51,9 +51,9 @@ fn s30_only_a_current_member_gets_a_stream_and_only_its_own() {
         assert_eq!(one.call(request), (status, text.to_owned()));
     }
     let (_, mut open) = one.raw_request("GET /raft/stream/msgapp/2", "");
-    one.peers.send(vec![Message { to: 3, ..append(1, 1, 8) }]);
+    one.send(vec![Message { to: 3, ..append(1, 1, 8) }]);
     one.peers.set_members(Vec::new(), &[2]);
-    one.peers.send(vec![append(1, 1, 8)]);
+    one.send(vec![append(1, 1, 8)]);
     let mut got = Vec::new();
     open.stream().read_to_end(&mut got).unwrap();
     assert!(!got.contains(&b'v'), "{got:?}");
@@ -89,7 +89,7 @@ fn only_a_member_without_a_leader_accepts_an_unknown_one() {
     one.add_peer_without_url(2);
     assert_eq!((post(Propose), post(Heartbeat)), (404, 204));
     assert_eq!(one.next_message().kind, Heartbeat);
-    one.peers.send(vec![message(HeartbeatResponse, 1, 9)]);
+    one.send(vec![message(HeartbeatResponse, 1, 9)]);
     assert_eq!(nine.next_message().kind, HeartbeatResponse);
     wait_until("a member with a leader rejects the unknown one", || {
         one.call(posted(&message(Heartbeat, 2, 1))).0 == 204 && post(Heartbeat) == 404

@@ -20,7 +20,7 @@ fn with_each_security(test: impl Fn(&Member, &Member)) {
         wait_until("all streams are open", || {
             one.peers.has_both_streams_to(2) && two.peers.has_both_streams_to(1)
         });
-        one.peers.send(vec![append(0, 0, 0)]);
+        one.send(vec![append(0, 0, 0)]);
         assert_eq!(two.next_message(), append(0, 0, 0));
         test(&one, &two);
     }
@@ -47,13 +47,13 @@ fn the_caller_writes_even_from_a_task_without_budget_in_another_runtime() {
     with_each_security(|one, two| {
         let (_paused, runtime) = (pause(one), tokio::runtime::Builder::new_current_thread().build().unwrap());
         for sent in [message(Heartbeat, 1, 2), append(0, 3, 100), append(3, 2, 5000)] {
-            one.peers.send(vec![sent.clone()]);
+            one.send(vec![sent.clone()]);
             assert_eq!(two.next_message(), sent);
             runtime.block_on(poll_fn(|cx| {
                 while let Poll::Ready(unit) = coop::poll_proceed(cx) {
                     unit.made_progress();
                 }
-                one.peers.send(vec![sent.clone()]);
+                one.send(vec![sent.clone()]);
                 assert_eq!(two.next_message(), sent);
                 Poll::Ready(())
             }));
@@ -93,10 +93,11 @@ fn raft_may_send_while_it_is_delivered_to() {
         let peers = two.peers.clone();
         let acknowledge = move |messages: &[Message]| {
             let response = |sent: &Message| Message { index: sent.index, ..message(AppendResponse, 2, 1) };
-            peers.send(messages.iter().map(response).collect());
+            peers.queue(messages.iter().map(response).collect());
+            peers.flush();
         };
         assert!(two.on_delivery.set(Box::new(acknowledge)).is_ok());
-        (0..500).for_each(|index| one.peers.send(vec![append(index, 1, 10)]));
+        (0..500).for_each(|index| one.send(vec![append(index, 1, 10)]));
         (0..500).for_each(|index| assert_eq!(one.next_message().index, index));
     });
 }
@@ -108,9 +109,9 @@ fn a_slow_reader_gets_everything_in_order_and_blocks_no_sender() {
         let sizes = [1, 4095, 4096, 70_001, 300, 500_003].into_iter().cycle();
         let sent: Vec<_> = (0..96).zip(sizes).map(|(number, bytes)| append(2 * number, 2, bytes)).collect();
         let paused = pause(two);
-        sent[..72].chunks(5).for_each(|batch| one.peers.send(batch.to_vec()));
+        sent[..72].chunks(5).for_each(|batch| one.send(batch.to_vec()));
         drop(paused);
-        sent[72..].iter().for_each(|message| one.peers.send(vec![message.clone()]));
+        sent[72..].iter().for_each(|message| one.send(vec![message.clone()]));
         sent.iter().for_each(|sent| assert!(two.next_message() == *sent, "after {}", sent.index));
         assert!(one.unreachable.try_recv().is_err());
     });
@@ -123,7 +124,7 @@ fn a_call_is_one_chunk_per_stream() {
     let mut stream = one.raw_request("GET /raft/stream/msgapp/2", "").1;
     let sent = [append(1, 2, 5000), append(3, 1, 10), append(9, 1, 9000)];
     let for_others = |sent: &Message| [sent.clone(), Message { to: 3, ..sent.clone() }, message(Vote, 1, 2)];
-    one.peers.send(sent.iter().flat_map(for_others).collect());
+    one.send(sent.iter().flat_map(for_others).collect());
     let (mut encoder, mut expected) = (Encoder::new(StreamKind::Appends), BytesMut::new());
     sent.iter().for_each(|message| encoder.encode(message, &mut expected));
     let mut chunks = std::iter::repeat_with(|| stream.read_chunk().unwrap().unwrap());
@@ -138,13 +139,13 @@ fn the_backlog_fits_its_limit_and_is_released_when_the_peer_reconnects() {
     let sent: Vec<_> = (0..40).map(|index| append(index, 1, 1 << 20)).collect();
     let held = || sent.iter().filter(|message| !message.entries[0].data.is_unique()).count();
     let paused = pause(&one);
-    one.peers.send(sent.clone());
+    one.send(sent.clone());
     assert_eq!((held(), one.unreachable.try_recv()), (2, Ok(2)));
     drop(paused);
 
     let mut stream = one.raw_request("GET /raft/stream/msgapp/2", "").1;
     wait_until("the memory is returned", || held() == 0);
-    one.peers.send(vec![append(2, 1, 1)]);
+    one.send(vec![append(2, 1, 1)]);
     let mut decoder = Decoder::new(StreamKind::Appends, 1 << 20);
     let first = std::iter::repeat_with(|| {
         decoder.feed(&stream.read_chunk().unwrap().unwrap());
@@ -237,7 +238,7 @@ mod timed {
             (Member::with(Options { write_timeout: timeout, ..options(1) }), listen("http"));
         one.add_peer(2, &url);
         let is_still_waiting = (0..50).any(|_| {
-            one.peers.send(vec![append(1, 1, 5000)]);
+            one.send(vec![append(1, 1, 5000)]);
             let mut request = caller(&two, "POST /raft ");
             request.set_read_timeout(Some(5 * timeout)).unwrap();
             let waited =

@@ -12,10 +12,10 @@ fn messages_go_both_ways_in_order() {
     one.connect_to(&two);
     let votes: Vec<_> =
         (0..1000).map(|index| Message { index, ..message(MessageKind::Vote, 2, 1) }).collect();
-    votes.chunks(7).for_each(|batch| two.peers.send(batch.to_vec()));
+    votes.chunks(7).for_each(|batch| two.send(batch.to_vec()));
     votes.iter().for_each(|vote| assert_eq!(one.next_message(), *vote));
     let appends: Vec<_> = (10..30).map(|index| append(index, 1, 600_000)).collect();
-    one.peers.send(appends.clone());
+    one.send(appends.clone());
     appends.iter().for_each(|sent| assert!(two.next_message() == *sent, "after {}", sent.index));
     assert!(one.metrics.sent_bytes.with_label_values(&["2"]).get() > 12_000_000);
     assert!(two.metrics.received_bytes.with_label_values(&["1"]).get() > 12_000_000);
@@ -30,7 +30,7 @@ fn without_a_stream_messages_are_posted() {
     two.add_peer_without_url(1);
     one.add_peer(2, &two.url);
     let sent = vec![append(1, 2, 3), message(MessageKind::Heartbeat, 1, 2)];
-    one.peers.send(sent.clone());
+    one.send(sent.clone());
     let arrived = [two.next_message(), two.next_message()];
     assert!(sent.iter().all(|message| arrived.contains(message)), "{arrived:?}");
 }
@@ -51,12 +51,12 @@ fn posts_do_not_wait_for_each_other_and_only_the_newest_acknowledgment_is_queued
     };
     let mut unanswered = Vec::new();
     for index in 1..=4 {
-        one.peers.send(vec![ack(index)]);
+        one.send(vec![ack(index)]);
         unanswered.push(expect_post(&ack(index)));
     }
-    (5..=1000).for_each(|index| one.peers.send(vec![ack(index)]));
+    (5..=1000).for_each(|index| one.send(vec![ack(index)]));
     let proposal = Message { kind: MessageKind::Propose, ..append(0, 1, 3) };
-    one.peers.send(vec![proposal.clone()]);
+    one.send(vec![proposal.clone()]);
     unanswered.push(expect_post(&proposal));
 
     unanswered[0].write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").unwrap();
@@ -70,7 +70,7 @@ fn posted_proposals_and_appends_arrive_once_and_in_order() {
     two.add_peer_without_url(1);
     one.add_peer(2, &two.url);
     for kind in [MessageKind::Propose, MessageKind::Append] {
-        (0..500).for_each(|index| one.peers.send(vec![Message { kind, ..append(index, 1, 5000) }]));
+        (0..500).for_each(|index| one.send(vec![Message { kind, ..append(index, 1, 5000) }]));
         let entries = std::iter::repeat_with(|| two.next_message()).flat_map(|message| message.entries);
         assert!(entries.map(|entry| entry.index).take(500).eq(1..=500), "{kind:?}");
     }
@@ -91,7 +91,7 @@ fn reconnects_to_a_peer_at_its_other_url() {
         drop(two);
         wait_until("the peer is inactive", || one.peers.active_since(2).is_none());
         assert_eq!(one.metrics.disconnected.with_label_values(&["1", "2"]).get(), losses);
-        one.peers.send(vec![append(1, 1, 1)]);
+        one.send(vec![append(1, 1, 1)]);
         assert_eq!(one.unreachable.recv_timeout(TIMEOUT), Ok(2));
     }
 }
@@ -102,7 +102,7 @@ fn unsent_bytes_are_bounded_and_drops_are_reported_to_raft() {
     one.add_peer_without_url(2);
     let (head, _unread) = one.raw_request("GET /raft/stream/msgapp/2", "");
     assert_eq!(head.status, 200);
-    (0..200).for_each(|index| one.peers.send(vec![append(index, 1, 1 << 20)]));
+    (0..200).for_each(|index| one.send(vec![append(index, 1, 1 << 20)]));
     assert_eq!(one.unreachable.try_recv(), Ok(2));
     assert!(one.metrics.sent_failures.with_label_values(&["2"]).get() > 50);
 }
