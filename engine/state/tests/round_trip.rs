@@ -14,7 +14,7 @@ use prost::Message as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use state::bolt::Reader;
-use state::snapshot::{Compacted, Error, SnapshotWriter, name_key, restore};
+use state::snapshot::{Compacted, Error, SnapshotMeta, SnapshotWriter, name_key, restore};
 
 const WRITES: usize = 120;
 const LEASES: i64 = 4;
@@ -95,8 +95,13 @@ fn write_the_rest(store: &mut Store) {
     put(SystemBucket::Cluster, state::snapshot::VERSION_KEY, b"3.7.0".to_vec());
 }
 
+fn for_peer(view: View) -> SnapshotWriter {
+    let meta = SnapshotMeta::of(&view).unwrap();
+    SnapshotWriter::with_meta(view, meta).unwrap()
+}
+
 fn save(view: View) -> Vec<u8> {
-    let writer = SnapshotWriter::begin(view).unwrap();
+    let writer = for_peer(view);
     let file = writer.write(Vec::new()).unwrap();
     assert_eq!(file.len() as u64, writer.file_bytes(), "as announced");
     Reader::open(file.as_slice()).unwrap().check().unwrap();
@@ -263,7 +268,7 @@ fn s28_a_slow_reader_pins_only_its_own_view() {
     (0..4).for_each(|round| rewrite(&mut store, 8, round));
     let before = store.sizes().file_bytes;
     let expected = save(store.reader().view());
-    let slow = SnapshotWriter::begin(store.reader().view()).unwrap();
+    let slow = for_peer(store.reader().view());
     (4..16).for_each(|round| rewrite(&mut store, 8, round));
     let after = store.sizes().file_bytes;
     assert!(after <= 2 * before, "the file has grown from {before} to {after} bytes");
@@ -359,7 +364,7 @@ fn all_bytes_of_secrets_and_passwords_are_marked() {
             write.finish().unwrap();
         }
         store.publish();
-        let writer = SnapshotWriter::begin(store.reader().view()).unwrap();
+        let writer = for_peer(store.reader().view());
         let mut all = Vec::new();
         let mut public = Vec::new();
         let sink = |bytes: &[u8], is_secret: bool| {

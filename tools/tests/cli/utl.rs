@@ -147,7 +147,7 @@ fn s27_snapshot_restore_is_atomic() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = two_hundred_keys(&dir.path().join("db"));
     store.publish();
-    let saving = state::snapshot::SnapshotWriter::begin(store.reader().view()).unwrap();
+    let saving = state::snapshot::SnapshotWriter::for_client(store.reader().view(), || true).unwrap();
     let mut saved = saving.write(Vec::new()).unwrap();
     let database_bytes = saved.len();
     saved.extend_from_slice(&Sha256::digest(&saved));
@@ -195,7 +195,7 @@ fn s27_snapshot_restore_is_atomic() {
 /// Writes a snapshot without a hash to the file `saved`.
 fn save_in(dir: &Path, mut store: engine::Store) {
     store.publish();
-    let saving = state::snapshot::SnapshotWriter::begin(store.reader().view()).unwrap();
+    let saving = state::snapshot::SnapshotWriter::for_client(store.reader().view(), || true).unwrap();
     fs::write(dir.join("saved"), saving.write(Vec::new()).unwrap()).unwrap();
 }
 

@@ -33,13 +33,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Makes the first pass over the view, to compute the snapshot's length.
-    pub fn begin(view: View) -> Result<Self, Error> {
-        let meta = SnapshotMeta::of(&view)?;
-        Self::with_meta(view, meta)
-    }
-
-    /// Like [`SnapshotWriter::begin`], for a backup, whose leases get their full TTL. Fails with a broken pipe error
+    /// Like [`SnapshotWriter::with_meta`], for a backup, whose leases get their full TTL. Fails with a broken pipe error
     /// once `is_wanted` returns false.
     pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
@@ -53,7 +47,7 @@ impl SnapshotWriter {
         Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)
     }
 
-    /// Like [`SnapshotWriter::begin`], with other metadata than the view's.
+    /// Makes the first pass over the view, to compute the snapshot's length.
     pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
         Self::measure(view, meta, Obsolete::Saved, Vec::new(), || true)
     }

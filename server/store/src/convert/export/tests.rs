@@ -176,7 +176,8 @@ fn compression_changes_no_hash_snapshot_or_export() {
         let view = member.export().checkpoint().unwrap().unwrap();
         let hashes = [100, 200, 0].map(|revision| view.hash_kv(revision).unwrap());
         let hash_all = view.hash_all().unwrap();
-        let snapshot = snapshot::SnapshotWriter::begin(view).unwrap().write(Vec::new()).unwrap();
+        let snapshot =
+            snapshot::SnapshotWriter::for_client(view, || true).unwrap().write(Vec::new()).unwrap();
         let to = member.0.path().join("new");
         member.export().create_directory(&to, Release::NEWEST, Cluster::AsIs).unwrap();
         let quota_bytes = member.export().in_place(None).unwrap().min_quota_bytes;
