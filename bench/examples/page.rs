@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bench::measure::report::{
-    Bar, Bars, Better, Block, Curve, Fact, Figure, HeatMap, Knee, KneeSeries, Line, Lines, Load, Matrix,
-    MatrixCell, MatrixRow, Page, Percentiles, Scale, Section, Span, Threshold, Verdict,
+    Bar, Bars, Block, Curve, Fact, Figure, HeatMap, Knee, KneeSeries, Line, Lines, Load, Matrix, MatrixCell,
+    MatrixRow, Page, Percentiles, Scale, Section, Span, Threshold, Verdict,
 };
 use bench::measure::{Align, Arrivals, Cell, Latencies, Summary, Table, Timeline, Tone};
 
@@ -59,7 +59,7 @@ fn matrix() -> Section {
     let row = |group: &str, number: usize, name: &str| {
         let value = |column: usize| 3000.0 / (1.0 + column as f64 * 0.45) * (1.0 + number as f64 * 0.23);
         let cell =
-            |column| MatrixCell { value: value(column), note: "+-3 %".to_owned(), winner: number == 3 };
+            |column| MatrixCell { value: 1e6 / value(column), note: "+-3 %".to_owned(), winner: number == 3 };
         let cells = (0..8).map(|column| (group == "written" || column < 6).then(|| cell(column))).collect();
         MatrixRow { name: name.to_owned(), group: group.to_owned(), cells }
     };
@@ -72,8 +72,7 @@ fn matrix() -> Section {
             .map(str::to_owned)
             .to_vec(),
         rows: rows.collect(),
-        unit: "writes/s".to_owned(),
-        better: Better::Higher,
+        unit: "us".to_owned(),
     };
     let bars = Bars {
         unit: "us".to_owned(),

@@ -1,6 +1,6 @@
 //! Renders the matrix as tables and as an HTML section.
 
-use bench::measure::report::{self, Better, Figure, MatrixCell, MatrixRow, Section};
+use bench::measure::report::{self, Figure, MatrixCell, MatrixRow, Section};
 use bench::measure::units::{micros, number};
 
 use super::results::{CONFIDENCE, Cell, Extents, Matrix, Measured, Outcome};
@@ -151,7 +151,6 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
         columns: SIZES.map(head).into(),
         rows,
         unit: "us".to_owned(),
-        better: Better::Lower,
     };
     let title = match best(Extents::Written, 4096) {
         Some((way, median_us)) => {

@@ -129,17 +129,7 @@ pub struct Load {
     pub latency: Summary,
 }
 
-/// Whether higher or lower values are better.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Better {
-    /// For rates.
-    #[default]
-    Higher,
-    /// For latencies.
-    Lower,
-}
-
-/// A grid in which each cell is colored by its value relative to its column.
+/// A grid in which each cell is colored by its value relative to its column. Lower values get the strong color.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Matrix {
     /// The heading of the row names: `method`.
@@ -148,10 +138,8 @@ pub struct Matrix {
     pub columns: Vec<String>,
     /// The rows, from top to bottom.
     pub rows: Vec<MatrixRow>,
-    /// The unit of the values: `writes/s`.
+    /// The unit of the values: `us`.
     pub unit: String,
-    /// Which values get the strong color.
-    pub better: Better,
 }
 
 /// One row of a matrix.

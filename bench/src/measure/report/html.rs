@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::figure::{Better, Figure, Matrix, MatrixCell, Picture, value_text};
+use super::figure::{Figure, Matrix, MatrixCell, Picture, value_text};
 use super::{Block, Fact, Page, Section, Verdict, draw};
 use crate::measure::table::{Align, Table, Tone};
 
@@ -293,7 +293,7 @@ fn matrix_table(matrix: &Matrix, title: &str) -> String {
         let _ = write!(out, "<tr><th scope=\"row\">{}</th>", escaped(&row.name));
         for (column, bounds) in bounds.iter().enumerate() {
             match row.cells.get(column).and_then(Option::as_ref) {
-                Some(cell) => out.push_str(&filled(cell, level(cell.value, *bounds, matrix.better), matrix)),
+                Some(cell) => out.push_str(&filled(cell, level(cell.value, *bounds), matrix)),
                 None => out.push_str("<td class=\"none\">&ndash;</td>"),
             }
         }
@@ -327,15 +327,14 @@ fn bounds(matrix: &Matrix, column: usize) -> (f64, f64) {
 }
 
 /// The color level on a logarithmic scale, from 1 (worst) to 6 (best). Equal values all get the best level.
-fn level(value: f64, (low, high): (f64, f64), better: Better) -> usize {
+fn level(value: f64, (low, high): (f64, f64)) -> usize {
     if !(value > 0.0 && high > low) {
         return if value > 0.0 { LEVELS as usize } else { 1 };
     }
     let share = (value / low).ln() / (high / low).ln();
-    let share = if better == Better::Higher { share } else { 1.0 - share };
     // A column whose values differ by less than 30 % uses only part of the color range.
     let spread = ((high / low).ln() / 1.3_f64.ln()).min(1.0);
-    (LEVELS - (1.0 - share) * spread * (LEVELS - 1.0)).round() as usize
+    (LEVELS - share * spread * (LEVELS - 1.0)).round() as usize
 }
 
 #[cfg(test)]
@@ -367,7 +366,7 @@ mod matrix_tests {
     use super::super::figure::MatrixRow;
     use super::*;
 
-    fn matrix(better: Better) -> Matrix {
+    fn matrix() -> Matrix {
         let cell = |value, winner| Some(MatrixCell { value, winner, note: "+-3 %".to_owned() });
         let row = |name: &str, cells| MatrixRow { name: name.to_owned(), group: "written".to_owned(), cells };
         Matrix {
@@ -375,27 +374,25 @@ mod matrix_tests {
             columns: vec!["512 B".to_owned(), "4 KiB".to_owned()],
             rows: vec![
                 row("a<b", vec![cell(100.0, false), None]),
-                row("c", vec![cell(1000.0, true), cell(5.0, true)]),
+                row("c", vec![cell(10.0, true), cell(5.0, true)]),
             ],
-            unit: "writes/s".to_owned(),
-            better,
+            unit: "us".to_owned(),
         }
     }
 
     #[test]
     fn the_best_is_strong_and_marked() {
-        let html = matrix_table(&matrix(Better::Higher), "t");
+        let html = matrix_table(&matrix(), "t");
         assert!(html.contains("<td class=\"c1\">100<small>&plusmn;3&nbsp;%</small>"), "{html}");
         assert!(html.contains("<td class=\"c6 win\">"), "{html}");
         assert!(html.contains("a&lt;b") && html.contains("<td class=\"none\">"), "{html}");
         assert_eq!(html.matches("class=\"group\"").count(), 1);
-        assert!(matrix_table(&matrix(Better::Lower), "t").contains("<td class=\"c6\">100"));
     }
 
     #[test]
     fn small_differences_get_similar_colors() {
-        assert_eq!(level(95.0, (95.0, 100.0), Better::Higher), 5);
-        assert_eq!(level(50.0, (50.0, 100.0), Better::Higher), 1);
-        assert_eq!(level(100.0, (100.0, 100.0), Better::Higher), 6);
+        assert_eq!(level(100.0, (95.0, 100.0)), 5);
+        assert_eq!(level(100.0, (50.0, 100.0)), 1);
+        assert_eq!(level(100.0, (100.0, 100.0)), 6);
     }
 }

@@ -8,8 +8,8 @@ mod figure;
 mod html;
 
 pub use figure::{
-    Bar, Bars, Better, Curve, Figure, HeatMap, Knee, KneeSeries, Line, Lines, Load, Matrix, MatrixCell,
-    MatrixRow, Percentiles, Picture, Scale, Span, Threshold,
+    Bar, Bars, Curve, Figure, HeatMap, Knee, KneeSeries, Line, Lines, Load, Matrix, MatrixCell, MatrixRow,
+    Percentiles, Picture, Scale, Span, Threshold,
 };
 
 use crate::measure::table::{Table, Tone};
