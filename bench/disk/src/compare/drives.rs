@@ -208,16 +208,16 @@ const MIB: f64 = (1 << 20) as f64;
 
 /// Renders a comparison of drives as an HTML page.
 pub(super) fn page(drives: &[Drive]) -> Page {
-    let commits = kinds(drives, Load::Commit).into_iter().map(|kind| commit_chart(drives, kind));
-    let reads = kinds(drives, Load::Read).into_iter().map(|kind| read_chart(drives, kind));
+    let commit_charts = kinds(drives, Load::Commit).into_iter().map(|kind| commit_chart(drives, kind));
+    let read_charts = kinds(drives, Load::Read).into_iter().map(|kind| read_chart(drives, kind));
     let section = |id: &str, title: &str, charts: Vec<Figure>, rows: Vec<Row>| {
         let mut section = Section::new(id, title).with(table(drives, rows)?).with(STAR);
         section.blocks.extend(charts.into_iter().map(Block::from));
         Some(section)
     };
     let results = [
-        section("commits", "Durable commits", commits.collect(), commits(drives)),
-        section("reads", "Reads of uncached keys", reads.collect(), reads(drives)),
+        section("commits", "Durable commits", commit_charts.collect(), commits(drives)),
+        section("reads", "Reads of uncached keys", read_charts.collect(), reads(drives)),
         section("ceilings", "The devices' ceilings", Vec::new(), ceilings(drives)),
     ];
     let setups = drives.iter().enumerate().map(|(number, drive)| {

@@ -56,7 +56,7 @@ pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> Result<Verdict, Str
     summary.extend(judgment_lines([&graven.1, &etcd.1], |program| {
         figures([&graven.0, &etcd.0][program as usize])
     }));
-    summary.push(guidance(&guidance));
+    summary.push(guidance_line(&guidance));
     summary.extend(doubts.clone());
     summary.extend(limits(&results, is_graven));
     let [p99_us, _] = worst(&results.syncs, |syncs| syncs.p99_us);
@@ -128,7 +128,7 @@ fn figures(size: &Size) -> String {
     Vec::from_iter(size.demands.iter().map(|one| format!("{} {}", one.what, one.found))).join(", ")
 }
 
-fn guidance(guidance: &Size) -> String {
+fn guidance_line(guidance: &Size) -> String {
     let met = match guidance.fitness {
         Fitness::Fit => "met",
         Fitness::CouldNotTell => "not judged",
