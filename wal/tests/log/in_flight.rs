@@ -10,8 +10,7 @@ use base::mutants::{DriverFault, WalFault};
 use harness::fake_disk::{Disk, Fault, Op, SECTOR};
 use harness::test_size::sized;
 use wal::{
-    Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth,
-    inspect,
+    Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth, inspect,
 };
 
 use crate::crash::must_find;
