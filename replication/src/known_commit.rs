@@ -103,7 +103,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let io = std::sync::Arc::new(wal::OsIo::new());
         let options = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, ..wal::Options::default() };
-        let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+        let (metadata, start) = (wal::Metadata::default(), wal::Position::default());
         let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
         let open = || KnownCommit::new(wal.commit_file(dir.path()));
         open().record(Position { index: 9, term: 2 });

@@ -17,9 +17,6 @@ pub struct Position {
     pub term: u64,
 }
 
-/// The position just before the first entry of a log.
-pub type Start = Position;
-
 /// One entry. The log does not interpret its kind or data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -93,7 +90,7 @@ pub struct Recovered {
     /// The last write, if it was torn.
     pub torn_tail: Option<TornTail>,
     /// The position before the first entry.
-    pub start: Start,
+    pub start: Position,
 }
 
 /// An incomplete write at the end, with any later ones. They were never acknowledged and are not part of the log.

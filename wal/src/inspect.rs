@@ -7,7 +7,7 @@ use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::batch::{Entry, HardState, Metadata, Start, TornTail};
+use crate::batch::{Entry, HardState, Metadata, Position, TornTail};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::reader::EntryReader;
@@ -50,7 +50,7 @@ pub struct Summary {
     /// As given when the log was created.
     pub metadata: Metadata,
     /// The position before the first entry.
-    pub start: Start,
+    pub start: Position,
     /// Index of the last entry.
     pub last_index: u64,
     /// The newest hard state.
@@ -135,7 +135,7 @@ pub enum SegmentContent {
     /// A valid header, and the frames before the first invalid one.
     Frames {
         /// The position before its first entry.
-        start: Start,
+        start: Position,
         /// File length according to the header.
         file_bytes: u64,
         /// The oldest segment that was needed when this one was started.
@@ -165,7 +165,7 @@ pub struct FrameReport {
     /// The oldest segment that is needed.
     pub oldest: u64,
     /// The position before its first entry.
-    pub before: Start,
+    pub before: Position,
     /// Its entries.
     pub entries: Vec<Entry>,
     /// The hard state it sets.

@@ -41,7 +41,7 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use wal::{Batch, Entry, HardState, Metadata, Options, OsIo, Start, Wal};
+//! use wal::{Batch, Entry, HardState, Metadata, Options, OsIo, Position, Wal};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let dir = tempfile::tempdir()?;
@@ -49,7 +49,7 @@
 //! let options = Options { segment_bytes: 1 << 20, ..Options::default() };
 //!
 //! let metadata = Metadata("member 1 of cluster 7".into());
-//! let mut wal = Wal::create(dir.path(), io.clone(), metadata, Start::default(), options.clone())?;
+//! let mut wal = Wal::create(dir.path(), io.clone(), metadata, Position::default(), options.clone())?;
 //! let entry = |index, term, data: &'static str| Entry { index, term, kind: 0, data: data.into() };
 //! let hard_state = Some(HardState { term: 1, vote: 1, commit: 0 });
 //! wal.append(&Batch { entries: &[entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 1, "c")], hard_state })?;
@@ -182,7 +182,7 @@ mod tail;
 mod terms;
 mod write;
 
-pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, Start, TornTail, append_cost};
+pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, TornTail, append_cost};
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 pub use compression_policy::{CompressionPolicy, CpuShortage};
 pub use depth::{DepthPolicy, MAX_WRITES_IN_FLIGHT, Overlap, WriteDepth};

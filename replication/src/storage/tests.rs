@@ -46,7 +46,7 @@ fn an_idle_log_releases_its_extra_spare_segments() {
     let io = Arc::new(wal::OsIo::new());
     let kept = options.spares;
     let metadata = wal::Metadata::default();
-    let start = wal::Start::default();
+    let start = wal::Position::default();
     let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
     let mut storage = Storage::new(wal, 4096);
     for _ in 0..40 {
@@ -83,7 +83,7 @@ fn seal_and_restart_tolerate_a_full_disk() {
     }));
     let options = small_segments();
     let metadata = wal::Metadata::default();
-    let start = wal::Start::default();
+    let start = wal::Position::default();
     let open = || wal::Wal::open(dir.path(), disk.clone(), options.clone()).unwrap();
     drop(wal::Wal::create(dir.path(), disk.clone(), metadata, start, options.clone()).unwrap());
     let mut storage = Storage::new(open().0, 4096);

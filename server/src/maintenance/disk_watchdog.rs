@@ -197,7 +197,7 @@ mod tests {
             }
             Ok(())
         }));
-        let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+        let (metadata, start) = (wal::Metadata::default(), wal::Position::default());
         let mut log = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
         log_watch.take_slowest();
         let (go, wait): (Sender<()>, _) = channel();

@@ -11,7 +11,7 @@
 
 use super::Wal;
 use super::prepare::Content;
-use crate::batch::{Entry, Start};
+use crate::batch::{Entry, Position};
 use crate::error::Error;
 use crate::segment::name::Name;
 
@@ -101,7 +101,7 @@ impl Wal {
 
     fn move_to_next_segment(&mut self, stored: u64, later: &[Entry]) -> Result<(), Error> {
         self.release_now(stored + 1)?;
-        let start = Start { index: stored, term: self.terms.at(stored) };
+        let start = Position { index: stored, term: self.terms.at(stored) };
         let mut hard_state = self.hard_state.unwrap_or_default();
         hard_state.commit = hard_state.commit.max(stored);
         self.reset(start, later, hard_state)

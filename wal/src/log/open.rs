@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::mutants::fault;
 
 use super::{Counters, UnopenedLog, Wal};
-use crate::batch::{Metadata, Recovered, Start};
+use crate::batch::{Metadata, Position, Recovered};
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
@@ -47,7 +47,7 @@ impl Wal {
         dir: &Path,
         io: Arc<dyn Io>,
         metadata: Metadata,
-        start: Start,
+        start: Position,
         options: Options,
     ) -> Result<Self, Error> {
         let first_fill = options.fill;
@@ -60,7 +60,7 @@ impl Wal {
         dir: &Path,
         io: Arc<dyn Io>,
         metadata: Metadata,
-        start: Start,
+        start: Position,
         options: Options,
         first_fill: Fill,
     ) -> Result<Self, Error> {
@@ -111,7 +111,7 @@ impl Wal {
     fn empty(
         io: Arc<dyn Io>,
         metadata: Metadata,
-        start: Start,
+        start: Position,
         options: Options,
         tail: Tail,
         maintainer: Maintainer,

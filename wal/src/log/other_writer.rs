@@ -96,7 +96,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{Batch, Entry, Fill, Maintenance, Metadata, Method, Options, OsIo, Start};
+    use crate::{Batch, Entry, Fill, Maintenance, Metadata, Method, Options, OsIo, Position};
 
     type Operation = fn(&mut Wal) -> Result<(), Error>;
 
@@ -111,7 +111,7 @@ mod tests {
     }
 
     fn create(dir: &Path) -> Wal {
-        Wal::create(dir, Arc::new(OsIo::new()), Metadata::default(), Start::default(), options()).unwrap()
+        Wal::create(dir, Arc::new(OsIo::new()), Metadata::default(), Position::default(), options()).unwrap()
     }
 
     fn entry(index: u64, bytes: usize) -> Entry {

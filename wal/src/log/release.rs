@@ -7,7 +7,7 @@ use base::mutants::fault;
 
 use super::prepare::Content;
 use super::{Wal, check_consecutive};
-use crate::batch::{Entry, HardState, Start};
+use crate::batch::{Entry, HardState, Position};
 use crate::error::Error;
 use crate::sync::lock;
 use crate::terms::{Terms, runs};
@@ -60,7 +60,7 @@ impl Wal {
     /// Atomically replaces the log with one that contains `entries` after `start`, which may be any position. This is
     /// one write, the first of a new segment, and it names that segment as the oldest needed. After
     /// [`Error::NoSegment`] or [`Error::TooLarge`] the old log continues.
-    pub fn reset(&mut self, start: Start, entries: &[Entry], hard_state: HardState) -> Result<(), Error> {
+    pub fn reset(&mut self, start: Position, entries: &[Entry], hard_state: HardState) -> Result<(), Error> {
         self.ensure_idle()?;
         check_consecutive(start.index + 1, entries)?;
 

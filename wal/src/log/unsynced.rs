@@ -131,14 +131,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{Metadata, Options, OsIo, SMALL_SEGMENT_BYTES, Start};
+    use crate::{Metadata, Options, OsIo, SMALL_SEGMENT_BYTES};
 
     #[test]
     fn only_intact_records_that_continue_the_log_are_appended() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options { segment_bytes: SMALL_SEGMENT_BYTES, ..Options::default() };
         let mut wal =
-            Wal::create(dir.path(), Arc::new(OsIo::new()), Metadata("".into()), Start::default(), options)
+            Wal::create(dir.path(), Arc::new(OsIo::new()), Metadata("".into()), Position::default(), options)
                 .unwrap();
         let entries =
             Vec::from_iter((1..=3).map(|index| Entry { index, term: 2, kind: 1, data: "data".into() }));

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Method, Options, OsIo, Start, Wal};
+use wal::{
+    Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Method, Options, OsIo, Position, Wal,
+};
 
 const METHODS: [Method; 5] =
     [Method::Auto, Method::Ring, Method::DirectDsync, Method::Dsync, Method::Fdatasync];
@@ -26,7 +28,7 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
 
 fn create(dir: &Path, options: Options) -> Wal {
     let metadata = Metadata(Bytes::from_static(b"cluster 1 member 2"));
-    Wal::create(dir, Arc::new(OsIo::new()), metadata, Start::default(), options).unwrap()
+    Wal::create(dir, Arc::new(OsIo::new()), metadata, Position::default(), options).unwrap()
 }
 
 fn put(wal: &mut Wal, entries: &[Entry]) {
@@ -127,7 +129,7 @@ fn recycles_released_segments_and_keeps_the_hard_state() {
         assert!(files <= stats.segments + 1 + 2 + 1, "{files} files for {} segments", stats.segments);
         let (wal, recovered) = Wal::open(dir.path(), Arc::new(OsIo::new()), options).unwrap();
         assert_eq!(wal.first_index(), first);
-        assert_eq!(recovered.start, Start { index: first - 1, term: 1 });
+        assert_eq!(recovered.start, Position { index: first - 1, term: 1 });
         assert_eq!(recovered.entries, (first..=400).map(|index| entry(index, 1, 300)).collect::<Vec<_>>());
         assert_eq!(recovered.hard_state, Some(state));
     }
@@ -143,7 +145,7 @@ fn rejected_calls_leave_the_log_usable() {
         dir.path(),
         Arc::new(OsIo::new()),
         Metadata::default(),
-        Start::default(),
+        Position::default(),
         options(Method::Auto),
     );
     assert!(matches!(again.err().unwrap(), Error::Exists { .. }));

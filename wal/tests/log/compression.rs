@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::mutants::WalFault;
 use harness::fake_disk::{Disk, Hooked, Operation, Outcome};
-use wal::{Entry, Error, Fill, Options, Start, Wal};
+use wal::{Entry, Error, Fill, Options, Position, Wal};
 
 use crate::crash::must_find;
 use crate::support::{append, compress, contents, create, dir, entry, metadata, open, options, similar_data};
@@ -112,7 +112,7 @@ fn a_new_segment_is_filled_only_as_far_as_frames_are_expected() {
             Ok(Outcome::Proceed)
         });
         let options = Options { fill: Fill::Zeros { pace: 0 }, ..options(2 << 20) };
-        let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+        let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Position::default(), options).unwrap();
         compress(&mut wal);
         writes.store(0, Ordering::Relaxed);
         while wal.stats().rotations < 2 {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use harness::fake_disk::{Disk, Fault, SECTOR};
 use harness::test_size::{sized, variable};
-use wal::{Batch, Entry, Error, Evidence, HardState, Metadata, Options, SegmentContent, Start, Wal, inspect};
+use wal::{
+    Batch, Entry, Error, Evidence, HardState, Metadata, Options, Position, SegmentContent, Wal, inspect,
+};
 
 use crate::support::{self, Model, append, contents, create, dir, entry, open, options};
 
@@ -405,7 +407,7 @@ fn rejects_a_segment_of_another_log() {
     let log = build(Files::Fresh, 75, true);
     for foreign_metadata in [support::metadata(), Metadata(Bytes::from_static(b"cluster 8 member 9"))] {
         let other = Disk::default();
-        let start = Start::default();
+        let start = Position::default();
         let mut wal =
             Wal::create(dir(), Arc::new(other.clone()), foreign_metadata, start, log.options.clone())
                 .unwrap();

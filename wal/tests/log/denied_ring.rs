@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use wal::{Batch, Entry, Fill, Maintenance, Metadata, Method, Options, OsIo, Start, Wal};
+use wal::{Batch, Entry, Fill, Maintenance, Metadata, Method, Options, OsIo, Position, Wal};
 
 const CHILD: &str = "GRAVEN_WAL_REFUSED_RING";
 /// The number of `io_uring_setup`, the same on all architectures.
@@ -56,7 +56,7 @@ fn child() {
         };
         let io = Arc::new(OsIo::new());
         let mut wal =
-            Wal::create(&log, io.clone(), Metadata::default(), Start::default(), options.clone()).unwrap();
+            Wal::create(&log, io.clone(), Metadata::default(), Position::default(), options.clone()).unwrap();
         let entries: Vec<Entry> = (1..=40)
             .map(|index| Entry { index, term: 1, kind: 0, data: Bytes::from(vec![7; 300]) })
             .collect();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use harness::fake_disk::{Disk, Hooked, Image, Operation, Outcome, Sampling, crash_points};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use wal::{Access, Entry, Erasure, Maintenance, Options, SegmentContent, Start, Wal};
+use wal::{Access, Entry, Erasure, Maintenance, Options, Position, SegmentContent, Wal};
 
 use crate::support::{append, compress, contents, create, dir, entry, metadata, open, options};
 
@@ -108,7 +108,7 @@ fn appends_continue_while_an_erasure_waits_for_a_segment() {
         Ok(Outcome::Proceed)
     });
     let options = Options { upkeep: Maintenance::Thread, ..options(SEGMENT_BYTES) };
-    let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+    let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Position::default(), options).unwrap();
     append(&mut wal, &[entry(1, 1, 100)]).unwrap();
     wal.await_idle().unwrap();
     let (resume, resumed) = channel();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::support::entry;
 use wal::{
-    Batch, Fill, HardState, Maintenance, Metadata, Options, OsIo, SegmentContent, Start, Wal, inspect,
+    Batch, Fill, HardState, Maintenance, Metadata, Options, OsIo, Position, SegmentContent, Wal, inspect,
 };
 
 const LAST: u64 = 44;
@@ -33,7 +33,7 @@ fn copy(from: &Path, to: &Path) {
 /// Writes several segments (one recycled), a replaced suffix, hard states and a seal.
 fn write(dir: &Path) {
     let metadata = Metadata("cluster 1 member 2".into());
-    let mut wal = Wal::create(dir, Arc::new(OsIo::new()), metadata, Start::default(), options()).unwrap();
+    let mut wal = Wal::create(dir, Arc::new(OsIo::new()), metadata, Position::default(), options()).unwrap();
     let put = |wal: &mut Wal, index: u64, term: u64| {
         let state = HardState { term, vote: 2, commit: index - 1 };
         let hard_state = index.is_multiple_of(5).then_some(state);
@@ -66,7 +66,7 @@ fn version_1() {
     for round in 0..2 {
         let (mut wal, recovered) = Wal::open(dir.path(), Arc::new(OsIo::new()), options()).unwrap();
         assert_eq!(recovered.metadata.0, "cluster 1 member 2");
-        assert_eq!(recovered.start, Start { index: FIRST - 1, term: 1 });
+        assert_eq!(recovered.start, Position { index: FIRST - 1, term: 1 });
         let state = HardState { term: 2, vote: 2, commit: 39 };
         assert_eq!((recovered.hard_state, recovered.torn_tail), (Some(state), None));
         let term = |index| if index < 28 { 1 } else { 2 };

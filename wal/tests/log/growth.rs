@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use harness::fake_disk::{Disk, Fault, Hooked, Image, Op, Operation};
-use wal::{Error, Maintenance, Options, SMALL_SEGMENT_BYTES as SMALL, Start, Wal};
+use wal::{Error, Maintenance, Options, Position, SMALL_SEGMENT_BYTES as SMALL, Wal};
 
 use crate::support::{Model, append, contents, create, entry, metadata, open, options};
 
@@ -230,7 +230,7 @@ fn the_maintenance_thread_exists_only_while_it_has_work() {
     });
     let dir = tempfile::tempdir().unwrap();
     let options = small(Maintenance::Thread);
-    let mut wal = Wal::create(dir.path(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+    let mut wal = Wal::create(dir.path(), Arc::new(io), metadata(), Position::default(), options).unwrap();
     wal.grow_segments(LARGE);
     for rotations in 1..4 {
         exits.recv_timeout(Duration::from_secs(600)).expect("the thread exits while the log is open");

@@ -10,7 +10,8 @@ use base::mutants::{DriverFault, WalFault};
 use harness::fake_disk::{Disk, Fault, Op, SECTOR};
 use harness::test_size::sized;
 use wal::{
-    Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth, inspect,
+    Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Position, Scrub, Wal, Write, WriteDepth,
+    inspect,
 };
 
 use crate::crash::must_find;
@@ -434,7 +435,7 @@ fn threads_write_real_files_with_every_method() {
         let io = Arc::new(OsIo::new());
         let options = Options { method, ..options(SEGMENT) };
         let mut wal =
-            Wal::create(dir.path(), io.clone(), metadata(), Start::default(), options.clone()).unwrap();
+            Wal::create(dir.path(), io.clone(), metadata(), Position::default(), options.clone()).unwrap();
         wal.set_write_depth(WriteDepth::Fixed(MAX_WRITES_IN_FLIGHT));
         while wal.last_index() < 40 {
             let next = wal.last_index() + 1..=40;

@@ -8,7 +8,7 @@ use harness::fake_disk::Disk;
 use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Start, Wal};
+use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Position, Wal};
 
 use crate::support::{self, Model, compress, entry, metadata, similar_data};
 
@@ -29,7 +29,7 @@ impl Storage {
 fn run_random(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, steps: u64) {
     let what = format!("seed {seed}, {options:?}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let start = Start { index: rng.random_range(0..3) * 100, term: 1 };
+    let start = Position { index: rng.random_range(0..3) * 100, term: 1 };
     let mut wal = Wal::create(dir, disk.io(), metadata(), start, options.clone()).unwrap();
     let mut model = Model::default();
     let mut term = 1;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use wal::{Batch, Directory, Entry, Error, Fill, Maintenance, Metadata, Options, OsIo, Start, Wal};
+use wal::{Batch, Directory, Entry, Error, Fill, Maintenance, Metadata, Options, OsIo, Position, Wal};
 
 fn options() -> Options {
     Options { segment_bytes: 16384, upkeep: Maintenance::Inline, fill: Fill::Allocate, ..Options::default() }
@@ -13,7 +13,7 @@ fn options() -> Options {
 fn create(dir: &Path) -> Wal {
     fs::create_dir(dir).unwrap();
     let io = Arc::new(OsIo::new().with_directory(Arc::new(Directory::open(dir).unwrap())));
-    Wal::create(dir, io, Metadata::default(), Start::default(), options()).unwrap()
+    Wal::create(dir, io, Metadata::default(), Position::default(), options()).unwrap()
 }
 
 fn entry(index: u64) -> [Entry; 1] {

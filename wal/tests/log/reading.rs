@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wal::{Batch, Entry, Error, Fill, Maintenance, Metadata, Options, OsIo, Start, Wal};
+use wal::{Batch, Entry, Error, Fill, Maintenance, Metadata, Options, OsIo, Position, Wal};
 
 const SEGMENT_BYTES: u64 = 6 << 20;
 const SECTOR: u64 = 512;
@@ -27,7 +27,7 @@ fn entry(index: u64, bytes: usize) -> Entry {
 /// A log whose newest and preallocated segments are recycled files. The last entry has 2 MiB.
 fn recycled_log(dir: &Path) -> u64 {
     let mut wal =
-        Wal::create(dir, Arc::new(OsIo::new()), Metadata::default(), Start::default(), options()).unwrap();
+        Wal::create(dir, Arc::new(OsIo::new()), Metadata::default(), Position::default(), options()).unwrap();
     let mut index = 0;
     while wal.stats().rotations < 6 {
         index += 1;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use harness::fake_disk::{Disk, SECTOR};
-use wal::{Batch, Error, Fill, Maintenance, Metadata, Options, OsIo, Scrub, Start, Wal};
+use wal::{Batch, Error, Fill, Maintenance, Metadata, Options, OsIo, Position, Scrub, Wal};
 
 use crate::support::{self, append, contents, create, dir, entry, options};
 
@@ -157,7 +157,7 @@ fn runs_concurrently_with_appends_on_real_files() {
         ..Options::default()
     };
     let mut wal =
-        Wal::create(temporary.path(), io.clone(), Metadata::default(), Start::default(), options.clone())
+        Wal::create(temporary.path(), io.clone(), Metadata::default(), Position::default(), options.clone())
             .unwrap();
     let mut scrub = Scrub::new(temporary.path(), io, options.watch.clone());
     std::thread::scope(|scope| {

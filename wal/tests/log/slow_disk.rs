@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use harness::fake_disk::{Disk, Hooked, Op, Outcome};
-use wal::{Fill, Io, Options, Start, Wal};
+use wal::{Fill, Io, Options, Position, Wal};
 
 use crate::support::{append, dir, entry, metadata, open, options};
 
@@ -63,7 +63,7 @@ fn filling_options() -> Options {
 
 /// Returns the costs of the first segment, which the caller waits for, and of the second.
 fn create(io: impl Io) -> (Wal, [Cost; 2]) {
-    let wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), filling_options()).unwrap();
+    let wal = Wal::create(dir(), Arc::new(io), metadata(), Position::default(), filling_options()).unwrap();
     (wal, COSTS.take())
 }
 
@@ -98,7 +98,7 @@ fn a_fast_disk_gets_all_zeros_of_the_first_segment_with_few_syncs() {
 fn a_measurement_gets_all_zeros_of_the_first_segment_and_a_paced_second_one() {
     let io = Arc::new(disk_with_cache(MIB));
     let all_zeros = Fill::Zeros { pace: 0 };
-    Wal::create_with_first_fill(dir(), io, metadata(), Start::default(), filling_options(), all_zeros)
+    Wal::create_with_first_fill(dir(), io, metadata(), Position::default(), filling_options(), all_zeros)
         .unwrap();
     let [first, next] = COSTS.take();
     assert_eq!(first.zeros, SEGMENT);

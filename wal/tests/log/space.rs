@@ -9,7 +9,7 @@ use harness::fake_disk::{Disk, Fault, Hooked, Operation, Outcome};
 use harness::test_size;
 use harness::test_size::sized;
 use wal::{
-    Access, Batch, Entry, Error, Fill, Io, Maintenance, Method, NextSegment, Options, Scrub, Start, Wal,
+    Access, Batch, Entry, Error, Fill, Io, Maintenance, Method, NextSegment, Options, Position, Scrub, Wal,
 };
 
 use crate::support::{Model, append, contents, create, dir, entry, metadata, open, options};
@@ -50,7 +50,7 @@ fn a_segment_that_was_released_before_a_crash_is_reused_on_a_full_disk() {
         }
         Ok(Outcome::Proceed)
     });
-    let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options.clone()).unwrap();
+    let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Position::default(), options.clone()).unwrap();
     let mut model = Model::default();
     disk.configure(|disk| disk.full = true);
     while wal.stats().rotations == 0 {
@@ -348,7 +348,7 @@ fn files_are_filled_directly() {
             Ok(Outcome::Proceed)
         });
         let options = Options { method, fill: Fill::Zeros { pace: 0 }, ..options(SEGMENT) };
-        Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+        Wal::create(dir(), Arc::new(io), metadata(), Position::default(), options).unwrap();
         assert_eq!(created_with.try_iter().collect::<Vec<_>>(), [Method::DirectDsync; 2], "{method:?}");
     }
 }
@@ -384,7 +384,8 @@ fn fills_completely_if_allocation_is_sparse() {
         let dir = tempfile::tempdir().unwrap();
         let fill = Fill::Zeros { pace: 16 << 20 };
         let options = Options { segment_bytes: BYTES, fill, ..Options::default() };
-        let mut wal = Wal::create(dir.path(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+        let mut wal =
+            Wal::create(dir.path(), Arc::new(io), metadata(), Position::default(), options).unwrap();
         while wal.stats().rotations < 3 {
             // Waits at once, so that the result does not depend on how fast the appends are.
             wal.await_segment().unwrap();
@@ -413,7 +414,7 @@ fn the_monitor_reports_a_wait_for_the_next_segment() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { segment_bytes: 1 << 20, ..Options::default() };
     let watch = options.watch.clone();
-    let mut wal = Wal::create(dir.path(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+    let mut wal = Wal::create(dir.path(), Arc::new(io), metadata(), Position::default(), options).unwrap();
     wal.await_segment().unwrap();
     held.store(true, Ordering::SeqCst);
     std::thread::scope(|scope| {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use harness::fake_disk::Disk;
 use harness::test_size::sized;
 use wal::{
-    Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, OsIo, Recovered, RecoveredBatch,
-    Start, UnopenedLog, Wal,
+    Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, OsIo, Position, Recovered,
+    RecoveredBatch, UnopenedLog, Wal,
 };
 
 use crate::support::{append, contents, create, dir, entry, options};
@@ -79,7 +79,7 @@ fn large() -> (tempfile::TempDir, Options) {
     };
     let io = Arc::new(OsIo::new());
     let mut wal =
-        Wal::create(dir.path(), io, Metadata::default(), Start::default(), options.clone()).unwrap();
+        Wal::create(dir.path(), io, Metadata::default(), Position::default(), options.clone()).unwrap();
     fill(&mut wal, 73, 40 << 10);
     (dir, options)
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use harness::fake_disk::Disk;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Options, Recovered, Start, Wal};
+use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Options, Position, Recovered, Wal};
 
 /// The log's directory on the fake disk.
 pub(crate) fn dir() -> &'static Path {
@@ -30,7 +30,7 @@ pub(crate) fn metadata() -> Metadata {
 }
 
 pub(crate) fn create(io: &Disk, options: &Options) -> Result<Wal, Error> {
-    Wal::create(dir(), Arc::new(io.clone()), metadata(), Start::default(), options.clone())
+    Wal::create(dir(), Arc::new(io.clone()), metadata(), Position::default(), options.clone())
 }
 
 pub(crate) fn open(io: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {

@@ -20,7 +20,7 @@ use bytes::{BufMut, BytesMut};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
-use wal::{Entry, HardState, Metadata, Method, OsIo, Start, Wal};
+use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use crate::phase::{Context, Cost, Settings};
 use crate::terminal::counted;
@@ -274,7 +274,7 @@ impl TestLog {
         let metadata = Metadata("graven-disk".into());
         let all_zeros = wal::Fill::Zeros { pace: 0 };
         let mut log =
-            Wal::create_with_first_fill(dir.path(), io, metadata, Start::default(), options, all_zeros)?;
+            Wal::create_with_first_fill(dir.path(), io, metadata, Position::default(), options, all_zeros)?;
         // Wait for preallocation, which is not part of the measurement.
         log.await_segment()?;
         let mut noise = vec![0; NOISE_BYTES];

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wal::{Entry, Metadata, OsIo, Start, Wal};
+use wal::{Entry, Metadata, OsIo, Position, Wal};
 
 use super::{RowKind, Space};
 use crate::error::Result;
@@ -94,7 +94,7 @@ pub(super) fn create_log(bench: &Bench, dir: &Path) -> Result<Wal> {
         dir,
         Arc::new(OsIo::new()),
         metadata,
-        Start::default(),
+        Position::default(),
         options,
         all_zeros,
     )?)

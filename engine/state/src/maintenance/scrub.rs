@@ -233,7 +233,7 @@ mod tests {
         };
         let watch = options.watch.clone();
         let metadata = wal::Metadata("test".into());
-        let start = wal::Start::default();
+        let start = wal::Position::default();
         let mut log =
             wal::Wal::create(dir, Arc::new(wal::OsIo::default()), metadata, start, options).unwrap();
         for index in 1..=4 {

@@ -199,7 +199,7 @@ impl Takeover {
         let RaftState { applied, hard_state, ref entries, .. } = self.state;
         let write = || {
             let metadata = wal::Metadata(replication::encode_identity(self.directory.identity()));
-            let start = wal::Start { index: applied.index, term: applied.term };
+            let start = wal::Position { index: applied.index, term: applied.term };
             let options = wal::Options { segment_bytes, ..wal::Options::default() };
             let mut log = wal::Wal::create(dir, Arc::new(wal::OsIo::new()), metadata, start, options)?;
             let (mut batch, mut bytes) = (Vec::new(), 0);

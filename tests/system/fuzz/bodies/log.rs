@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
 
-use wal::{Batch, Entry, HardState, Metadata, Options, OsIo, SegmentContent, Start, Wal};
+use wal::{Batch, Entry, HardState, Metadata, Options, OsIo, Position, SegmentContent, Wal};
 
 const SECTOR: usize = 512;
 const LANE: usize = 504;
@@ -27,7 +27,7 @@ impl Base {
         let dir = harness::test_support::memory_dir();
         let io = Arc::new(OsIo::new());
         let options = Options { segment_bytes: 64 << 10, ..Options::default() };
-        let mut log = Wal::create(dir.path(), io.clone(), Metadata("m".into()), Start::default(), options)
+        let mut log = Wal::create(dir.path(), io.clone(), Metadata("m".into()), Position::default(), options)
             .expect("a log");
         for index in (1..40).step_by(3) {
             let entry = |index: u64| Entry { index, term: 1, kind: 0, data: vec![7; 50].into() };

@@ -7,8 +7,8 @@ use harness::fake_disk::{Disk, Note};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{
-    Batch, Entry, Error, Fill, HardState, MAX_WRITES_IN_FLIGHT, Maintenance, Method, Options, Recovered,
-    RecoveredBatch, Start, UnopenedLog, Wal,
+    Batch, Entry, Error, Fill, HardState, MAX_WRITES_IN_FLIGHT, Maintenance, Method, Options, Position,
+    Recovered, RecoveredBatch, UnopenedLog, Wal,
 };
 
 use crate::support::{Model, compress, dir, metadata, similar_data};
@@ -193,7 +193,7 @@ impl Workload {
 
     pub(crate) fn run(&mut self, steps: u64) -> Result<(), Error> {
         let io = Arc::new(self.disk.clone());
-        let mut wal = Wal::create(dir(), io, metadata(), Start::default(), self.options.clone())?;
+        let mut wal = Wal::create(dir(), io, metadata(), Position::default(), self.options.clone())?;
         self.expected.created = true;
         self.record_expected();
         for _ in 0..steps {

@@ -46,7 +46,7 @@ impl Stopped {
         let identity =
             wal::Metadata(replication::encode_identity(Identity { cluster_id: 9, member_id: OWN }));
         let options = wal::Options { segment_bytes: SEGMENT_BYTES, ..wal::Options::default() };
-        let (io, start) = (Arc::new(wal::OsIo::new()), wal::Start { index: applied, term });
+        let (io, start) = (Arc::new(wal::OsIo::new()), wal::Position { index: applied, term });
         let mut log = wal::Wal::create(&wal_dir, io, identity, start, options).unwrap();
         let entry = |(index, entry): (u64, &LogEntry)| {
             let kind = if entry.is_membership { EntryKind::Membership } else { EntryKind::Proposal };

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use layer::{Cut, Layer, Options};
-use wal::{Batch, Entry, Metadata, Method, OsIo, Start, Wal, WriteDepth};
+use wal::{Batch, Entry, Metadata, Method, OsIo, Position, Wal, WriteDepth};
 
 /// A clock that runs 1,000 times slower, so that the probe's time budget also suffices on a busy machine.
 fn slow_clock() -> Instant {
@@ -38,7 +38,8 @@ fn acknowledged_entries_survive_a_power_cut() {
             assert_eq!(picked, Method::Fdatasync);
             picked
         });
-        let mut wal = Wal::create(dir, io, Metadata::default(), Start::default(), options(method)).unwrap();
+        let mut wal =
+            Wal::create(dir, io, Metadata::default(), Position::default(), options(method)).unwrap();
         let entries: Vec<Entry> =
             (1..=20).map(|index| Entry { index, term: 1, kind: 0, data: vec![7; 3000].into() }).collect();
         for entry in entries.chunks(1) {
@@ -67,7 +68,8 @@ fn writes_in_flight_use_separate_inodes_of_one_file() {
     let mount = crate::mount(&[("volatile", "64MiB")]);
     let (dir, io) = (mount.layer.path(), Arc::new(OsIo::new()));
     let mut wal =
-        Wal::create(dir, io.clone(), Metadata::default(), Start::default(), options(Method::Auto)).unwrap();
+        Wal::create(dir, io.clone(), Metadata::default(), Position::default(), options(Method::Auto))
+            .unwrap();
     wal.set_write_depth(WriteDepth::Fixed(4));
     let entries: Vec<Entry> =
         (1..=4).map(|index| Entry { index, term: 1, kind: 0, data: vec![7; 300].into() }).collect();
