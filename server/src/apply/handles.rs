@@ -62,6 +62,7 @@ pub(crate) struct Handles {
     pub(crate) member_id: u64,
     /// Reads the published state.
     pub(crate) reader: Reader,
+    /// Reads pages from the device, so that no event loop waits for them.
     pub(crate) fetch: Arc<FetchThreads>,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) members: Members,
@@ -86,9 +87,11 @@ pub(crate) struct Handles {
     /// Delivers responses to the event loops.
     pub(crate) completions: Completions,
     pub(crate) metrics: Arc<Metrics>,
-    /// For leases, maintenance and metrics. No applied state depends on it.
+    /// For leases, maintenance and metrics. No applied state depends on it. Handlers and tasks use it only in a callback
+    /// that outlives them, and otherwise `Member::now`.
     pub(crate) clock: Clock,
-    /// Must be the last field: an embedded member unlocks its directory only after every clone is dropped.
+    /// Stops the member after its storage has failed. Must be the last field: an embedded member unlocks its directory
+    /// only after every clone is dropped.
     pub(crate) fail_stop: FailStop,
 }
 

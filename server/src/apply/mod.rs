@@ -38,7 +38,7 @@ mod tests;
 #[cfg(test)]
 mod transcript;
 
-pub(crate) use handles::{AutoCompactionResult, Dependencies, FailStop, Handles, TaskNotifier};
+pub(crate) use handles::{Dependencies, FailStop, Handles, TaskNotifier};
 pub(crate) use host::ChangeSink;
 pub(crate) use machine::Applier;
 pub(crate) use prefetch::{fetch_write, uncached_write};

@@ -154,7 +154,7 @@ impl Running {
             Ok((driver, handles))
         });
         let AssembledMember { member, raft: driver, loops: prepared, .. } = assembled.unwrap();
-        let defragments = member.defragments().clone();
+        let defragments = member.handles.defragments.clone();
         let attributes = Attributes { name: "default".into(), client_urls: vec!["http://c".into()] };
         let tasks = BackgroundTasks::spawn(member.clone(), attributes, setup.auto_compaction).unwrap();
         wait_until("a leader", || {

@@ -140,7 +140,7 @@ impl Member {
 
     fn remove_jobs(&self, call: CallId) {
         self.reads.remove(call);
-        self.fetch().cancel(call);
-        self.budget().release(call);
+        self.handles.fetch.cancel(call);
+        self.handles.budget.release(call);
     }
 }

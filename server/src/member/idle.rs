@@ -22,8 +22,8 @@ impl Member {
 
     /// Decides when the member is idle. A change of leadership or membership counts as activity. Never returns.
     pub(crate) async fn track_activity(&self) {
-        let activity = self.activity();
-        let mut leadership = self.notifier().leadership();
+        let activity = &self.handles.activity;
+        let mut leadership = self.handles.notifier.leadership();
         let observer = Arc::clone(activity);
         self.members().on_change(move |_| observer.record());
         let checks = async {
@@ -48,9 +48,13 @@ impl Member {
     /// wake together, or until it is active and `interval` has passed.
     pub(crate) async fn next_poll(&self, interval: Duration, idle_interval: Duration) {
         let started = self.now();
-        if self.activity().is_idle() {
+        if self.handles.activity.is_idle() {
             let age = started.saturating_duration_since(self.created);
-            if self.within(time_to_multiple(age, idle_interval), self.activity().resumed()).await.is_none() {
+            if self
+                .within(time_to_multiple(age, idle_interval), self.handles.activity.resumed())
+                .await
+                .is_none()
+            {
                 return;
             }
         }

@@ -5,14 +5,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
-use net::front::grpc::{self, Cancellations, MemoryBudget, Status, Timeout};
+use net::front::grpc::{self, Cancellations, Status, Timeout};
 use net::front::loops::{Completions, LoopInbox};
 use replication::{Driver, Proposer, Reads};
-use state::alarm::Alarms;
 use state::cluster::Members;
-use state::kv::{CompactionHashes, Quota, RequestIds, StoreSizes};
-use state::lease::{Clock, Lessor};
-use state::maintenance::MemoryPressure;
+use state::kv::RequestIds;
 
 use super::cluster::ClusterState;
 use super::environment::Environment;
@@ -21,17 +18,11 @@ use super::reads::ReadState;
 use super::task_queue::TaskQueue;
 use super::writes::WriteState;
 use super::{Continuations, LogDisk, SnapshotSlots};
-use crate::activity::Activity;
-use crate::apply::{
-    Applier, AutoCompactionResult, FailStop, Handles, TaskNotifier, Waiter, corruption_status,
-};
+use crate::apply::{Applier, Handles, Waiter, corruption_status};
 use crate::auth::Authorizer;
-use crate::call_queue::FetchThreads;
 use crate::kv::Failure;
-use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;
 use crate::watch::Hub;
-use crate::witness_handle::WitnessHandle;
 
 /// What handlers and tasks use.
 pub(crate) struct Member {
@@ -54,8 +45,9 @@ pub(crate) struct Member {
     pub(crate) continuations: Continuations,
     pub(super) cancellations: Cancellations,
 
-    /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
-    handles: Handles,
+    /// What the member shares with its state machine. Must be the last field, so that [`Handles::fail_stop`] is dropped
+    /// after everything that reads the database.
+    pub(crate) handles: Handles,
 }
 
 /// A member's access to raft, whether threads or the simulation step it.
@@ -127,7 +119,7 @@ impl Member {
         match failure.into() {
             Failure::Rejected(status) => status,
             Failure::Storage(error) => {
-                (self.fail_stop())(&error);
+                (self.handles.fail_stop)(&error);
                 corruption_status(&error)
             }
         }
@@ -135,7 +127,7 @@ impl Member {
 
     /// Ends the work that requests have started. Call it after the event loops have stopped.
     pub(crate) fn join_threads(&self) {
-        self.fetch().join();
+        self.handles.fetch.join();
         self.reads.join_threads();
         self.authorizer().passwords.join_threads();
     }
@@ -150,13 +142,8 @@ impl Member {
     }
 }
 
-// The handles that the member shares with its state machine.
+// Shorthands for the handles that nearly every request needs.
 impl Member {
-    #[cfg(test)]
-    pub(crate) fn handles(&self) -> &Handles {
-        &self.handles
-    }
-
     #[inline]
     pub(crate) fn cluster_id(&self) -> u64 {
         self.handles.cluster_id
@@ -173,85 +160,14 @@ impl Member {
         &self.handles.reader
     }
 
-    /// Reads pages from the device, so that no event loop waits for them.
-    #[inline]
-    pub(crate) fn fetch(&self) -> &Arc<FetchThreads> {
-        &self.handles.fetch
-    }
-
-    #[inline]
-    pub(crate) fn lessor(&self) -> &Arc<Lessor> {
-        &self.handles.lessor
-    }
-
     #[inline]
     pub(crate) fn members(&self) -> &Members {
         &self.handles.members
     }
 
     #[inline]
-    pub(crate) fn alarms(&self) -> &Alarms {
-        &self.handles.alarms
-    }
-
-    #[inline]
     pub(crate) fn authorizer(&self) -> &Arc<Authorizer> {
         &self.handles.authorizer
-    }
-
-    /// Tells tasks the results of their proposals, and changes of leadership.
-    #[inline]
-    pub(crate) fn notifier(&self) -> &Arc<TaskNotifier> {
-        &self.handles.notifier
-    }
-
-    #[inline]
-    pub(crate) fn activity(&self) -> &Arc<Activity> {
-        &self.handles.activity
-    }
-
-    #[inline]
-    pub(crate) fn witness(&self) -> &Arc<WitnessHandle> {
-        &self.handles.witness
-    }
-
-    /// The hashes that were computed at compactions.
-    #[inline]
-    pub(crate) fn hashes(&self) -> &Arc<CompactionHashes> {
-        &self.handles.hashes
-    }
-
-    /// The result of this member's last auto-compaction.
-    #[inline]
-    pub(crate) fn compactions(&self) -> &Arc<AutoCompactionResult> {
-        &self.handles.compactions
-    }
-
-    #[inline]
-    pub(crate) fn defragments(&self) -> &Arc<DefragmentRequests> {
-        &self.handles.defragments
-    }
-
-    #[inline]
-    pub(crate) fn sizes(&self) -> &Arc<StoreSizes> {
-        &self.handles.sizes
-    }
-
-    #[inline]
-    pub(crate) fn quota(&self) -> &Arc<Quota> {
-        &self.handles.quota
-    }
-
-    /// The memory of applied data that waits for a checkpoint.
-    #[inline]
-    pub(crate) fn memory(&self) -> &Arc<MemoryPressure> {
-        &self.handles.memory
-    }
-
-    /// The memory of responses.
-    #[inline]
-    pub(crate) fn budget(&self) -> &Arc<MemoryBudget> {
-        &self.handles.budget
     }
 
     /// Delivers responses to the event loops.
@@ -263,18 +179,6 @@ impl Member {
     #[inline]
     pub(crate) fn metrics(&self) -> &Arc<Metrics> {
         &self.handles.metrics
-    }
-
-    /// For a callback that outlives its caller. Other code uses [`Member::now`].
-    #[inline]
-    pub(crate) fn clock(&self) -> &Clock {
-        &self.handles.clock
-    }
-
-    /// Stops the member after its storage has failed.
-    #[inline]
-    pub(crate) fn fail_stop(&self) -> &FailStop {
-        &self.handles.fail_stop
     }
 }
 

@@ -418,7 +418,7 @@ fn start_statistics(
     let file = (path, [member.cluster_id(), member.member_id()]);
     let reads = member.reads.raft_reads.clone();
     let read_index = Box::new(move || start_read_index(&reads));
-    let activity = Arc::clone(member.activity());
+    let activity = Arc::clone(&member.handles.activity);
     let last_idle = Box::new(move || activity.last_idle_ms());
     Ok(usage::StatisticsUpdater::open(statistics, member.reader().clone(), file, read_index, last_idle))
 }

@@ -214,7 +214,7 @@ impl Server {
             }
             None => (None, None),
         };
-        let unsent_bytes = assembled.member.budget().limit();
+        let unsent_bytes = assembled.member.handles.budget.limit();
         let options = Options { tracer, unsent_bytes, ..sockets::options(config) };
         let test_moves = std::env::var("GRAVEN_TEST_MOVES").ok().filter(|_| cfg!(debug_assertions));
         let loops = match test_moves.and_then(|turns| turns.parse().ok()) {
@@ -265,7 +265,7 @@ impl Server {
         crate::tasks::clear_checkpoints_before_stop(&self.assembled.member);
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.
-        self.assembled.member.defragments().close();
+        self.assembled.member.handles.defragments.close();
         self.loops.stop(self.grace);
         drop(self.audit);
         self.assembled.member.settle_witness_before_stop();

@@ -92,7 +92,10 @@ impl PeriodicThread {
         replica_file: ReplicaFile,
         cpu_monitor: CpuMonitor,
     ) {
-        self.watchdog.thread.iter().for_each(|thread| member.activity().register(thread.thread().clone()));
+        self.watchdog
+            .thread
+            .iter()
+            .for_each(|thread| member.handles.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
         let _ = self.attach.send(Attached {
             updater,
@@ -113,11 +116,11 @@ impl Attached {
         self.member.reads.space.follow(self.member.reader(), self.member.metrics().front());
         self.cpu_monitor.step();
         self.failed_starts.warn();
-        self.trimmer.step(self.member.activity().is_idle());
+        self.trimmer.step(self.member.handles.activity.is_idle());
         self.witness_log.observe(self.member.witness_view().as_ref(), Instant::now());
         self.replica_file.save_if_due(&self.member);
         self.force.poll(&self.member, Instant::now());
-        if !self.member.activity().is_idle() {
+        if !self.member.handles.activity.is_idle() {
             return thread::park_timeout(INTERVAL);
         }
         let mut left = if self.member.is_sole_member() { SOLE_IDLE_INTERVAL } else { IDLE_INTERVAL };
@@ -130,7 +133,7 @@ impl Attached {
     }
 
     fn sleep_while_idle(&self, time: Duration, stopped: &AtomicBool) {
-        if self.member.activity().is_idle() && !stopped.load(Ordering::Acquire) {
+        if self.member.handles.activity.is_idle() && !stopped.load(Ordering::Acquire) {
             let started = Instant::now();
             thread::park_timeout(time);
             self.member.record_delay(started.elapsed().saturating_sub(time));

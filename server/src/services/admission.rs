@@ -188,7 +188,7 @@ impl Admission<'_> {
 
     #[inline]
     fn exceeds_quota(&self, request: &(impl QuotaCost + Puts)) -> bool {
-        !self.member.quota().has_capacity(self.member.quota_cost(request))
+        !self.member.handles.quota.has_capacity(self.member.quota_cost(request))
             && self.attempt != Attempt::AfterQuota
     }
 
@@ -327,7 +327,7 @@ impl Admission<'_> {
         if attempt == Attempt::First
             && bytes.len() <= MAX_FETCHED_WRITE_BYTES
             && let Some(operation) = uncached_write(member.reader(), access)
-            && member.fetch().has_idle_thread()
+            && member.handles.fetch.has_idle_thread()
         {
             let (body, next) = (bytes.clone(), Attempt::AfterFetch(1));
             let fetch = move |reader: &Reader| fetch_write(reader, operation, body);
@@ -364,7 +364,7 @@ impl InPlace for PutRequest {
 ///
 /// Returns the error of an active alarm if etcd would return that first, and otherwise `rejection`.
 fn alarm_error_or(member: &Member, method: Method, request: Bytes, rejection: Status) -> Status {
-    let active = member.alarms().get();
+    let active = member.handles.alarms.get();
     let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];
     if active.all().is_empty() || !permission_errors.contains(&rejection) {
         return rejection;

@@ -70,7 +70,7 @@ pub(super) fn retry_after_fetch(
 ) -> Outcome {
     let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
     let cancellation = member.cancellation(id);
-    member.fetch().run(Some(id), move || {
+    member.handles.fetch.run(Some(id), move || {
         fetch(owned.reader());
         owned.resume_on_loop(cancellation, move |member| retry(member, None));
     });

@@ -85,7 +85,7 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
         }
         // An outdated etcd would apply it in spite of the alarm.
         if request.has_only_nested_puts()
-            && member.alarms().get().any(AlarmType::Nospace)
+            && member.handles.alarms.get().any(AlarmType::Nospace)
             && member.members().may_have_outdated_etcd()
         {
             return grpc::NO_SPACE.into();

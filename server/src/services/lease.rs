@@ -80,7 +80,7 @@ pub(super) fn time_to_live(
 
 pub(super) fn leases(member: &Arc<Member>, call: Call<'_>, _: Admitted<LeaseLeasesRequest>) -> Outcome {
     member.respond_from_read_thread(call.id, |member| {
-        let leases = member.lessor().list().into_iter().map(|id| LeaseStatus { id }).collect();
+        let leases = member.handles.lessor.list().into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: Some(member.header_now()), leases })
     })
 }

@@ -33,8 +33,8 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
     let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
     let is_unready_learner = member.health.availability.is_unready_learner();
     let not_ready = is_unready_learner.then(|| crate::member::LEARNER_NOT_READY.message.into_owned());
-    let alarms = member.alarms().get();
-    let (file_bytes, in_use_bytes) = member.sizes().uncompressed_file_and_in_use_bytes();
+    let alarms = member.handles.alarms.get();
+    let (file_bytes, in_use_bytes) = member.handles.sizes.uncompressed_file_and_in_use_bytes();
     let response = StatusResponse {
         header: Some(member.header_now()),
         version: member.members().options().version.clone(),
@@ -51,7 +51,7 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
         db_size_in_use: in_use_bytes.max(MIN_FILE_BYTES).cast_signed(),
         is_learner: is_unready_learner || member.status.is_learner(),
         storage_version: membership.storage_version().unwrap_or_default(),
-        db_size_quota: member.quota().bytes(),
+        db_size_quota: member.handles.quota.bytes(),
         downgrade_info: Some(DowngradeInfo {
             enabled: membership.downgrade.is_some(),
             target_version: membership.downgrade.clone().unwrap_or_default(),
@@ -115,7 +115,7 @@ pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ala
 
 /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
 pub(super) fn defragment(member: &Arc<Member>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
-    match member.defragments().enqueue(call.id, call.now) {
+    match member.handles.defragments.enqueue(call.id, call.now) {
         Ok(()) => {
             member.writes.proposer.request_maintenance();
             Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT })
@@ -128,9 +128,9 @@ pub(super) fn hash_kv(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<H
     let revision = admitted.request.revision;
     let current = member.reader().view().revision();
     in_background(member, call, move |member, header| {
-        let hashing = member.hashes().at(revision).is_none().then(|| member.now());
+        let hashing = member.handles.hashes.at(revision).is_none().then(|| member.now());
         let engine::HashKv { hash, compact_revision, revision: hash_revision } =
-            state::kv::hash_kv(member.reader(), member.hashes(), revision)?;
+            state::kv::hash_kv(member.reader(), &member.handles.hashes, revision)?;
         if let Some(started) = hashing {
             member.metrics().mvcc_hash_rev_duration_seconds.observe(member.elapsed(started).as_secs_f64());
         }

@@ -94,7 +94,7 @@ pub(super) fn http_version(member: &Member) -> HttpResponse {
 /// The query parameter `exclude` names alarms to ignore.
 fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let excluded = request.query_values("exclude");
-    let alarms = member.alarms().get();
+    let alarms = member.handles.alarms.get();
     let counts = |kind: &i32| !excluded.contains(&AlarmName(*kind).to_string());
     if let Some(kind) = alarms.all().iter().map(|alarm| alarm.alarm).find(counts) {
         let known = AlarmType::try_from(kind).is_ok();
@@ -205,7 +205,7 @@ fn run_checks(
     let mut healthy = true;
     for check in checks {
         let result = match check {
-            Check::DataCorruption if member.alarms().get().any(AlarmType::Corrupt) => {
+            Check::DataCorruption if member.handles.alarms.get().any(AlarmType::Corrupt) => {
                 Err(format!("alarm activated: {}", AlarmType::Corrupt.as_str_name()))
             }
             Check::DataCorruption => Ok(()),
@@ -267,7 +267,7 @@ fn check_read(member: &Member, id: CallId) -> Result<(), String> {
     member.metrics().report_operations(Operations { ranges: 1, ..Operations::default() });
     let caller = ReadCaller { id, kind: Some(Request::Range), received_at: member.now() };
     let get = |contents: engine::Contents<'_>| contents.get(b"health", 0).map(drop);
-    let read = || match member.health.probe_read.run(member.reader(), member.fetch(), get) {
+    let read = || match member.health.probe_read.run(member.reader(), &member.handles.fetch, get) {
         Some(Ok(())) | None => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
         Some(Err(error)) => Err(member.status_of(error)),
     };

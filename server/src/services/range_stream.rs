@@ -258,7 +258,7 @@ impl Cursor {
     /// Waits for memory, and reads.
     async fn next_chunk(&mut self, member: &Member) -> Result<Chunk, Failure> {
         member.metrics().report_operations(Operations { ranges: 1, ..Operations::default() });
-        let budget = member.budget();
+        let budget = &member.handles.budget;
         let max_bytes = (MAX_CHUNK_FACTOR * member.limits.max_request_bytes).min(budget.limit() / 4);
         let is_sorted = self.request.sort_target != SortTarget::Key as i32 && !self.request.count_only;
         let mut granted = None;

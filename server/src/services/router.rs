@@ -55,7 +55,7 @@ impl Router {
     /// The checks of etcd's gRPC interceptors.
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
-        member.activity().record();
+        member.handles.activity.record();
         check_state(member, call)?;
         call.metadata.client_api_version()?;
         if call.metadata.require_leader && !member.status.expects_leader() {

@@ -175,7 +175,7 @@ impl World {
         let host = self.hosts.get_mut(&id).unwrap();
         let process = host.process.as_mut().unwrap();
         let (outbox, status) = (mem::take(&mut *process.shared.port.outbox()), &process.stepper.status);
-        outbox.witness_requests.into_iter().for_each(|request| process.member.witness().ask(request));
+        outbox.witness_requests.into_iter().for_each(|request| process.member.handles.witness.ask(request));
         let is_recovering = status.is_recovering();
         if status.is_leader() {
             self.oracle.leads(id, status.term());

@@ -182,7 +182,7 @@ impl Process {
             start_raft,
         )?;
         let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
-        let shared = ClientAccess { port, loops, watcher, handles: member.handles().clone() };
+        let shared = ClientAccess { port, loops, watcher, handles: member.handles.clone() };
         if settings.has_replicas && host.id > settings.voters {
             crate::tasks::start_replica(&member);
         }

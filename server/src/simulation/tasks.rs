@@ -105,7 +105,7 @@ pub(super) struct Tasks {
 impl Tasks {
     pub(super) fn start(member: &Arc<Member>, settings: &Settings) -> Tasks {
         let retention = settings.retention.map(Duration::from_millis);
-        let (now, own) = (member.lessor().now(), Arc::clone(member));
+        let (now, own) = (member.handles.lessor.now(), Arc::clone(member));
         let attributes = Attributes { name: format!("m{}", member.member_id()), client_urls: Vec::new() };
         Tasks {
             local: LocalTasks::new(
@@ -130,7 +130,7 @@ impl Tasks {
 
     /// Runs the tasks until they all wait.
     pub(super) fn run(&mut self, member: &Member) {
-        let now = member.lessor().now();
+        let now = member.handles.lessor.now();
         if now >= self.next_step && !self.local.can_rest(member, now) {
             self.next_step = now + self.local.step(member, now);
         }

@@ -107,8 +107,8 @@ async fn on_blocking_thread<T: Send + 'static>(
 
 fn hash_history(member: &Member, revision: i64) -> Result<HashKvBody, Status> {
     let current = member.reader().view().revision();
-    let made =
-        hash_kv(member.reader(), member.hashes(), revision).map_err(|failure| member.status_of(failure))?;
+    let made = hash_kv(member.reader(), &member.handles.hashes, revision)
+        .map_err(|failure| member.status_of(failure))?;
     Ok(HashKvBody {
         header: RevisionBody { revision: current.max(made.revision) },
         hash: made.hash,
@@ -225,7 +225,7 @@ pub(super) async fn monitor_replica_hash(member: Arc<Member>) {
     let mut pause = MIN_REPLICA_PAUSE;
     while !member.is_voter() {
         // The voters hash this compaction during the pause.
-        let compaction = member.hashes().checksums_after(checked_revision).first().copied();
+        let compaction = member.handles.hashes.checksums_after(checked_revision).first().copied();
         member.sleep(pause).await;
         let mut backoff = MIN_REPLICA_PAUSE;
         let started = member.now();
@@ -268,7 +268,7 @@ pub(super) async fn monitor_compaction_hashes(member: &Arc<Member>) {
         next_leader_tick(member, member.members().options().compact_hash_check).await;
         events::storage::compaction_check_starting(member.limits.request_timeout);
         let mut checked = 0;
-        for (changes, checksum) in member.hashes().checksums_after(verified_revision) {
+        for (changes, checksum) in member.handles.hashes.checksums_after(verified_revision) {
             checked += 1;
             match check_compaction(member, &mut compared, changes, checksum).await {
                 Comparison::Incomplete => continue,
@@ -304,7 +304,7 @@ async fn check_compaction(
         log(0);
         return Comparison::Incomplete;
     };
-    accept_other_hash(&own, member.hashes().before_compaction(revision), &mut peers);
+    accept_other_hash(&own, member.handles.hashes.before_compaction(revision), &mut peers);
     let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
     for peer in comparable.clone().filter(|peer| peer.hash == own.hash) {
         compared.record(peer.member, revision, &checksums);
@@ -335,11 +335,11 @@ async fn compaction_hashes(
     revision: i64,
 ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
     let (started, timeout) = (member.now(), member.limits.request_timeout);
-    if member.hashes().at(revision).is_none() && member.reader().view().compact_revision() <= revision {
+    if member.handles.hashes.at(revision).is_none() && member.reader().view().compact_revision() <= revision {
         // Peers must begin to read their stores before the next compaction. They go on after the timeout.
         tokio::join!(local_hash(member, revision), hashes_of_peers(member, revision, timeout)).0?;
     }
-    let HashKv { hash, compact_revision, .. } = member.hashes().at(revision).ok_or(grpc::COMPACTED)?;
+    let HashKv { hash, compact_revision, .. } = member.handles.hashes.at(revision).ok_or(grpc::COMPACTED)?;
     let peers = hashes_of_peers(member, revision, member.elapsed(started) + timeout).await;
     Ok((MemberHash { member: member.member_id(), hash, compact_revision, revision }, peers))
 }
@@ -377,7 +377,7 @@ enum PeerChecksum {
 
 /// The response body of [`CHECKSUM_PATH`].
 pub(crate) fn local_checksum(member: &Member, revision: i64) -> String {
-    let body = ChecksumBody { hash: member.hashes().checksum_at(revision), hash_revision: revision };
+    let body = ChecksumBody { hash: member.handles.hashes.checksum_at(revision), hash_revision: revision };
     serde_json::to_string(&body).expect("numbers have a JSON form")
 }
 

@@ -27,7 +27,7 @@ const LONG_TTL: Duration = Duration::from_secs(500);
 
 /// On the leader, proposes checkpoints of the remaining TTLs.
 pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
-    let (mut last, mut before) = (member.lessor().now(), None);
+    let (mut last, mut before) = (member.handles.lessor.now(), None);
     let mut added = watch_added_members(member);
     loop {
         // A new member may be etcd, and may be the leader in less than an interval.
@@ -41,9 +41,9 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
             continue;
         }
         let wanted = checkpoints_wanted(member, peer_kinds, &added.borrow());
-        let Some((term, wanted)) = member.lessor().term().zip(wanted) else { continue };
-        let now = member.lessor().now();
-        if before == Some((term, wanted)) && now < last + checkpoint_interval(member.lessor().count()) {
+        let Some((term, wanted)) = member.handles.lessor.term().zip(wanted) else { continue };
+        let now = member.handles.lessor.now();
+        if before == Some((term, wanted)) && now < last + checkpoint_interval(member.handles.lessor.count()) {
             continue;
         }
         (last, before) = (now, Some((term, wanted)));
@@ -52,7 +52,7 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
 }
 
 async fn next_pass(member: &Member) {
-    let (lessor, interval) = (member.lessor(), checkpoint_interval(0));
+    let (lessor, interval) = (&member.handles.lessor, checkpoint_interval(0));
     let has_only_long_leases = || lessor.time_to_next_expiry().is_some_and(|time| time > LONG_TTL);
     if lessor.count() == 0 || (member.is_sole_member() && has_only_long_leases()) {
         member.next_poll(interval, IDLE_INTERVAL).await;
@@ -84,7 +84,7 @@ async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
     {
         return;
     }
-    for ids in member.lessor().with_checkpoints().chunks(batch_size(member)) {
+    for ids in member.handles.lessor.with_checkpoints().chunks(batch_size(member)) {
         let checkpoints = ids.iter().map(|&id| LeaseCheckpoint { id, remaining_ttl: 0 }).collect();
         let request = LeaseCheckpointRequest { checkpoints };
         let cleared = member.propose_and_wait(Operation::LeaseCheckpoint, &request, None);
@@ -132,9 +132,10 @@ async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64, versions: Vec
 fn term_with_checkpoints(member: &Member) -> Option<u64> {
     let is_gate_on = member.members().options().lease_checkpoint_gate;
     member
-        .lessor()
+        .handles
+        .lessor
         .term()
-        .filter(|_| !is_gate_on && !member.lessor().outdated(CheckpointMode::Cleared).is_empty())
+        .filter(|_| !is_gate_on && !member.handles.lessor.outdated(CheckpointMode::Cleared).is_empty())
 }
 
 fn batch_size(member: &Member) -> usize {
@@ -143,7 +144,7 @@ fn batch_size(member: &Member) -> usize {
 
 async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) {
     // In the order of the store, and the same in every run.
-    let mut outdated = member.lessor().outdated(wanted);
+    let mut outdated = member.handles.lessor.outdated(wanted);
     outdated.sort_unstable();
     for ids in outdated.chunks(batch_size(member)) {
         // A transfer may have found an etcd member meanwhile. It has cleared only the checkpoints so far.
@@ -154,8 +155,8 @@ async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) 
             break;
         }
         // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
-        let outcome = member.checkpoint(member.lessor().begin_checkpoints(ids, wanted), term).await;
-        member.lessor().end_checkpoints(ids);
+        let outcome = member.checkpoint(member.handles.lessor.begin_checkpoints(ids, wanted), term).await;
+        member.handles.lessor.end_checkpoints(ids);
         if let Err(status) = outcome {
             tracing::debug!(error = %status.message, "failed to checkpoint leases");
             break;
@@ -227,8 +228,8 @@ impl LeaseExpiry {
 fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
     // The pacer uses the raft driver's clock. The lessor has a separate clock, for TTLs.
     let now = member.now();
-    while pacer.admits(now, member.lessor().revocations_in_flight()) {
-        let Some(expired) = member.lessor().next_expired() else {
+    while pacer.admits(now, member.handles.lessor.revocations_in_flight()) {
+        let Some(expired) = member.handles.lessor.next_expired() else {
             pacer.idle();
             return false;
         };
@@ -252,6 +253,6 @@ fn revoke(member: &Member, expired: ExpiredLease) {
     if let Err(rejected) =
         member.writes.proposer.propose_in_term(proposal, waiter, space_effect, expired.term)
     {
-        member.lessor().revocation_ended(Err(rejection(rejected.why).message.into()));
+        member.handles.lessor.revocation_ended(Err(rejection(rejected.why).message.into()));
     }
 }

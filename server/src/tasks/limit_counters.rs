@@ -34,7 +34,7 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
     let mut swept_at = member.now();
     let mut active_at = member.now();
     loop {
-        if !member.activity().is_idle() {
+        if !member.handles.activity.is_idle() {
             active_at = member.now();
         }
         // Sleeping must delay neither the end of a reservation nor that of a bound.
@@ -82,7 +82,7 @@ fn measure(member: &Arc<Member>, swept_at: &mut Instant) -> Option<oneshot::Rece
             if running.is_closed() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         if is_behind && let Err(error) = owned.limiter.measure(owned.reader(), pause) {
-            (owned.fail_stop())(&error);
+            (owned.handles.fail_stop)(&error);
         }
         if sweeps {
             // A write that waits for room keeps its reservation.
@@ -115,7 +115,7 @@ fn report(member: &Arc<Member>, peers: &mut BTreeMap<u64, Peer>) {
     let reports = member.limiter.take_reports();
     // A long stream uses its limit without further calls.
     if !reports.is_empty() {
-        member.activity().record();
+        member.handles.activity.record();
     }
     let membership = member.members().get();
     peers.retain(|id, _| membership.member(*id).is_some());

@@ -65,7 +65,7 @@ impl BackgroundTasks {
         retention: AutoCompaction,
     ) -> std::io::Result<BackgroundTasks> {
         member.reads.start_thread()?;
-        let lessor = Arc::clone(member.lessor());
+        let lessor = Arc::clone(&member.handles.lessor);
         let leases = LocalTasks::new(&member, retention, lessor.now());
         let lease_thread = Pool::new(Kind::Leases, 1);
         lease_thread.keep(1)?;
@@ -117,7 +117,7 @@ impl LocalTasks {
                 Some(tasks) => self = tasks,
                 None => return std::future::pending().await,
             }
-            while self.can_rest(member, member.lessor().now()) {
+            while self.can_rest(member, member.handles.lessor.now()) {
                 member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
                 member.authorizer().remove_expired();
             }
@@ -127,9 +127,9 @@ impl LocalTasks {
     /// `None` once the lessor is closed.
     fn step_until_rest(mut self, member: &Member) -> Option<LocalTasks> {
         let mut pause = Duration::ZERO;
-        while member.lessor().wait(pause) {
-            pause = self.step(member, member.lessor().now());
-            if self.can_rest(member, member.lessor().now()) {
+        while member.handles.lessor.wait(pause) {
+            pause = self.step(member, member.handles.lessor.now());
+            if self.can_rest(member, member.handles.lessor.now()) {
                 return Some(self);
             }
         }
@@ -139,7 +139,7 @@ impl LocalTasks {
     /// Does what is due at `now` on the lessor's clock, and returns the time until the next step.
     pub(crate) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let next_revocation = self.expiry.step(member, now);
-        if !member.compacts_before_quota() && member.quota().take_exceeded() {
+        if !member.compacts_before_quota() && member.handles.quota.take_exceeded() {
             member.raise_no_space();
         }
         next_revocation.min(self.compactor.step(member, now))
@@ -149,9 +149,9 @@ impl LocalTasks {
     pub(crate) fn can_rest(&self, member: &Member, now: Instant) -> bool {
         let is_distant = |time: Duration| time > 2 * IDLE_INTERVAL;
         // A new leader gets the deadlines only once it has applied an entry of its term.
-        member.activity().is_idle()
-            && member.status.is_leader() == member.lessor().is_primary()
-            && member.lessor().time_to_next_expiry().is_none_or(is_distant)
+        member.handles.activity.is_idle()
+            && member.status.is_leader() == member.handles.lessor.is_primary()
+            && member.handles.lessor.time_to_next_expiry().is_none_or(is_distant)
             && is_distant(self.compactor.time_to_next_check(now))
     }
 }
@@ -259,7 +259,7 @@ impl AutoCompactor {
     fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader().view().revision();
-        if let Some(outcome) = member.compactions().take() {
+        if let Some(outcome) = member.handles.compactions.take() {
             compactor.ended(now, revision(), for_compactor(outcome));
         }
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
@@ -286,7 +286,7 @@ fn propose(member: &Member, revision: i64) {
     let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
     let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
     if let Err(rejected) = member.writes.proposer.propose(proposal, ticket, operation.space_effect()) {
-        member.compactions().set(Err(rejection(rejected.why)));
+        member.handles.compactions.set(Err(rejection(rejected.why)));
     }
 }
 
@@ -299,7 +299,7 @@ async fn publish(member: &Member, attributes: Attributes) {
     let is_match =
         |known: &MemberRecord| known.name == attributes.name && known.client_urls == attributes.client_urls;
     let is_known = || member.members().get().member(member.member_id()).is_some_and(is_match);
-    let mut leadership = member.notifier().leadership();
+    let mut leadership = member.handles.notifier.leadership();
     loop {
         _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
         member.wait_until_available().await;

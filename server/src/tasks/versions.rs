@@ -48,7 +48,7 @@ pub(crate) fn check_version(member: &Member) -> Result<(), StartupCheckError> {
 
 /// Followers poll too: when one becomes leader, its predecessor may no longer respond.
 pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
-    let mut leadership = member.notifier().leadership();
+    let mut leadership = member.handles.notifier.leadership();
     loop {
         if !leadership.borrow_and_update().is_leader {
             reported_versions(member, peer_kinds).await;
@@ -59,7 +59,7 @@ pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
         let is_decided = member.members().get().version() > Some(Version::PROVISIONAL);
         member.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
         if is_decided && member.is_sole_member() {
-            member.activity().resumed().await;
+            member.handles.activity.resumed().await;
         }
     }
 }
@@ -80,7 +80,7 @@ async fn learn_version(member: &Member) -> Option<()> {
 async fn decide_version(member: &Member, peer_kinds: &PeerKinds) -> Result<(), Status> {
     member.catch_up().await?;
     let ids = || member.members().get().members.iter().map(|record| record.id).collect::<Vec<_>>();
-    let (queried, term) = (ids(), member.lessor().term());
+    let (queried, term) = (ids(), member.handles.lessor.term());
     let reported = reported_versions(member, peer_kinds).await;
     // A member that was added meanwhile may have a lower version.
     let next = member.members().get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
@@ -95,7 +95,7 @@ async fn decide_version(member: &Member, peer_kinds: &PeerKinds) -> Result<(), S
 pub(super) async fn monitor_downgrade(member: &Member, peer_kinds: &PeerKinds) {
     loop {
         if member.members().get().downgrade.is_none() {
-            member.activity().resumed().await;
+            member.handles.activity.resumed().await;
         }
         next_leader_tick(member, member.members().options().downgrade_check).await;
         let Some(target) = member.members().get().downgrade.clone() else { continue };

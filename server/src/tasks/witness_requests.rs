@@ -21,19 +21,19 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Never returns if the member can have a witness.
 pub(super) async fn serve_witness(member: &Member) {
     let Some(host) = member.environment.witness_host() else { return };
-    let handle = Arc::clone(member.witness());
+    let handle = Arc::clone(&member.handles.witness);
     member.members().on_change(move |_| handle.wake());
-    member.witness().report().has_format = host.had_format();
+    member.handles.witness.report().has_format = host.had_format();
     let task = Task { member, host };
     loop {
         match member.members().witness() {
             Some(witness) => tokio::select! {
                 biased;
-                () = task.serve(&witness) => member.witness().report().access = StoreAccess::default(),
+                () = task.serve(&witness) => member.handles.witness.report().access = StoreAccess::default(),
                 () = probe_store(member, &*task.host, &witness) => {}
             },
             None if task.has_format() => task.finish_removal().await,
-            None => member.witness().woken().await,
+            None => member.handles.witness.woken().await,
         }
     }
 }
@@ -55,7 +55,7 @@ struct Stored {
 impl Task<'_> {
     /// Returns when the cluster no longer has this witness.
     async fn serve(&self, witness: &Witness) {
-        let (member, handle) = (self.member, self.member.witness());
+        let (member, handle) = (self.member, &self.member.handles.witness);
         let is_current = || member.members().witness().as_deref() == Some(witness);
         let store = match member.open_witness(&witness.url) {
             Ok(store) => store,
@@ -95,7 +95,7 @@ impl Task<'_> {
     /// Rule distrust-with-peer: only the member in whose name a clone has written can tell that it was a clone.
     async fn has_peer_found_copy(&self) -> bool {
         fault!(WitnessFault::DistrustWithPeer, return false);
-        let (handle, status) = (self.member.witness(), self.member.status.witness());
+        let (handle, status) = (&self.member.handles.witness, self.member.status.witness());
         (status.refuses_both || status.awaits_return)
             && tokio::select! {
                 biased;
@@ -105,7 +105,7 @@ impl Task<'_> {
     }
 
     async fn execute(&self, client: &mut Client, stored: &mut Stored, request: Request) -> Outcome {
-        let (member, handle) = (self.member, self.member.witness());
+        let (member, handle) = (self.member, &self.member.handles.witness);
         let is_read = request.operation == Operation::Read;
         // No request to a slow store may delay a removal, and no periodic read may delay a failover.
         let is_superseded = || {
@@ -156,7 +156,7 @@ impl Task<'_> {
 
     fn record_access(&self, operation: Operation, outcome: Outcome) {
         let is_served = matches!(outcome, Outcome::Granted(_) | Outcome::Refused(_));
-        let access = &mut self.member.witness().report().access;
+        let access = &mut self.member.handles.witness.report().access;
         match access.reading_since.take() {
             Some(started) => {
                 access.read_time = self.member.elapsed(started);
@@ -166,14 +166,14 @@ impl Task<'_> {
         }
         // The other operations belong to a failover or a return, which a probe would delay.
         if is_served && operation == Operation::Read {
-            self.member.witness().served.notify_one();
+            self.member.handles.witness.served.notify_one();
         }
     }
 
     /// Lowers the format once a checkpoint has the removal. An older release then replays no entry from the time of
     /// the witness, and so accepts no member that this release has rejected.
     async fn finish_removal(&self) {
-        let (member, handle) = (self.member, self.member.witness());
+        let (member, handle) = (self.member, &self.member.handles.witness);
         let has_no_witness = || member.members().witness().is_none();
         // The rest of the log may add a witness.
         if self.write(|host| host.set_two_copies(false)).await && member.status.has_applied_initial_log() {
@@ -188,13 +188,13 @@ impl Task<'_> {
     }
 
     fn has_format(&self) -> bool {
-        self.member.witness().report().has_format
+        self.member.handles.witness.report().has_format
     }
 
     async fn set_format(&self, has_witness: bool) -> bool {
         let is_written = self.write(move |host| host.set_format(has_witness)).await;
         if is_written {
-            self.member.witness().report().has_format = has_witness;
+            self.member.handles.witness.report().has_format = has_witness;
         }
         is_written
     }
@@ -211,7 +211,7 @@ impl Task<'_> {
         match result.await.ok() {
             Some(Ok(())) => true,
             Some(Err(error)) => {
-                if self.member.witness().report().disk_error.replace(error.to_string()).is_none() {
+                if self.member.handles.witness.report().disk_error.replace(error.to_string()).is_none() {
                     tracing::warn!(%error, "failed to write the files for the witness in the data directory");
                 }
                 false
@@ -236,7 +236,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// Never returns.
 async fn probe_store(member: &Member, host: &dyn WitnessHost, witness: &Witness) {
-    let (handle, mut due, mut failures, mut probed) = (member.witness(), member.now(), 0, Ok(0));
+    let (handle, mut due, mut failures, mut probed) = (&member.handles.witness, member.now(), 0, Ok(0));
     let mut due_after_outage = due;
     loop {
         handle.served.notified().await;

@@ -47,7 +47,7 @@ impl Member {
         if !self.can_read_locally() {
             return None;
         }
-        self.acknowledge(self.lessor().renew(id))
+        self.acknowledge(self.handles.lessor.renew(id))
     }
 
     fn acknowledge(&self, renewal: Renewal) -> Option<i64> {
@@ -93,7 +93,7 @@ impl Member {
     /// together, their renewals would otherwise occupy the few connections to the leader.
     pub(crate) async fn wait_for_revocation(&self, id: i64, term: u64) {
         sleep(RETRY_INTERVAL).await;
-        while self.lessor().remaining(id).is_some() && self.status.term() == term {
+        while self.handles.lessor.remaining(id).is_some() && self.status.term() == term {
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -101,12 +101,12 @@ impl Member {
     /// `None` if this member is not the leader, or cannot confirm that it is.
     pub(crate) async fn renew_as_leader(&self, id: i64) -> Option<RenewResult> {
         // Renew first, so that the lease does not expire during the ReadIndex request. Extending it is always safe.
-        if self.lessor().renew(id) == Renewal::NotPrimary {
+        if self.handles.lessor.renew(id) == Renewal::NotPrimary {
             return None;
         }
         self.catch_up().await.ok()?;
         loop {
-            match self.lessor().renew(id) {
+            match self.handles.lessor.renew(id) {
                 Renewal::Expiring => return Some(RenewResult::Expiring),
                 Renewal::Checkpointed { term } => {
                     self.checkpoint(vec![LeaseCheckpoint { id, remaining_ttl: 0 }], term).await.ok()?
@@ -133,9 +133,9 @@ impl Member {
     /// `None` if this member is not the leader.
     pub(crate) async fn time_to_live_as_leader(&self, request: LeaseTimeToLiveRequest) -> Option<TimeToLive> {
         self.catch_up().await.ok()?;
-        let term = self.lessor().term()?;
+        let term = self.handles.lessor.term()?;
         let found = self.local_time_to_live(request, &self.reader().view());
-        (self.lessor().term() == Some(term)).then_some(found)
+        (self.handles.lessor.term() == Some(term)).then_some(found)
     }
 
     pub(crate) fn local_time_to_live(
@@ -144,7 +144,7 @@ impl Member {
         view: &engine::View,
     ) -> TimeToLive {
         let id = request.id;
-        let Some(left) = self.lessor().remaining(id) else { return Ok(None) };
+        let Some(left) = self.handles.lessor.remaining(id) else { return Ok(None) };
         let keys = if request.keys { self.list_lease_keys(view, id) } else { Ok(Vec::new()) };
         let keys = keys.map_err(|failure| self.status_of(failure))?;
         // The member that responds to the client fills in the header. etcd followers require it to be present.
@@ -154,7 +154,7 @@ impl Member {
 
     /// Fails if the list and its copy in the response would exceed the budget for responses.
     fn list_lease_keys(&self, view: &engine::View, id: i64) -> Result<Vec<Bytes>, Failure> {
-        let max_bytes = self.budget().overdraft_limit();
+        let max_bytes = self.handles.budget.overdraft_limit();
         let mut bytes = 0;
         let mut keys = Vec::new();
         view.contents().visit_lease_keys(id, |key| {
@@ -163,7 +163,7 @@ impl Member {
             bytes <= max_bytes
         })?;
         if bytes > max_bytes {
-            let Status { code, message, .. } = self.budget().too_large();
+            let Status { code, message, .. } = self.handles.budget.too_large();
             return Err(Status::new(code, format!("{message}; ask for the lease without its keys")).into());
         }
         // Long keys are visited last, in the order of their revisions.

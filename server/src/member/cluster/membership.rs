@@ -139,7 +139,7 @@ impl Member {
         let goal = self.status.commit();
         self.catch_up().await.ok()?;
         // The lessor has a term only on the leader.
-        self.lessor().term()?;
+        self.handles.lessor.term()?;
         let matched = self.status.matched(id).unwrap_or_default();
         let outcome = match self.members().get().member(id).map(|member| member.is_learner) {
             None => Err(grpc::MEMBER_NOT_FOUND),

@@ -140,7 +140,7 @@ impl Member {
 
     /// Ends the streams with `require-leader` when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
-        let mut leadership = self.notifier().leadership();
+        let mut leadership = self.handles.notifier.leadership();
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
             // A replica takes no part in elections, and has already waited for one.

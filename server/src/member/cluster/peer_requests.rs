@@ -136,7 +136,7 @@ impl Member {
         request: impl Fn() -> Request,
         read: impl Fn(Response) -> Option<Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut leadership = self.notifier().leadership();
+        let mut leadership = self.handles.notifier.leadership();
         let attempts = async {
             loop {
                 if self.health.availability.is_removed() {

@@ -89,7 +89,7 @@ impl Member {
 
     pub(crate) fn set_diverged(&self, is_diverged: bool) {
         if self.cluster.replica.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged {
-            self.activity().record();
+            self.handles.activity.record();
         }
     }
 
@@ -114,7 +114,7 @@ impl Member {
 
     /// Returns when this member is a voter.
     pub(crate) async fn measure_staleness(&self) {
-        let mut leadership = self.notifier().leadership();
+        let mut leadership = self.handles.notifier.leadership();
         let interval = MAX_CONFIRM_INTERVAL.min(self.election_timeout() / 2);
         while !self.is_voter() {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
@@ -138,7 +138,7 @@ impl Member {
             staleness_ms: staleness.unwrap_or(0),
             is_diverged: self.is_diverged(),
             learners: self.measure_learners(),
-            is_over_quota: is_replica && !self.quota().has_capacity(1),
+            is_over_quota: is_replica && !self.handles.quota.has_capacity(1),
             receives_snapshot: self.health.availability.start_phase() == StartPhase::ReceivesSnapshot,
         }
     }
@@ -228,7 +228,7 @@ impl Member {
                 self.tasks.spawn(Arc::clone(&self).send_renewals(batch));
                 self.sleep(BATCH_INTERVAL).await;
             } else {
-                for _ in 0..self.lessor().count().min(OPEN_CONNECTIONS) {
+                for _ in 0..self.handles.lessor.count().min(OPEN_CONNECTIONS) {
                     self.tasks.spawn(Arc::clone(&self).send_renewals(Vec::new()));
                 }
             }
@@ -249,7 +249,7 @@ impl Member {
     async fn send_renewals(self: Arc<Self>, batch: Vec<Waiting>) {
         let (ids, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let request = Request::post(RENEWALS_PATH).body(serde_json::to_vec(&ids).expect("they are numbers"));
-        let mut leadership = self.notifier().leadership();
+        let mut leadership = self.handles.notifier.leadership();
         let known = *leadership.borrow_and_update();
         let response = tokio::select! {
             biased;

@@ -68,7 +68,7 @@ impl Member {
     ) -> Result<AddWitnessResponse, Status> {
         let invalid = |problem: Problem| Status::new(Code::InvalidArgument, format!("etcdserver: {problem}"));
         let url = url.parse::<Location>().map_err(invalid)?.to_string();
-        let _turn = cancellation.run(self.witness().admin.lock()).await.ok_or(CANCELED)?;
+        let _turn = cancellation.run(self.handles.witness.admin.lock()).await.ok_or(CANCELED)?;
         self.catch_up().await?;
         let instance = self.environment.witness_host().map_or(0, |host| host.new_instance());
         let witness = Witness::next(&self.members().get(), instance, url);
@@ -204,7 +204,7 @@ impl Member {
         &self,
         cancellation: &Cancellation,
     ) -> Result<RemoveWitnessResponse, Status> {
-        let _turn = cancellation.run(self.witness().admin.lock()).await.ok_or(CANCELED)?;
+        let _turn = cancellation.run(self.handles.witness.admin.lock()).await.ok_or(CANCELED)?;
         if self.status.leader() == 0 && self.members().witness().is_some() {
             return Err(refusal("this member has no leader; see `gravenctl witness status`"));
         }
@@ -286,8 +286,8 @@ impl Member {
     pub(crate) async fn check_carries_on(&self, leaving: u64) -> Result<(), String> {
         let is_alone = self.status.witness().is_alone;
         let Some(witness) = self.members().witness().filter(|_| !is_alone) else { return Ok(()) };
-        let known = self.witness().report().health.problem.clone();
-        let probe = self.witness().report().access.probe.clone();
+        let known = self.handles.witness.report().health.problem.clone();
+        let probe = self.handles.witness.report().access.probe.clone();
         let record = async {
             probe.transpose()?;
             let store = self.open_witness(&witness.url)?;

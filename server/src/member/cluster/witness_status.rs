@@ -32,7 +32,7 @@ impl Member {
 
     pub(crate) fn witness_view_for_peer(&self) -> WitnessView {
         let WitnessReport { health, writes, disk_error, has_format, access } =
-            self.witness().report().clone();
+            self.handles.witness.report().clone();
         let raft = self.status.witness();
         let membership = self.members().get();
         let leader = self.status.leader();
@@ -81,7 +81,7 @@ impl Member {
     /// a write each for the vote and for going alone. `None` if this member cannot rely on the witness.
     pub(crate) fn witness_failover_time(&self) -> Option<Duration> {
         self.witness_view().filter(|view| view.problem() == ProblemKind::None)?;
-        let access = self.witness().report().access.clone();
+        let access = self.handles.witness.report().access.clone();
         let write_time = access.probe?.ok()?.max(access.read_time);
         // Google accepts one write a second for each object.
         let is_google = self.members().witness()?.url.starts_with("gs:");

@@ -180,7 +180,7 @@ impl Member {
     /// Fails the requests in progress and all later ones. Does not block.
     pub(crate) fn on_removed(&self) {
         self.health.availability.is_removed.store(true, Ordering::Relaxed);
-        self.activity().record();
+        self.handles.activity.record();
         self.writes.proposer.report_removal();
     }
 
@@ -278,9 +278,9 @@ impl Member {
         let has_own_work = applied < self.status.commit()
             || (self.can_read_locally()
                 && (self.writes.proposer.pending() > 0 || applied < self.status.last_index()));
-        let overload = memory_overload(self.memory());
+        let overload = memory_overload(&self.handles.memory);
         let apply_stall = stalls.apply.sample(has_own_work.then_some(applied), || self.now());
-        let memory_stall = stalls.memory.sample(overload.map(|_| self.memory().stops()), || self.now());
+        let memory_stall = stalls.memory.sample(overload.map(|_| self.handles.memory.stops()), || self.now());
 
         let stopped =
             |time: Duration, why| Err(format!("writes have been stopped for {}s: {why}", time.as_secs()));

@@ -182,7 +182,7 @@ impl Member {
             let now = self.now();
             self.health.history.add_reading(now, counters, self.failure_counts(), self.status.term());
 
-            let is_idle = self.activity().is_idle();
+            let is_idle = self.handles.activity.is_idle();
             self.advance_record(is_idle);
             if is_idle {
                 // Meanwhile `run/periodic_thread.rs` detects pauses.
@@ -205,7 +205,7 @@ impl Member {
             let pause = (self.now(), delay);
             lock(&history.readings).pauses.push_back(pause);
             history.paused_us.fetch_add(micros, Ordering::Relaxed);
-            self.activity().record();
+            self.handles.activity.record();
         } else if delay >= MIN_CPU_WAIT {
             history.cpu_wait_us.fetch_add(micros, Ordering::Relaxed);
         }
@@ -246,7 +246,7 @@ impl Member {
         let micros = |bound: Option<Duration>| bound.map_or(u64::MAX, |bound| bound.as_micros() as u64);
         Counters {
             syncs: syncs.buckets().map(|(bound, count)| (micros(bound), count)).collect(),
-            quota_used_bytes: self.sizes().data_bytes(),
+            quota_used_bytes: self.handles.sizes.data_bytes(),
             revision: self.reader().view().revision().unsigned_abs(),
             leader_changes: self.status.leader_changes(),
             rejected_for_memory: self.metrics().refused_for_memory_total.get(),

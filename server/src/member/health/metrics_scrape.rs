@@ -20,7 +20,7 @@ impl Member {
         let id = format!("{:x}", self.member_id());
         metrics.server_id.with_label_values(&[&id]).set(1);
         init_for_member(metrics, &id);
-        metrics.server_quota_backend_bytes.set(self.quota().bytes());
+        metrics.server_quota_backend_bytes.set(self.handles.quota.bytes());
         self.show_membership(id);
         for cause in features::diagnosis::Overload::ALL {
             metrics.writes_delayed_total.with_label_values(&[cause.label()]);
@@ -60,7 +60,7 @@ impl Member {
 
     fn show_limits(&self) {
         let limiter = Arc::clone(&self.limiter);
-        let clock = Arc::clone(self.clock());
+        let clock = Arc::clone(&self.handles.clock);
         self.metrics().on_render(move |text| render_limits(&limiter.list(clock()), text));
     }
 
@@ -84,9 +84,9 @@ impl Member {
 
     fn show_store(&self) {
         let reader = self.reader().clone();
-        let fetch = Arc::clone(self.fetch());
+        let fetch = Arc::clone(&self.handles.fetch);
         let key_count = CachedRead::default();
-        let sizes = Arc::clone(self.sizes());
+        let sizes = Arc::clone(&self.handles.sizes);
         self.metrics().on_scrape(move |families| {
             let (file_bytes, in_use_bytes) = sizes.uncompressed_file_and_in_use_bytes();
             families.mvcc_db_total_size_in_bytes.set(signed(file_bytes));
@@ -163,7 +163,7 @@ impl Member {
     }
 
     fn show_budget(&self) {
-        let budget = Arc::clone(self.budget());
+        let budget = Arc::clone(&self.handles.budget);
         self.metrics().response_memory_limit_bytes.set(signed(budget.limit()));
         self.metrics().on_scrape(move |families| {
             families.response_memory_used_bytes.set(signed(budget.used_bytes()));

@@ -151,10 +151,10 @@ impl Member {
             (Figure::Paused, self.health.history.paused_us.load(Ordering::Relaxed)),
             (Figure::CpuWait, self.health.history.cpu_wait_us.load(Ordering::Relaxed)),
             (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),
-            (Figure::DataBytes, self.sizes().data_bytes()),
-            (Figure::FileBytes, self.sizes().file_bytes()),
-            (Figure::QuotaBytes, self.quota().enforced_bytes().unwrap_or(0)),
-            (Figure::Leases, self.lessor().count() as u64),
+            (Figure::DataBytes, self.handles.sizes.data_bytes()),
+            (Figure::FileBytes, self.handles.sizes.file_bytes()),
+            (Figure::QuotaBytes, self.handles.quota.enforced_bytes().unwrap_or(0)),
+            (Figure::Leases, self.handles.lessor.count() as u64),
             (Figure::Watchers, unsigned(watch.watchers.load(Ordering::Relaxed))),
             (Figure::IsLeader, status.is_leader().into()),
             (Figure::SlowWatchers, unsigned(watch.lagging.load(Ordering::Relaxed))),
@@ -230,7 +230,7 @@ impl Member {
     /// Each source of changes, with a text for all users and a detail for the root role.
     fn cluster_states(&self, policy: &AuthPolicy) -> [(&'static str, String, String); 5] {
         let membership = self.members().get();
-        let alarms = self.alarms().get();
+        let alarms = self.handles.alarms.get();
         let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         let members = membership.members.iter();
         let members =

@@ -176,7 +176,7 @@ impl Member {
             Restart::NotCached => {
                 let member = Arc::clone(self);
                 let cancellation = self.cancellation(id);
-                self.fetch().run(Some(id), move || member.uncached_read(read, cancellation));
+                self.handles.fetch.run(Some(id), move || member.uncached_read(read, cancellation));
             }
             Restart::TooLarge { bytes_per_key } => {
                 self.spawn_long_read(id, Start::InOrder, move |member| async move {
@@ -221,7 +221,7 @@ impl Member {
     ) -> Result<Result<Frame, Status>, Restart> {
         let mut pass = self.read_in_one_pass(&read.request, thread, Allowance::for_loop(), buffer)?;
         if pass.result.is_ok() && buffer.len() >= PARKED_RESPONSE_BYTES {
-            pass.reservation = self.budget().overdraw_in_steps(buffer.len()).ok_or(NO_ROOM)?;
+            pass.reservation = self.handles.budget.overdraw_in_steps(buffer.len()).ok_or(NO_ROOM)?;
         }
         Ok(self.conclude(read, pass, buffer))
     }
@@ -291,7 +291,7 @@ impl Member {
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
-        let reservation = self.budget().overdraw(LOOP_VALUE_BYTES).ok_or(NO_ROOM)?;
+        let reservation = self.handles.budget.overdraw(LOOP_VALUE_BYTES).ok_or(NO_ROOM)?;
         let pass =
             self.read_in_one_pass(request, thread, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
         Ok(Pass { reservation: Some(reservation), ..pass })
@@ -330,7 +330,7 @@ impl Member {
 
         // A read that needs two passes waits for this memory too, so that it holds no view while memory is short.
         let bytes = self.one_pass_bytes(bytes_per_key);
-        let reservation = self.budget().reserve(bytes).await;
+        let reservation = self.handles.budget.reserve(bytes).await;
         let started = self.now();
         let keys = || read.request.expected_keys(self.reader().view().for_random_reads().contents());
         let expected_bytes = bytes_per_key.map_or(0, |bytes| bytes.saturating_mul(keys()));
@@ -354,7 +354,7 @@ impl Member {
         let prefers_pieces = bytes_per_key.is_some_and(|bytes| bytes >= LARGE_RECORD_BYTES)
             || self.reader().view().contents().has_compressed_values();
         let bytes = if prefers_pieces { SHORT_PASS_BYTES } else { ONE_PASS_BYTES };
-        bytes.min(self.budget().limit() / BUDGET_DIVISOR)
+        bytes.min(self.handles.budget.limit() / BUDGET_DIVISOR)
     }
 
     /// `None` if the response exceeds the reserved `bytes`, or has too many keys.
@@ -376,7 +376,7 @@ impl Member {
         read: &Arc<Read<Q>>,
         started: Instant,
     ) -> Result<(), Failure> {
-        let budget = self.budget();
+        let budget = &self.handles.budget;
         // The memory in which the keys are sorted, if the request needs that.
         let mut rows = None;
         loop {

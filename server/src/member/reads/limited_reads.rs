@@ -187,7 +187,7 @@ impl Member {
         let mut timer = None;
         poll_fn(|context| {
             // The peers need the report of a call that is admitted long after it arrived.
-            self.activity().record();
+            self.handles.activity.record();
             loop {
                 match poll(self.now(), context.waker()) {
                     Turn::Now => return Poll::Ready(Ok(())),

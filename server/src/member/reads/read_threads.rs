@@ -216,7 +216,7 @@ impl Member {
         read: impl Fn(&Member) -> Result<M, Status> + Send + 'static,
     ) -> Outcome {
         self.spawn_long_read(id, Start::InOrder, move |member| async move {
-            let budget = member.budget();
+            let budget = &member.handles.budget;
             let mut granted = None;
             let respond = async {
                 loop {
@@ -256,7 +256,7 @@ impl Member {
 
     /// Whether the call's timeout must start again: it is on a read thread, or its write was proposed only recently.
     pub(crate) fn is_long_read_running(&self, id: CallId) -> bool {
-        let proposed_at = self.budget().held_since(id);
+        let proposed_at = self.handles.budget.held_since(id);
         proposed_at.is_some_and(|at| self.elapsed(at) < self.limits.request_timeout / 2)
             || self.reads.threads.is_running(id)
     }

@@ -113,7 +113,9 @@ impl Member {
         let cause = if writes.waiting.has_any(class) {
             // The writes of one class keep their order, so this one waits even if there is room now.
             None
-        } else if let Err(cause) = writes.bounds.admit(class, self.status.apply_backlog(), self.memory()) {
+        } else if let Err(cause) =
+            writes.bounds.admit(class, self.status.apply_backlog(), &self.handles.memory)
+        {
             Some(cause)
         } else {
             let proposed = match &mut batch {
@@ -201,15 +203,15 @@ impl Member {
             return Err(NOT_PROPOSED);
         }
         let id = self.writes.ids.next();
-        let result = self.notifier().expect(id);
+        let result = self.handles.notifier.expect(id);
         let waiter = Waiter {
             ticket: Ticket::Internal(InternalProposal::Awaited(id)),
             kind,
-            since: self.lessor().now(),
+            since: self.handles.lessor.now(),
         };
         if let Err(rejected) = propose(id, waiter) {
             self.metrics().proposal_rejected(rejected.why, self.now());
-            self.notifier().complete(id, Err(rejection(rejected.why)));
+            self.handles.notifier.complete(id, Err(rejection(rejected.why)));
         }
         let mut guard =
             CancelOnDrop { proposer: &self.writes.proposer, caller_id: waiter.ticket.caller_id() };
@@ -220,7 +222,7 @@ impl Member {
 
     /// The waiter for a proposal that this member makes itself.
     pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
-        Waiter { ticket, kind: operation.kind(), since: self.lessor().now() }
+        Waiter { ticket, kind: operation.kind(), since: self.handles.lessor.now() }
     }
 }
 
@@ -298,7 +300,7 @@ impl Member {
                 Err(failure) => return member.complete_long_read(id, Err(member.status_of(failure))),
             };
             member.finish_long_read(id, move |member| {
-                let budget = member.budget();
+                let budget = &member.handles.budget;
                 budget.hold(id, reservation);
                 if let Outcome::Ready(rejected) = propose(member) {
                     budget.release(id);
@@ -310,7 +312,7 @@ impl Member {
     }
 
     async fn reserve_for_write(&self, request: impl WriteReads) -> Result<Reservation, Failure> {
-        let budget = self.budget();
+        let budget = &self.handles.budget;
         let mut rows = None;
         let bytes = loop {
             let view = self.reader().view().for_random_reads();

@@ -62,7 +62,7 @@ impl QuotaCost for AppliedWrite {
 
 impl Member {
     pub(crate) fn start_quota_compaction(self: &Arc<Self>) {
-        let Some(quota) = self.quota().enforced_bytes() else { return };
+        let Some(quota) = self.handles.quota.enforced_bytes() else { return };
         self.writes.quota_compaction.is_enabled.store(true, Ordering::Relaxed);
         let member = Arc::clone(self);
         self.tasks.spawn(async move { member.compact_near_quota(quota).await });
@@ -72,7 +72,7 @@ impl Member {
     pub(crate) fn compacts_before_quota(&self) -> bool {
         self.writes.quota_compaction.is_enabled.load(Ordering::Relaxed)
             && self.is_voter()
-            && !self.alarms().get().any(AlarmType::Nospace)
+            && !self.handles.alarms.get().any(AlarmType::Nospace)
     }
 
     /// Compacts until the request fits or may exceed the quota. Otherwise raises NOSPACE and returns that error.
@@ -83,7 +83,7 @@ impl Member {
     ) -> Result<(), Status> {
         let _turn = self.writes.quota_compaction.turn.lock().await;
         let mut request = Some(request);
-        while !self.quota().has_capacity(cost) {
+        while !self.handles.quota.has_capacity(cost) {
             if !self.compacts_before_quota() {
                 return Err(grpc::NO_SPACE);
             }
@@ -102,7 +102,7 @@ impl Member {
                     self.read_blocking(view, move |view| request.net_cost(view.contents())).await?;
                 // A cost of zero would always fit, even if earlier writes have exceeded the quota.
                 cost = net_cost.max(1);
-            } else if !self.quota().has_capacity(cost) {
+            } else if !self.handles.quota.has_capacity(cost) {
                 self.raise_no_space_and_wait().await;
                 return Err(grpc::NO_SPACE);
             }
@@ -127,17 +127,17 @@ impl Member {
         let mut next_at = start;
         loop {
             // Above the threshold, a compaction may be in progress or may have failed.
-            let idle_interval = if self.sizes().data_bytes() < next_at || !self.is_voter() {
+            let idle_interval = if self.handles.sizes.data_bytes() < next_at || !self.is_voter() {
                 IDLE_INTERVAL
             } else {
                 CHECK_INTERVAL
             };
             self.next_poll(CHECK_INTERVAL, idle_interval).await;
-            let used = self.sizes().data_bytes();
+            let used = self.handles.sizes.data_bytes();
             // After an error, the next write or check tries again.
             if !self.compacts_before_quota() || used < start {
                 next_at = start;
-            } else if self.quota().take_exceeded() {
+            } else if self.handles.quota.take_exceeded() {
                 let _ = self.make_room(AppliedWrite.cost(), AppliedWrite).await;
             } else if used >= next_at && self.reader().view().is_compacted() {
                 let _turn = self.writes.quota_compaction.turn.lock().await;
@@ -155,7 +155,7 @@ impl Member {
         let view = self.reader().view();
         let used = view.data_bytes();
         let compacted_before = view.compact_revision();
-        let quota = self.quota().bytes().unsigned_abs();
+        let quota = self.handles.quota.bytes().unsigned_abs();
         let enough_below = if cost > 0 { quota } else { quota / 100 * START_PERCENT };
         if !view.is_compacted() || used + cost < enough_below {
             self.sleep(POLL_INTERVAL).await;
@@ -239,15 +239,15 @@ impl Member {
         let alarm = AlarmMember { member_id: self.member_id(), alarm: AlarmType::Nospace as i32 };
         let is_voter = self.is_voter();
         fault!(ReplicaFault::RaisesNoSpace, let is_voter = true);
-        if !is_voter || self.alarms().get().has(&alarm) {
+        if !is_voter || self.handles.alarms.get().has(&alarm) {
             return false;
         }
         tracing::warn!(
-            "quota-size-bytes" = self.quota().bytes(),
-            "quota-size" = base::text::byte_size(self.quota().bytes().unsigned_abs()),
+            "quota-size-bytes" = self.handles.quota.bytes(),
+            "quota-size" = base::text::byte_size(self.handles.quota.bytes().unsigned_abs()),
             error = %grpc::NO_SPACE.message,
-            "current-db-size-bytes" = self.sizes().file_bytes(),
-            "quota-used-bytes" = self.sizes().data_bytes(),
+            "current-db-size-bytes" = self.handles.sizes.file_bytes(),
+            "quota-used-bytes" = self.handles.sizes.data_bytes(),
             "message exceeded backend quota; raising alarm"
         );
         let AlarmMember { member_id, alarm } = alarm;

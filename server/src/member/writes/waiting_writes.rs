@@ -223,7 +223,7 @@ impl Member {
         let writes = &self.writes;
         loop {
             writes.waiting.wait_for_any().await;
-            self.activity().record();
+            self.handles.activity.record();
 
             self.reject_late_writes();
             let bytes = writes.waiting.release_slice(|write| self.end_wait_if_possible(write));
@@ -234,7 +234,7 @@ impl Member {
             }
 
             // Without new entries, maintenance would report its progress only once a tick.
-            if memory_overload(self.memory()).is_some() {
+            if memory_overload(&self.handles.memory).is_some() {
                 writes.proposer.request_maintenance();
             }
             self.sleep(POLL_INTERVAL).await;
@@ -263,7 +263,7 @@ impl Member {
             self.fail_write(waiter, NOT_PROPOSED);
             return Ok(());
         }
-        self.writes.bounds.admit(*class, self.status.apply_backlog(), self.memory())?;
+        self.writes.bounds.admit(*class, self.status.apply_backlog(), &self.handles.memory)?;
         match self.writes.proposer.try_propose(&proposal[..], *waiter, class.space_effect(), false) {
             Err(rejected) if rejected.why == RejectReason::TooMany => return Err(Overload::Log),
             Err(rejected) => self.fail_write(waiter, rejection(rejected.why)),

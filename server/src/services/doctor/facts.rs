@@ -34,7 +34,7 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
     let loads = loads(member).await;
     let (settings, membership, alarms) =
-        (member.health.settings(), member.members().get(), member.alarms().get());
+        (member.health.settings(), member.members().get(), member.handles.alarms.get());
     let alarms = alarms.all().iter();
     let mut facts = MemberFacts {
         member_id: member.member_id(),
@@ -54,7 +54,7 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
             .map(|one| AlarmFacts { member_id: one.member_id, name: AlarmName(one.alarm).to_string() })
             .collect(),
         has_auto_compaction: settings.has_auto_compaction,
-        quota_bytes: member.quota().enforced_bytes().unwrap_or(0),
+        quota_bytes: member.handles.quota.enforced_bytes().unwrap_or(0),
         disk_bytes,
         disk_free_bytes,
         is_disk_full: is_disk_full(member, disk_free_bytes),

@@ -178,7 +178,8 @@ fn enter(cluster: &mut Scenario, (leader, id): (u64, u64), state: State, change:
         }
         State::UnderAlarm => {
             cluster.falsify_hashes(id, None);
-            let has_alarm = |cluster: &mut Scenario, id| !member(cluster, id).alarms().get().all().is_empty();
+            let has_alarm =
+                |cluster: &mut Scenario, id| !member(cluster, id).handles.alarms.get().all().is_empty();
             cluster.run_until("an alarm", |cluster| has_alarm(cluster, leader) && has_alarm(cluster, id));
         }
         State::Stopping => {

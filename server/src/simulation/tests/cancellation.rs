@@ -177,7 +177,7 @@ impl State {
             revision: view.revision(),
             compact_revision: view.compact_revision(),
             auth_revision: member.authorizer().policy().revision,
-            leases: member.lessor().list().len(),
+            leases: member.handles.lessor.list().len(),
             members: member.members().get().members.clone(),
         }
     }
@@ -294,8 +294,8 @@ impl Trial<'_> {
             Place::CatchUp => cluster.freeze(self.leader),
             Place::PasswordQueue => held.password_thread = Some(block_password_thread(&self.member)),
             Place::Budget => {
-                self.member.budget().set_limit(BUDGET_BYTES);
-                held.memory = Some(self.member.budget().charge(BUDGET_BYTES));
+                self.member.handles.budget.set_limit(BUDGET_BYTES);
+                held.memory = Some(self.member.handles.budget.charge(BUDGET_BYTES));
             }
             Place::Continuation => cluster.world.rpcs.holds_posts = true,
             Place::Batch => cluster.world.rpcs.keeps_batches_open = true,
@@ -308,7 +308,7 @@ impl Trial<'_> {
             Place::Room => {
                 // Maintenance would set the true level again.
                 cluster.world.begin_fault(id, Kind::StuckApply, cluster.world.now + HOLD);
-                self.member.memory().set(Overfull, false);
+                self.member.handles.memory.set(Overfull, false);
             }
             Place::Forwarding => {
                 cluster.partition(&[id]);
@@ -325,7 +325,7 @@ impl Trial<'_> {
         cluster.world.rpcs.keeps_batches_open = false;
         match self.case.place {
             Place::CatchUp => cluster.resume(self.leader),
-            Place::Room => self.member.memory().set(Normal, false),
+            Place::Room => self.member.handles.memory.set(Normal, false),
             Place::Forwarding => {
                 cluster.heal();
                 cluster.run_until("a leader", |cluster| cluster.status(id).leader() != 0);
@@ -344,7 +344,7 @@ impl Trial<'_> {
         };
         let call = self.cluster.world.send_rpc(self.id, method, metadata, request.into());
         if self.case.place == Place::Budget {
-            wait_until("the write waits for memory", || self.member.budget().waiting() == 1);
+            wait_until("the write waits for memory", || self.member.handles.budget.waiting() == 1);
         } else if self.case.has_hash() && self.case.place != Place::PasswordQueue {
             finish_hashes(&self.member);
             self.cluster.world.run_event_loop(self.id);
@@ -356,7 +356,7 @@ impl Trial<'_> {
         if self.case.place == Place::Budget {
             wait_until("the read thread has reserved the memory", || {
                 self.cluster.world.run_event_loop(self.id);
-                self.member.budget().held_since(call).is_some()
+                self.member.handles.budget.held_since(call).is_some()
             });
         }
         let (member, has_hash) = (&self.member, self.case.has_hash());
@@ -388,7 +388,7 @@ impl Trial<'_> {
             (Some(result), _) => panic!("{:?} does not wait: {result:?}", self.case),
         }
         if self.case.place == Place::Budget && self.case.ending != Ending::Stays {
-            wait_until("the write stops waiting for memory", || self.member.budget().waiting() == 0);
+            wait_until("the write stops waiting for memory", || self.member.handles.budget.waiting() == 0);
         }
         self.cluster.run_for(HOLD - wait);
         self.open_place(held);
@@ -483,7 +483,7 @@ fn planted_faults_of_cancellation_are_found() {
 fn a_write_that_is_canceled_while_it_resumes_does_not_wait_on() {
     let cluster = &mut cluster(1);
     let member = Arc::clone(&cluster.world.process(1).member);
-    member.memory().set(Overfull, false);
+    member.handles.memory.set(Overfull, false);
     let call = front::testing::call(1);
     let (sender, waited) = mpsc::channel();
     member.resume_on_loop(member.cancellation(call), move |member| {

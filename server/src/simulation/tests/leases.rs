@@ -98,14 +98,14 @@ fn a_pass_of_checkpoints_ends_when_a_member_turns_out_to_be_etcd() -> Result {
         // A new leader gives all leases the same deadline, so they are due in the same pass.
         cluster.move_leader(leader);
         let member = Arc::clone(&cluster.world.process(leader).member);
-        let proposed = || member.lessor().outdated(CheckpointMode::Cleared).len();
+        let proposed = || member.handles.lessor.outdated(CheckpointMode::Cleared).len();
         cluster.run_until("the first entry", |_| proposed() > 0);
         let in_first_entry = proposed();
         assert!(in_first_entry < LEASES);
         member.members().set_release(first, release);
         cluster.run_for(100);
         assert_eq!(
-            member.lessor().with_checkpoints().len(),
+            member.handles.lessor.with_checkpoints().len(),
             if release.is_some() { in_first_entry } else { LEASES }
         );
     }
@@ -121,11 +121,11 @@ fn a_lease_expires_on_time_in_an_idle_cluster() -> Result {
         let member = Arc::clone(&cluster.world.process(leader).member);
         // With the longer TTL, the task of expiry rests between the grant and the deadline.
         for ttl in [2, 24] {
-            cluster.run_until("an idle leader", |_| member.activity().is_idle());
+            cluster.run_until("an idle leader", |_| member.handles.activity.is_idle());
             cluster.grant(voters, ttl)?;
             let deadline = cluster.world.now + ttl.unsigned_abs() * 1000;
             cluster.run_for(ttl.unsigned_abs() * 1000 - 1000);
-            cluster.run_until("the expiry", |_| member.lessor().count() == 0);
+            cluster.run_until("the expiry", |_| member.handles.lessor.count() == 0);
             assert!(cluster.world.now.abs_diff(deadline) < 1000, "{} for {deadline}", cluster.world.now);
         }
     }
@@ -146,12 +146,12 @@ mod long {
             cluster.run_for(20_000 + delay);
             let leader = cluster.leader();
             let member = Arc::clone(&cluster.world.process(leader).member);
-            assert_eq!(member.lessor().with_checkpoints(), [lease]);
+            assert_eq!(member.handles.lessor.with_checkpoints(), [lease]);
 
             cluster.begin_adding_learner();
             cluster.run_until("the new member", |_| member.members().get().members.len() == 4);
             let added_at = cluster.world.now;
-            cluster.run_until("cleared checkpoints", |_| member.lessor().with_checkpoints().is_empty());
+            cluster.run_until("cleared checkpoints", |_| member.handles.lessor.with_checkpoints().is_empty());
             assert!(cluster.world.now - added_at < 300, "after {} ms", cluster.world.now - added_at);
         }
         Ok(())

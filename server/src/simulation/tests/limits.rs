@@ -58,7 +58,7 @@ fn a_write_that_waits_for_room_keeps_its_reservation() -> Result {
     let (mut cluster, member) = limited(|_| "keys=1".into())?;
     cluster.run_until_idle();
     cluster.world.begin_fault(1, Kind::StuckApply, cluster.world.now + 6000);
-    member.memory().set(engine::MemoryPressure::Overfull, false);
+    member.handles.memory.set(engine::MemoryPressure::Overfull, false);
     let waiting = cluster.send(1, put_request("/other", ""));
     cluster.run_for(5000);
     assert!(is_limited(&mut cluster));

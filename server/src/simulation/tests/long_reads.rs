@@ -77,7 +77,7 @@ fn read(keys: usize, value_bytes: usize, budget_bytes: usize) -> (usize, bool) {
     }
     let process = cluster.world.process(1);
     let (member, discarded) = (&process.member, Arc::default());
-    member.budget().set_limit(budget_bytes);
+    member.handles.budget.set_limit(budget_bytes);
     let mut call = Call {
         method: Method::Range,
         id: front::testing::call(0),

@@ -24,7 +24,7 @@ fn fill_memory(cluster: &mut Scenario, id: u64, level: MemoryPressure, time: Mil
     cluster.run_until_idle();
     cluster.world.begin_fault(id, Kind::StuckApply, cluster.world.now + time);
     let member = Arc::clone(&cluster.world.process(id).member);
-    member.memory().set(level, false);
+    member.handles.memory.set(level, false);
     member
 }
 
@@ -57,7 +57,7 @@ fn writes_wait_for_memory_in_order_and_a_canceled_one_is_never_applied() -> Resu
         cluster.run_for(500);
         assert!(member.is_waiting_for_room(first.call()));
         cluster.abandon(canceled);
-        member.memory().set(Normal, false);
+        member.handles.memory.set(Normal, false);
         let late = put(cluster, id, "c");
         assert_eq!(revisions(cluster, [small, first, second, late])?, [2, 3, 4, 5]);
         assert_eq!(cluster.get(id, "canceled")?, None);
@@ -99,7 +99,7 @@ fn a_write_without_room_in_time_is_rejected_and_counted_by_its_cause() -> Result
     for cause in ["checkpoint", "compaction"] {
         let cluster = &mut cluster(1);
         let member = fill_memory(cluster, 1, Full, 9000);
-        member.memory().set(Full, cause == "compaction");
+        member.handles.memory.set(Full, cause == "compaction");
         let write = put(cluster, 1, "key");
         cluster.run_for(6000);
         assert!(!cluster.has_result(&write));
@@ -175,15 +175,15 @@ fn a_member_whose_writes_stay_stopped_is_alive_but_not_ready() {
     let cluster = &mut cluster(1);
     let member = fill_memory(cluster, 1, Full, 30_000);
     for _ in 0..3 {
-        member.memory().set(Normal, false);
-        member.memory().set(Full, false);
+        member.handles.memory.set(Normal, false);
+        member.handles.memory.set(Full, false);
         assert!(is_ready(&member));
         cluster.run_for(4000);
         assert!(is_ready(&member));
     }
     cluster.run_for(2000);
     assert!(!is_ready(&member));
-    member.memory().set(Normal, false);
+    member.handles.memory.set(Normal, false);
     assert!(is_ready(&member));
 }
 

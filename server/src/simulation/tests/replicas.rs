@@ -185,7 +185,7 @@ fn the_quota_of_a_learner_neither_raises_an_alarm_nor_compacts() -> Result {
             if compacts {
                 member(&mut cluster, learner).start_quota_compaction();
             }
-            while member(&mut cluster, learner).quota().has_capacity(1) {
+            while member(&mut cluster, learner).handles.quota.has_capacity(1) {
                 cluster.put(leader, "key", &"v".repeat(3000))?;
             }
             if has_replicas {
