@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +110,7 @@ impl Setup {
 
     /// All facts and those of the running command, one a line. For the commands that have no page.
     pub fn lines(&self, program: &str) -> String {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now = base::text::since_epoch().as_secs();
         let run = run_facts(env!("CARGO_PKG_VERSION"), now, Some(&public_command(program)));
         let lines =
             self.facts().into_iter().chain(run).map(|fact| format!("{:<14}{}", fact.name, fact.value));

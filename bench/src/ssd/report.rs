@@ -1,7 +1,6 @@
 //! The JSON report of a run. The text, the page and comparisons are derived from it.
 
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -233,7 +232,7 @@ impl Report {
             version: FORMAT.version,
             kind: KIND.to_owned(),
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            begun: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+            begun: base::text::since_epoch().as_secs(),
             dir: public_path(dir),
             command: public_command(FORMAT.program),
             setup: Setup::of(dir),

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use base::host::{self, Cgroups, CpuQuota, Io, IoLimit, IoResource};
 use rustix::thread::{CpuSet, sched_getaffinity};
@@ -131,7 +131,7 @@ impl Machine {
             };
             ratio(used as f64, limit.per_second as f64)
         });
-        let ended = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let ended = base::text::since_epoch().as_secs_f64();
         Usage {
             period: Some((ended - seconds, ended)),
             seconds,

@@ -1,7 +1,5 @@
 //! Values that do not compress, and that show which key and which write they belong to.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use crate::measure::{Error, Result};
 
 /// A value starts with the number of its key and its version.
@@ -18,8 +16,7 @@ pub(crate) struct Values {
 
 impl Values {
     pub(crate) fn new(bytes: u64) -> Values {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Values { seed: scramble(now.as_nanos() as u64), bytes: bytes as usize }
+        Values { seed: scramble(base::text::since_epoch().as_nanos() as u64), bytes: bytes as usize }
     }
 
     /// Writes a value of the length of `value`.

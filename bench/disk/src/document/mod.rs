@@ -4,7 +4,6 @@ mod measurement;
 
 use std::fs;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bench::measure::report::Fact;
 use bench::measure::{
@@ -109,7 +108,7 @@ impl Document {
             version: FORMAT.version,
             kind: Kind::Qualify,
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            begun: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+            begun: base::text::since_epoch().as_secs(),
             dir: public_path(dir),
             command: Some(public_command(FORMAT.program)),
             quick,

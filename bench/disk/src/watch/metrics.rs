@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use base::threads::lock;
@@ -118,7 +118,7 @@ impl Metrics {
         match took {
             Some(took) => {
                 self.syncs.observe(took.as_secs_f64());
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                let now = base::text::since_epoch();
                 self.last_success.set(now.as_secs_f64());
             }
             None => self.errors.inc(),

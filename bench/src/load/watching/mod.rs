@@ -17,8 +17,6 @@ mod get;
 mod tracker;
 mod watch;
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use clap::{Arg, Args};
 
 use super::plan::Plan;
@@ -32,8 +30,7 @@ pub(super) use watch::{Watch, WatchMode};
 
 /// A number that distinguishes the stamps of this run from those of others.
 fn run_number() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    since.as_nanos() as u64 ^ u64::from(std::process::id()) << 48
+    base::text::since_epoch().as_nanos() as u64 ^ u64::from(std::process::id()) << 48
 }
 
 // The flags of the watch loads.

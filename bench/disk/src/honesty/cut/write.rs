@@ -1,7 +1,7 @@
 //! The writer: runs all lanes in parallel until the power is cut, the duration is over or a signal arrives.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bench::measure::units::{bytes, number};
@@ -70,9 +70,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         id: rand::random(),
         seed: plan.seed,
         size: plan.size,
-        begun: SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
+        begun: u64::try_from(base::text::since_epoch().as_millis()).unwrap_or(u64::MAX),
         lanes: u32::try_from(plan.lanes.len()).expect("a plan has twelve lanes"),
         host: host(),
         dir: location(&arguments.dir),
