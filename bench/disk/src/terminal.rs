@@ -1,7 +1,5 @@
 //! Text formatting for the terminal.
 
-use bench::measure::units::number;
-
 /// Formats a duration roughly, in seconds or minutes.
 pub(crate) fn time_text(time: std::time::Duration) -> String {
     match time.as_secs() {
@@ -35,11 +33,6 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
         }
     }
     lines
-}
-
-/// `1 client`, `1,000 clients`.
-pub(crate) fn counted(count: usize, what: &str) -> String {
-    format!("{} {what}{}", number(count as f64), if count == 1 { "" } else { "s" })
 }
 
 pub(crate) fn capitalize(text: &str) -> String {

@@ -246,15 +246,11 @@ fn points(server: &Server, name: &str) -> Vec<Point> {
     let mut loads: Vec<&Load> = server.loads.iter().filter(|load| load.name == name).collect();
     loads.sort_by_key(|load| load.clients);
     let point = |load: &&Load| Point {
-        label: clients_text(load.clients),
+        label: units::counted_plain(load.clients.into(), "client"),
         per_second: load.per_second,
         latency: load.latency.summary(),
     };
     loads.iter().map(point).collect()
-}
-
-fn clients_text(clients: u32) -> String {
-    if clients == 1 { "1 client".to_owned() } else { format!("{clients} clients") }
 }
 
 /// The lowest client count that reaches nearly the peak throughput. More clients only add latency.

@@ -127,13 +127,8 @@ pub(super) fn stages(document: &Document) -> Option<Table> {
 /// A warning for each load during which the leadership moved, because its clients were then placed differently.
 pub(super) fn leader_changes(document: &Document) -> impl Iterator<Item = String> {
     each(document).filter(|(_, load)| load.leader_changes > 0).map(|(server, load)| {
-        let turns = if load.leader_changes == 1 { "turn" } else { "turns" };
-        format!(
-            "{}: the leader changed during {} in {} {turns}",
-            server.name,
-            name_of(load),
-            load.leader_changes
-        )
+        let turns = units::counted_plain(load.leader_changes as u64, "turn");
+        format!("{}: the leader changed during {} in {turns}", server.name, name_of(load))
     })
 }
 
@@ -238,6 +233,5 @@ pub(super) fn name_of(load: &Load) -> String {
     if let Some(rate) = load.rate {
         return format!("{}, {}/s", load.name, units::number(rate));
     }
-    let clients = if load.clients == 1 { "client" } else { "clients" };
-    format!("{}, {} {clients}", load.name, units::number(f64::from(load.clients)))
+    format!("{}, {}", load.name, units::counted(load.clients as usize, "client"))
 }

@@ -137,7 +137,7 @@ impl Settings {
             (_, Some(count)) => format!("{count} parts, "),
             _ => String::new(),
         };
-        format!("{parts}{pace} on {connections} connection{}", if *connections == 1 { "" } else { "s" })
+        format!("{parts}{pace} on {}", units::counted_plain(*connections as u64, "connection"))
     }
 }
 

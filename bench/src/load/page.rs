@@ -20,8 +20,7 @@ pub(super) fn page(document: &Document) -> Page {
     let warnings = document.warnings();
     reasons.extend(warnings.clone());
     if failed > 0 {
-        let requests = if failed == 1 { "request" } else { "requests" };
-        reasons.push(format!("{} {requests} failed", units::number(failed as f64)));
+        reasons.push(format!("{} failed", units::counted(failed as usize, "request")));
     }
     let is_interrupted = document.ending == Ending::Interrupted && results.wrong == 0;
     let is_missed = search.is_some_and(|search| search.rate.is_none());

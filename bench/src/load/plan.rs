@@ -20,6 +20,7 @@ use super::watching::WatchOptions;
 use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
+use crate::measure::units;
 use crate::prefix;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
@@ -106,8 +107,8 @@ impl Kind {
 
     /// The parameters specific to this load, as text.
     pub(crate) fn details(&self) -> String {
-        let reads = |reads: f64| format!("{} reads", crate::measure::units::percent(reads));
-        let operations = |count: u64| format!("{count} operation{} each", if count == 1 { "" } else { "s" });
+        let reads = |reads: f64| format!("{} reads", units::percent(reads));
+        let operations = |count: u64| format!("{} each", units::counted_plain(count, "operation"));
         let mut parts = match self {
             Kind::Put | Kind::Range(_) => Vec::new(),
             Kind::TxnPut { operations: count } => vec![operations(*count)],

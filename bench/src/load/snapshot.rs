@@ -52,8 +52,7 @@ impl SnapshotLoad {
     }
 
     pub(super) fn details(&self) -> Vec<String> {
-        let mut text =
-            vec![if self.streams == 1 { "1 stream".to_owned() } else { format!("{} streams", self.streams) }];
+        let mut text = vec![units::counted_plain(self.streams.into(), "stream")];
         if let Some(puts) = self.puts {
             text.push(format!("with {} puts/s", units::number(puts)));
             text.push(format!("no snapshots in the first {:?}", self.alone));

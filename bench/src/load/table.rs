@@ -104,9 +104,9 @@ pub(super) fn others(results: &Results) -> Vec<String> {
 pub(super) fn client(document: &Document) -> String {
     let Settings { client, threads, seed, joined_parts, .. } = &document.load;
     let seed = if joined_parts.is_some() { String::new() } else { format!(", seed {seed}") };
-    let plural = if *threads == 1 { "" } else { "s" };
+    let threads = units::counted_plain(*threads as u64, "thread");
     format!(
-        "{client}, {threads} thread{plural}, {} of CPU {}{seed}",
+        "{client}, {threads}, {} of CPU {}{seed}",
         units::micros(document.results.client_cpu_us),
         document.load.per_unit()
     )

@@ -80,6 +80,16 @@ pub fn percent(share: f64) -> String {
     format!("{} %", number(share * 100.0))
 }
 
+/// A count and its noun: `1 client`, `1,000 clients`.
+pub fn counted(count: usize, what: &str) -> String {
+    format!("{} {what}{}", number(count as f64), if count == 1 { "" } else { "s" })
+}
+
+/// Like [`counted`], without thousands separators, as the count is given to a flag: `1000 clients`.
+pub(crate) fn counted_plain(count: u64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
 // Durations on the command line, in Go's notation as in etcd's flags: `300us`, `10ms`, `1m30s`.
 
 /// One week.

@@ -6,6 +6,7 @@
 use std::io;
 use std::time::Duration;
 
+use bench::measure::units::counted;
 use bench::measure::{Error, PauseMonitor, Result, Stop, WorkDir};
 use wal::Method;
 
@@ -15,7 +16,6 @@ use super::turns::{BURST_SLICE, BURST_WRITES, Checkpoint, MIN_NODES, Plan, Run};
 use crate::document::{Capacity, Fitness, Measurement, NodeSearch, Program, Search, Step};
 use crate::phase::Cost;
 use crate::stall_monitor::StallMonitor;
-use crate::terminal::counted;
 use crate::verdict::judge;
 use crate::verdict::rules::{P99_US, STALL_US, USUAL_ERROR, fitness, wait_p99_us};
 

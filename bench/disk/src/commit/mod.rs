@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bench::measure::units::rounded;
+use bench::measure::units::{counted, rounded};
 use bench::measure::{Error, Latencies, Progress, Result, ScratchDir, WalMethod};
 use bytes::{BufMut, BytesMut};
 use rand::{RngExt, SeedableRng};
@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use crate::phase::{Context, Cost, Settings};
-use crate::terminal::counted;
 use series::{CpuWait, Series};
 
 pub(crate) use load::{Load, LoadResult};

@@ -2,10 +2,9 @@
 
 use bench::measure::Table;
 use bench::measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Section};
-use bench::measure::units::{bytes, micros, number, rounded};
+use bench::measure::units::{bytes, counted, micros, number, rounded};
 
 use super::{Commit, Knee, Point};
-use crate::terminal::counted;
 
 pub(crate) fn table(commit: &Commit) -> String {
     let mut text =

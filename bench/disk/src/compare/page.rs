@@ -5,12 +5,11 @@ use bench::measure::report::{
     Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold,
     Verdict,
 };
-use bench::measure::units::{number, rounded};
+use bench::measure::units::{counted, number, rounded};
 
 use super::ranking::Value;
 use super::{Disk, STAR, endurance, rows, table, warnings};
 use crate::document::Ending;
-use crate::terminal::counted;
 
 /// Disks are ranked at this many clients: a small cluster's load, where the disk limits the rate, not the CPU.
 const CLIENTS: usize = 64;

@@ -1,7 +1,7 @@
 //! The rows of the comparison.
 
 use bench::measure::Tone;
-use bench::measure::units::{micros, rounded};
+use bench::measure::units::{counted, micros, rounded};
 
 use super::ranking::Better::{Higher, Lower};
 use super::ranking::{Row, Value, error_of_mean};
@@ -9,7 +9,6 @@ use super::{Disk, difference, endurance, fact, node_difference, row, text_row};
 use crate::commit::{Commit, MIN_ACHIEVED, Point, at_least};
 use crate::document::{Document, Ending, Kind};
 use crate::predict::CLIENTS;
-use crate::terminal::counted;
 use crate::verdict::rules::{MIN_SAMPLES, P99_US};
 use crate::verdict::{Program, count_text, judge};
 

@@ -2,10 +2,9 @@
 
 use bench::measure::Table;
 use bench::measure::report::{Curve, Figure, Percentiles, Section};
-use bench::measure::units::{micros, number, percent, rounded};
+use bench::measure::units::{counted, micros, number, percent, rounded};
 
 use super::{Prediction, Puts};
-use crate::terminal::counted;
 
 pub(crate) fn table(prediction: &Prediction) -> String {
     let title = "A Graven member on this disk, puts of 256 bytes, clients on this machine";

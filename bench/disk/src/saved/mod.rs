@@ -16,11 +16,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use bench::measure::units::number;
+use bench::measure::units::{counted, number};
 use bench::measure::{Error, Result};
 
 use crate::document::{Fitness, Program, Size, Timeouts, Verdict};
-use crate::terminal::counted;
 use crate::verdict::judgment_lines;
 use judge::bounds_text;
 use metrics::COMMITS;

@@ -9,7 +9,7 @@ mod show;
 use std::time::Duration;
 
 use bench::measure::Latencies;
-use bench::measure::units::{micros, number, rounded};
+use bench::measure::units::{counted, micros, number, rounded};
 pub(crate) use nodes::{conclude_search, count_text};
 pub(crate) use rules::judge;
 use rules::{COMMIT_P99_US, MIN_SAMPLES, P99_US, STALL_US, SYNC_P99_US};
@@ -18,7 +18,6 @@ pub(crate) use show::{headline, judgment_lines, section, table};
 use crate::document::{Document, Figures, Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 pub(crate) use crate::document::{Measurement, Program};
 use crate::phase::Thresholds;
-use crate::terminal::counted;
 
 /// `document` has the other phases of `qualify`, if any.
 pub(crate) fn conclude(

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use bench::measure::report::{Block, Fact, Figure, Line, Lines, Scale, Section, Threshold};
-use bench::measure::units::{micros, number};
+use bench::measure::units::{counted, micros, number};
 use bench::measure::{Cell, Table, Tone};
 
 use super::rules::{P99_US, STALL_US, judge};
@@ -11,7 +11,6 @@ use super::{program_size, show};
 use crate::document::{
     Capacity, Fitness, Kind, Measurement, NodeSearch, Program, Search, Step, Timeouts, Verdict,
 };
-use crate::terminal::counted;
 
 /// `last` has the measurement of the last step of each program's lowest search.
 pub(crate) fn conclude_search(search: &NodeSearch, last: &[Measurement; 2], program: Program) -> Verdict {

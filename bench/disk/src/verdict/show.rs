@@ -3,14 +3,13 @@
 use bench::measure::report::{
     Bar, Bars, Fact, Figure, Line, Lines, Scale, Section, Threshold, Verdict as PageVerdict,
 };
-use bench::measure::units::{bytes, micros, number, rounded};
+use bench::measure::units::{bytes, counted, micros, number, rounded};
 use bench::measure::{Align, Cell, Table};
 
 use super::nodes;
 use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};
 use crate::document::{Document, Fitness, Judgment, Kind, LongestWaits, Measurement, Program, Size, Verdict};
 use crate::overtime;
-use crate::terminal::counted;
 
 /// The space that docs/INSTALL.md asks for: the log, and four times the default quota.
 const LOG_BYTES: u64 = 3 << 29;

@@ -33,7 +33,7 @@ use super::workload::{RequestSource, STALE_REVISION, Violation, check_write, enc
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Event, Method, Outcome};
 use crate::error::{Error, Result};
-use crate::measure::{Stop, value_name};
+use crate::measure::{Stop, units, value_name};
 use attempt::{Attempt, Writes};
 
 /// The names of this load's counters in the results.
@@ -61,7 +61,7 @@ pub(crate) struct StmLoad {
 
 impl StmLoad {
     pub(super) fn details(&self) -> Vec<String> {
-        let keys = format!("{} key{} each", self.keys_per_txn, if self.keys_per_txn == 1 { "" } else { "s" });
+        let keys = format!("{} each", units::counted_plain(self.keys_per_txn, "key"));
         let mut text = vec![value_name(self.isolation), keys];
         if self.verify {
             text.push("verified".to_owned());

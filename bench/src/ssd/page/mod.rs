@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::measure::report::{
     Bar, Bars, Block, Fact, Figure, Line, Lines, Page, Section, Threshold, Verdict,
 };
-use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
+use crate::measure::units::{bytes, counted_plain, micros, number, percent, rounded, seconds};
 use crate::measure::{BLOCK, Cell, Latencies, Table, Tone, printable};
 use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, Report, Row};
 
@@ -79,8 +79,8 @@ fn percentile_text(latency: &Latencies, share: f64) -> String {
 
 /// For example `2 stores, 8 threads, 64 keys a call`.
 fn callers_text(row: &Row) -> String {
-    let counted = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
-    let mut parts = vec![counted(row.stores, "store"), counted(row.threads, "thread")];
+    let mut parts =
+        vec![counted_plain(row.stores as u64, "store"), counted_plain(row.threads as u64, "thread")];
     parts.extend((row.keys_per_call > 1).then(|| format!("{} keys a call", row.keys_per_call)));
     parts.join(", ")
 }
