@@ -26,6 +26,7 @@ use clap::Args;
 use engine::CheckpointPolicy;
 use graven::{Options, Retention, Store};
 
+use crate::document::write_json;
 use crate::error::{Error, Result};
 use crate::measure::machine::{Device, Machine};
 use crate::measure::{
@@ -127,7 +128,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         let position = |name: &str| rows::ALL.iter().position(|kind| kind.name == name);
         report.rows.sort_by_key(|row| position(&row.name));
         if let Some(path) = &arguments.json {
-            report.write(path)?;
+            write_json(&report, path)?;
         }
     }
     print_line(report.machine.line());

@@ -1,6 +1,5 @@
 //! The results of `storage`, as JSON and as a table.
 
-use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -150,18 +149,6 @@ impl Report {
             return Err(rejected(format!("has format {}, this graven-bench reads {FORMAT}", report.format)));
         }
         Ok(report)
-    }
-
-    /// Replaces the file by a rename, so that an interrupted run keeps the earlier rows.
-    pub(crate) fn write(&self, path: &Path) -> Result<()> {
-        let mut text = serde_json::to_string_pretty(self)
-            .map_err(|error| Error::Wrong(format!("cannot encode the report as JSON: {error}")))?;
-        text.push('\n');
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".part");
-        let temporary = Path::new(&temporary);
-        fs::write(temporary, text).map_err(Error::io("write", temporary))?;
-        fs::rename(temporary, path).map_err(Error::io("rename", temporary))
     }
 
     /// A table for the terminal, which is also valid Markdown.
