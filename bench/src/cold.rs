@@ -9,13 +9,13 @@ use prost::Message;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use server_base::prefix::end_of;
 
 use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Servers, Target, call_unary, log_in};
 use crate::error::{Error, Result};
 use crate::load::response;
 use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
-use crate::prefix::end_of;
 
 const PREFIX: &str = "graven-bench/cold/";
 const HOT_KEY: &str = "graven-bench/hot";

@@ -14,7 +14,6 @@ mod local_cluster;
 pub mod measure;
 #[cfg(feature = "testing")]
 pub mod parsers;
-mod prefix;
 mod preset;
 mod process;
 mod put_load;

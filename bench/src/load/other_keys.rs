@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use prost::Message;
+use server_base::prefix::end_of;
 
 use super::plan::Plan;
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
-use crate::prefix::end_of;
 
 /// etcd counts all remaining keys for each page, so pages are large.
 const PAGE_KEYS: i64 = 50_000;

@@ -5,6 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use server_base::prefix;
+
 use super::arguments::{Files, LoadArguments, MixedArguments, RangeArguments, TxnMixedArguments};
 use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
@@ -21,7 +23,6 @@ use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
 use crate::measure::units;
-use crate::prefix;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
 pub(crate) const OPEN_CLIENTS: usize = 10_000;

@@ -5,13 +5,13 @@ use api::etcdserverpb::{
     DeleteRangeResponse, RangeRequest, RangeResponse,
 };
 use prost::Message;
+use server_base::prefix::end_of;
 
 use super::CheckConfig;
 use crate::calls::{CallResult, CallSource, Login, NextCall, drive};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::measure::{PanicCleanup, Stop, print_line};
-use crate::prefix::end_of;
 
 /// Fails if the prefix has a key.
 pub(super) fn check_empty(target: &Target, prefix: &str) -> Result<()> {

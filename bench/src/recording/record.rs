@@ -15,6 +15,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use clap::Args;
 use prost::Message;
+use server_base::prefix::end_of;
 
 use super::write_change;
 use crate::client::{
@@ -23,7 +24,6 @@ use crate::client::{
 };
 use crate::error::{Error, Result};
 use crate::measure::{Stop, note, parse_duration_or_zero, print_line, units};
-use crate::prefix::end_of;
 
 const PAGE_KEYS: i64 = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

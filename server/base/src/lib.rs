@@ -7,4 +7,5 @@ pub mod encoding;
 pub mod grpc;
 pub mod kubernetes;
 pub mod pflag;
+pub mod prefix;
 pub mod protojson;

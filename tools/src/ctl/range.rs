@@ -6,14 +6,7 @@ use bytes::Bytes;
 pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
 
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    match prefix.iter().rposition(|&byte| byte < 0xff) {
-        Some(last) => {
-            let mut end = prefix[..=last].to_vec();
-            end[last] += 1;
-            end.into()
-        }
-        None => ZERO,
-    }
+    server_base::prefix::end_of(prefix).into()
 }
 
 /// How far a range extends from its first key.

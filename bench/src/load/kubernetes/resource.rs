@@ -87,7 +87,7 @@ impl Resource {
 
 /// The range end of a prefix that ends with an ASCII character.
 pub(super) fn end_of(prefix: &str) -> Bytes {
-    crate::prefix::end_of(prefix.as_bytes()).into()
+    server_base::prefix::end_of(prefix.as_bytes()).into()
 }
 
 /// Puts an object if its `mod_revision` is unchanged. 0 creates it.

@@ -1,7 +1,7 @@
 //! Converts a key prefix to a range.
 
 /// The first key after all keys with this prefix, by clientv3's rule.
-pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
+pub fn end_of(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < 0xff) {
         Some(last) => {
             let mut end = prefix[..=last].to_vec();
