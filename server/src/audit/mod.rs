@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, UNIX_EPOCH};
 
 pub(crate) use self::destination::check;
 use self::request::{Json, RequestFields};
@@ -18,6 +18,7 @@ use self::writer::Queue;
 pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use base::mutants::fault;
+use base::text::since_epoch;
 use bytes::Bytes;
 use net::front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
 use net::front::loops::LoopId;
@@ -157,7 +158,7 @@ impl Record {
         if !is_logged {
             return;
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = since_epoch();
         if second.replace(now.as_secs()) != Some(now.as_secs()) {
             line.0 = format!("{{\"ts\":\"{}", timestamp(UNIX_EPOCH + now)).into();
         }

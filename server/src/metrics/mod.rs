@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use base::text::{Progress, ProgressReport};
+use base::text::{Progress, ProgressReport, since_epoch};
 use base::threads::lock;
 pub(crate) use definitions::Families;
 pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
@@ -138,8 +138,7 @@ impl Metrics {
 
     /// Records the time at which a physical compaction finished.
     pub(crate) fn compaction_ended(&self) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.families.debugging_mvcc_db_compaction_last.set(now.as_secs().cast_signed());
+        self.families.debugging_mvcc_db_compaction_last.set(since_epoch().as_secs().cast_signed());
     }
 
     /// Calls `refresh` before each scrape, for gauges that are cheaper to sample than to maintain.
