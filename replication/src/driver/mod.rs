@@ -41,11 +41,16 @@ enum Stop {
 
 /// A running member. Dropping it without `stop` acts like a kill: nothing more is written, and no response is sent.
 pub struct Driver<S: ReplicatedState> {
-    proposer: Proposer<S::Ticket>,
-    reads: Reads,
-    peers: PeerInbox<S::Received>,
-    status: Status,
-    policy: WritePolicy,
+    /// The handle for submitting proposals.
+    pub proposer: Proposer<S::Ticket>,
+    /// The handle for linearizable reads.
+    pub reads: Reads,
+    /// The handle for delivering messages from peers.
+    pub peers: PeerInbox<S::Received>,
+    /// The current status and counters.
+    pub status: Status,
+    /// The policy of the write path.
+    pub policy: WritePolicy,
     stop: Arc<OnceLock<Stop>>,
     thread: Option<JoinHandle<()>>,
     /// The thread cannot return it, because it may come from a `threads::Reserve`.
@@ -89,31 +94,6 @@ impl<S: ReplicatedState> Driver<S> {
         });
         let thread = Some(thread.map_err(not_started)?);
         Ok(Driver { proposer, reads, peers, status, policy, stop, thread, result: Mutex::new(result) })
-    }
-
-    /// The handle for submitting proposals.
-    pub fn proposer(&self) -> &Proposer<S::Ticket> {
-        &self.proposer
-    }
-
-    /// The handle for linearizable reads.
-    pub fn reads(&self) -> &Reads {
-        &self.reads
-    }
-
-    /// The handle for delivering messages from peers.
-    pub fn peers(&self) -> &PeerInbox<S::Received> {
-        &self.peers
-    }
-
-    /// The current status and counters.
-    pub fn status(&self) -> &Status {
-        &self.status
-    }
-
-    /// The policy of the write path.
-    pub fn policy(&self) -> WritePolicy {
-        self.policy
     }
 
     /// Applies or rejects everything queued, closes the log, joins the threads and returns the state machine. An error

@@ -28,7 +28,7 @@ fn a_new_member_leads_at_once_and_knows_its_members() {
         Position { index: 3, term: 2 },
         "one membership entry at term 1, the leader's empty entry at term 2"
     );
-    let status = driver.status().clone();
+    let status = driver.status.clone();
     assert!(status.is_leader());
     assert_eq!((status.term(), status.leader(), status.leader_changes()), (2, IDENTITY.member_id, 1));
     driver.stop().unwrap();
@@ -65,7 +65,7 @@ fn many_callers_are_applied_exactly_once_and_in_their_order() {
             });
         }
     });
-    let status = driver.status().clone();
+    let status = driver.status.clone();
     driver.stop().unwrap();
     let all = proposals(&journal);
     assert_eq!(all.len() as u64, CALLERS * EACH);
@@ -90,14 +90,14 @@ fn no_proposal_runs_inline_if_there_are_peers() {
     let (state, _) = Recorder::new();
     let driver = start(config(dir.path(), 61), state).unwrap();
     let callers = Callers::new();
-    driver.proposer().propose_membership(change(MembershipKind::AddLearner, 9), callers.ticket(0)).unwrap();
+    driver.proposer.propose_membership(change(MembershipKind::AddLearner, 9), callers.ticket(0)).unwrap();
     callers.applied();
     for caller in 1..300 {
         driver
-            .proposer()
+            .proposer
             .try_propose(&b"proposal"[..], callers.ticket(caller), SpaceEffect::Needs, false)
             .unwrap();
-        assert!(!driver.proposer().run_inline_or_wake(true));
+        assert!(!driver.proposer.run_inline_or_wake(true));
         assert_eq!(callers.applied().0, caller);
     }
     driver.stop().unwrap();
@@ -110,11 +110,11 @@ fn reads_need_read_index_if_there_is_a_learner() {
     let driver = start(config(dir.path(), 62), Recorder::new().0).unwrap();
     let callers = Callers::new();
     for (kind, at_once) in [(MembershipKind::AddLearner, false), (MembershipKind::Remove, true)] {
-        driver.proposer().propose_membership(change(kind, 9), callers.ticket(0)).unwrap();
+        driver.proposer.propose_membership(change(kind, 9), callers.ticket(0)).unwrap();
         callers.applied();
         propose(&driver, 1, &callers);
         callers.applied();
-        assert_eq!(matches!(driver.reads().read_index(), ReadGate::Now), at_once, "after {kind:?}");
+        assert_eq!(matches!(driver.reads.read_index(), ReadGate::Now), at_once, "after {kind:?}");
     }
     driver.stop().unwrap();
 }
@@ -194,7 +194,7 @@ fn stop_completes_every_queued_proposal() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 6), state).unwrap();
-    let proposer = driver.proposer().clone();
+    let proposer = driver.proposer.clone();
     let callers = Callers::new();
     (0..500).for_each(|caller| propose(&driver, caller, &callers));
     driver.stop().unwrap();
@@ -215,7 +215,7 @@ fn a_single_member_reads_without_read_index_and_sees_acknowledged_writes() {
     let driver = start(config(dir.path(), 7), state).unwrap();
     // A waiting read completes even if the member is not yet the leader.
     let (done, response) = channel();
-    match driver.reads().read_index() {
+    match driver.reads.read_index() {
         ReadGate::Now => {}
         ReadGate::Wait(wait) => {
             wait.then(move |index| done.send(index).unwrap());
@@ -229,10 +229,10 @@ fn a_single_member_reads_without_read_index_and_sees_acknowledged_writes() {
     for caller in 0..200 {
         propose(&driver, caller, &callers);
         callers.applied();
-        assert!(matches!(driver.reads().read_index(), ReadGate::Now));
+        assert!(matches!(driver.reads.read_index(), ReadGate::Now));
         assert_eq!(journal.lock().unwrap().applied.len() as u64, caller + 1);
     }
-    let reads = driver.reads().clone();
+    let reads = driver.reads.clone();
     driver.stop().unwrap();
     let ReadGate::Wait(wait) = reads.read_index() else { panic!("no local reads after a stop") };
     let (done, response) = channel();
@@ -252,7 +252,7 @@ fn large_pending_proposals_leave_room_for_small_ones() {
     let try_propose = |bytes: usize| {
         let data = Bytes::from(vec![0; bytes]);
         let ticket = callers.ticket(0);
-        driver.proposer().propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
+        driver.proposer.propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
     };
     // Responses need the journal's lock, so holding it keeps proposals pending.
     let held = journal.lock().unwrap();
@@ -274,7 +274,7 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     let try_propose = |bytes: usize| {
         let data = Bytes::from(vec![0; bytes]);
         let ticket = callers.ticket(0);
-        driver.proposer().propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
+        driver.proposer.propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
     };
     assert_eq!(try_propose(1001), Err(RejectReason::TooLarge));
     // Responses need the journal's lock, so holding it keeps proposals pending.
@@ -288,7 +288,7 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     // The reservation is released before the response is sent.
     assert_eq!(try_propose(1000), Ok(()));
     callers.applied();
-    let status = driver.status().clone();
+    let status = driver.status.clone();
     driver.stop().unwrap();
     assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
 }
@@ -312,7 +312,7 @@ fn unknown_proposals_never_enter_the_log() {
         }
     }
     assert_eq!(rejected, [1, 3]);
-    let status = driver.status().clone();
+    let status = driver.status.clone();
     driver.stop().unwrap();
     assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
     let (_, recovered) = wal::Wal::open(&config.wal_dir, support::io(), config.wal).unwrap();
@@ -332,7 +332,7 @@ fn a_term_bound_proposal_is_applied_only_in_that_term() {
     for (caller, term) in [(1, term - 1), (2, term), (3, term + 1)] {
         let proposal = Bytes::from(format!("proposal {caller}"));
         let ticket = callers.ticket(caller);
-        driver.proposer().propose_in_term(proposal, ticket, SpaceEffect::Frees, term).unwrap();
+        driver.proposer.propose_in_term(proposal, ticket, SpaceEffect::Frees, term).unwrap();
         match callers.next() {
             (_, Response::Applied(at)) => assert_eq!((caller, at.term), (2, term)),
             (_, response) => {
@@ -373,7 +373,7 @@ fn a_learner_can_be_added_and_removed_and_the_change_survives() {
     let kinds = [MembershipKind::AddLearner, MembershipKind::Update, MembershipKind::Remove];
     // Proposed together, they run one at a time.
     for kind in kinds {
-        driver.proposer().propose_membership(change(kind, 77), callers.ticket(0)).unwrap();
+        driver.proposer.propose_membership(change(kind, 77), callers.ticket(0)).unwrap();
     }
     let positions: Vec<Position> = kinds.iter().map(|_| callers.applied().1).collect();
     assert!(positions.is_sorted());

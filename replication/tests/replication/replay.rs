@@ -134,7 +134,7 @@ fn replay_applies_committed_entries_and_the_driver_continues_after_them() {
     let driver =
         replication::start(config, log, state.0, Box::new(NoPeers), base::threads::CoreCount::detected())
             .unwrap();
-    assert_eq!(driver.status().proposals_applied(), replayed.len() as u64);
+    assert_eq!(driver.status.proposals_applied(), replayed.len() as u64);
     driver.stop().unwrap();
     assert_eq!(applied(&journal), whole.applied[1..], "once each, in order");
 }

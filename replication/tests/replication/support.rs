@@ -292,7 +292,7 @@ impl Callers {
     }
 
     pub(crate) fn propose(&self, driver: &Driver<Recorder>, caller: u64, data: impl AsRef<[u8]>) {
-        driver.proposer().propose(data.as_ref(), self.ticket(caller), SpaceEffect::Needs).unwrap();
+        driver.proposer.propose(data.as_ref(), self.ticket(caller), SpaceEffect::Needs).unwrap();
     }
 
     pub(crate) fn next(&self) -> (u64, Response) {

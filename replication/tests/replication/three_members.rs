@@ -59,7 +59,7 @@ fn start(dir: &Path, id: u64, tick: Duration, inboxes: &Inboxes) -> Running {
     let member_ids = Arc::default();
     let transport = InMemory { inboxes: Arc::clone(inboxes), member_ids: Arc::clone(&member_ids) };
     let driver = support::open_and_start(config, support::io(), state, Box::new(transport)).unwrap();
-    inboxes.lock().unwrap().insert(id, driver.peers().clone());
+    inboxes.lock().unwrap().insert(id, driver.peers.clone());
     Running { id, driver, journal, member_ids }
 }
 
@@ -69,12 +69,12 @@ fn start_without_ticks(dir: &Path) -> [Running; 3] {
     let members = [1, 2, 3].map(|id| start(dir, id, LONG_TICK, &inboxes));
     let wait_for = |index| {
         harness::test_support::wait_until("all have applied the entry", || {
-            members.iter().all(|member| member.driver.status().applied() == index)
+            members.iter().all(|member| member.driver.status.applied() == index)
         })
     };
     wait_for(3);
     let campaign = Message { from: 2, to: 1, term: 1, ..Message::empty(MessageKind::TimeoutNow) };
-    members[0].driver.peers().deliver(vec![campaign]);
+    members[0].driver.peers.deliver(vec![campaign]);
     wait_for(4);
     members
 }
@@ -94,7 +94,7 @@ fn propose_until_applied(member: &Running, what: &str) {
 fn await_leader(members: &[Running]) -> &Running {
     let mut leader = None;
     harness::test_support::wait_until("a leader", || {
-        leader = members.iter().find(|member| member.driver.status().is_leader());
+        leader = members.iter().find(|member| member.driver.status.is_leader());
         leader.is_some()
     });
     leader.unwrap()
@@ -103,7 +103,7 @@ fn await_leader(members: &[Running]) -> &Running {
 fn read(member: &Running) -> Vec<Bytes> {
     let (done, response) = channel();
     loop {
-        if let ReadGate::Wait(wait) = member.driver.reads().read_index() {
+        if let ReadGate::Wait(wait) = member.driver.reads.read_index() {
             let done = done.clone();
             wait.then(move |index| done.send(index).unwrap());
             if response.recv_timeout(TIMEOUT).expect("a response").is_ok() {
@@ -118,10 +118,10 @@ fn read(member: &Running) -> Vec<Bytes> {
 /// A member that does not lead in the required term rejects the proposal instead of forwarding it.
 fn check_term_bound_proposals_are_not_forwarded(members: &[Running]) {
     let callers = Callers::new();
-    for member in members.iter().filter(|member| !member.driver.status().is_leader()) {
+    for member in members.iter().filter(|member| !member.driver.status.is_leader()) {
         let ticket = callers.ticket(0);
-        let term = member.driver.status().term();
-        member.driver.proposer().propose_in_term(&b"bound"[..], ticket, SpaceEffect::Needs, term).unwrap();
+        let term = member.driver.status.term();
+        member.driver.proposer.propose_in_term(&b"bound"[..], ticket, SpaceEffect::Needs, term).unwrap();
         assert_eq!(callers.next().1, Response::Rejected(RejectReason::NotLeader));
     }
 }
@@ -135,7 +135,7 @@ fn check_unknown_forwarded_proposals_are_dropped(members: &[Running]) {
     let from = follower.id;
     let to = leader.id;
     let message = Message { from, to, entries: vec![entry], ..Message::empty(MessageKind::Propose) };
-    leader.driver.peers().deliver(vec![message]);
+    leader.driver.peers.deliver(vec![message]);
     propose_until_applied(leader, "after it");
     assert!(!proposals(&leader.journal).iter().any(|data| data.starts_with(b"unknown")));
 }

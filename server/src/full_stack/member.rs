@@ -158,7 +158,7 @@ impl Running {
         let attributes = Attributes { name: "default".into(), client_urls: vec!["http://c".into()] };
         let tasks = BackgroundTasks::spawn(member.clone(), attributes, setup.auto_compaction).unwrap();
         wait_until("a leader", || {
-            member.members().get().cluster_version.is_some() && driver.status().leader() != 0
+            member.members().get().cluster_version.is_some() && driver.status.leader() != 0
         });
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
@@ -179,16 +179,16 @@ impl Running {
     }
 
     pub(crate) fn peers(&self) -> replication::PeerInbox<state::apply::Received> {
-        self.driver.peers().clone()
+        self.driver.peers.clone()
     }
 
     pub(crate) fn status(&self) -> replication::Status {
-        self.driver.status().clone()
+        self.driver.status.clone()
     }
 
     /// The writes that an event loop executed instead of the driver.
     pub(crate) fn inline_writes(&self) -> u64 {
-        self.driver.status().inline_iterations()
+        self.driver.status.inline_iterations()
     }
 
     pub(crate) fn stop(self) {

@@ -62,9 +62,9 @@ pub(crate) struct RaftHandles {
 impl RaftHandles {
     pub(crate) fn of(driver: &Driver<Applier>, log_writes: wal::SyncMonitor) -> RaftHandles {
         RaftHandles {
-            proposer: driver.proposer().clone(),
-            reads: driver.reads().clone(),
-            status: driver.status().clone(),
+            proposer: driver.proposer.clone(),
+            reads: driver.reads.clone(),
+            status: driver.status.clone(),
             log_writes,
         }
     }

@@ -227,9 +227,9 @@ pub(super) fn assemble(
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
         let driver = replication::start(replication, log, machine, guarded, config.cores)
             .map_err(|error| add_paths(error, &data_dir))?;
-        handles.witness.connect(driver.peers().clone());
-        proposer.get_or_init(|| driver.proposer().clone());
-        transport.connect(driver.peers().clone(), handles.reader.clone());
+        handles.witness.connect(driver.peers.clone());
+        proposer.get_or_init(|| driver.proposer.clone());
+        transport.connect(driver.peers.clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
         force::finish(config, &data_dir, retired.as_deref())?;
         Ok((Raft { stop_flag, driver, transport, peers_file }, raft))
@@ -241,7 +241,7 @@ pub(super) fn assemble(
         member::assemble(store, options, dependencies, environment, start_raft)?;
     info!(
         cores = config.cores.get(),
-        write_mode = raft.driver.policy().name(),
+        write_mode = raft.driver.policy.name(),
         loops = loops.inbox().loops(),
         compression_threads,
         password_threads = member.authorizer().passwords.max_threads(),

@@ -130,11 +130,11 @@ impl Cluster {
         };
         cluster.drivers =
             (0..setup.members).map(|member| cluster.start_member(member, setup, network())).collect();
-        inboxes.get_or_init(|| cluster.drivers.iter().map(|driver| driver.peers().clone()).collect());
+        inboxes.get_or_init(|| cluster.drivers.iter().map(|driver| driver.peers.clone()).collect());
         if setup.members > 1 {
             scheduler::settle();
             let campaign = Message { from: 2, to: 1, term: 1, ..Message::empty(MessageKind::TimeoutNow) };
-            cluster.drivers[0].peers().deliver(vec![campaign]);
+            cluster.drivers[0].peers.deliver(vec![campaign]);
             scheduler::settle();
         }
         cluster
@@ -173,8 +173,8 @@ impl Cluster {
         Caller {
             history: Arc::clone(&self.history),
             member,
-            proposer: driver.proposer().clone(),
-            reads: driver.reads().clone(),
+            proposer: driver.proposer.clone(),
+            reads: driver.reads.clone(),
         }
     }
 }

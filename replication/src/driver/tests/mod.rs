@@ -245,7 +245,7 @@ fn an_event_loop_completes_a_small_proposal_on_an_idle_member() {
             check!(has_inline_response(caller, id) == is_inline, "the response for {bytes} bytes");
             scheduler::settle();
         }
-        check!(cluster.drivers[0].status().inline_iterations() == 2, "both are counted");
+        check!(cluster.drivers[0].status.inline_iterations() == 2, "both are counted");
         check!(!caller.proposer.run_inline_or_wake(true), "no proposal is waiting");
         Ok(())
     });
@@ -304,7 +304,7 @@ fn the_proposals_of_a_batch_are_applied_in_one_call() {
 fn a_leader_steps_once_before_its_write_and_once_after_it() {
     with_idle_cluster(|cluster, caller| {
         cluster.history.is_network_paused.store(true, Ordering::Relaxed);
-        let steps = || cluster.drivers[0].status().cells().steps.load(Ordering::Relaxed);
+        let steps = || cluster.drivers[0].status.cells().steps.load(Ordering::Relaxed);
         let before = steps();
         check!(caller.propose(FIRST_ID, 40, Route::EventLoop).is_ok(), "the proposal is rejected");
         scheduler::settle();
@@ -316,7 +316,7 @@ fn a_leader_steps_once_before_its_write_and_once_after_it() {
 #[test]
 fn each_stage_is_charged_only_its_own_cpu_time() {
     with_idle_cluster(|cluster, caller| {
-        let status = cluster.drivers[0].status();
+        let status = &cluster.drivers[0].status;
         let cells = status.cells();
         for time in [&cells.raft_time, &cells.log_time, &cells.apply_time, &cells.send_time] {
             time.total_nanos.store(0, Ordering::Relaxed);
@@ -339,10 +339,10 @@ fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
         caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 8).map(|id| (id, 40))));
         scheduler::settle();
         let start = scheduler::now();
-        let before = cluster.drivers[0].status().last_index();
+        let before = cluster.drivers[0].status.last_index();
         check!(caller.propose(FIRST_ID + 8, 40, Route::Worker).is_ok(), "the proposal is rejected");
         scheduler::settle();
-        check!(cluster.drivers[0].status().last_index() == before + 1, "the proposal waits forever");
+        check!(cluster.drivers[0].status.last_index() == before + 1, "the proposal waits forever");
         check!(scheduler::now() > start + Duration::from_millis(1), "the proposal has not waited");
         Ok(())
     });

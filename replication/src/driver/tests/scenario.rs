@@ -129,7 +129,7 @@ impl Scenario {
                 self.check_idle(&cluster)
             }
         };
-        let statuses: Vec<_> = cluster.drivers.iter().map(|driver| driver.status().clone()).collect();
+        let statuses: Vec<_> = cluster.drivers.iter().map(|driver| driver.status.clone()).collect();
         // `None` for a member that is killed.
         let stop = |driver: crate::Driver<_>| (!self.is_killed).then(|| driver.stop().is_ok());
         let stops: Vec<_> = cluster.drivers.drain(..).map(stop).collect();

@@ -79,7 +79,7 @@ fn workers_follow_the_writes_in_flight_also_after_failed_starts() {
 fn the_required_workers_commit_and_elect_beside_a_hung_disk_and_a_long_apply() {
     let test: IdleTest = |cluster, caller| {
         keep_only_required_threads(cluster);
-        let status = cluster.drivers[0].status();
+        let status = &cluster.drivers[0].status;
         let gate = cluster.devices[0].lock().unwrap().gate.clone();
         let _hung_disk = gate.lock();
         propose_each(caller, FIRST_ID..FIRST_ID + 5);
@@ -93,7 +93,7 @@ fn the_required_workers_commit_and_elect_beside_a_hung_disk_and_a_long_apply() {
         check!(successes(caller) == 6, "the leader confirms no read");
         caller.proposer.transfer_leader(2);
         scheduler::settle();
-        check!(cluster.drivers[1].status().is_leader() && !status.is_leader(), "no leader is elected");
+        check!(cluster.drivers[1].status.is_leader() && !status.is_leader(), "no leader is elected");
         Ok(())
     };
     run_with_parallel_writes(test_size::seeds(usual_seeds()), 3, test).unwrap();
