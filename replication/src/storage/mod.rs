@@ -151,7 +151,7 @@ impl Storage {
         let has_segment = space::cost(batch.bytes) <= wal.headroom() && batch.bytes <= self.append_bytes;
         self.written_since_tick = true;
         if has_segment && !self.must_retry {
-            match wal.prepare(&batch.entries, batch.to_wal().hard_state) {
+            match wal.prepare_shared(&batch.entries, batch.to_wal().hard_state) {
                 Ok(Some(write)) => {
                     self.batches.start_next();
                     return Ok(Some(LogWrite { job: Job::Write(write), last_index }));

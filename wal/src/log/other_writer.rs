@@ -137,10 +137,7 @@ mod tests {
         let first_writes: [Operation; 7] = [
             |wal| append(wal, 20),
             |wal| wal.begin(&Batch { entries: &[entry(9, 20)], hard_state: None }),
-            |wal| {
-                assert!(wal.prepare(&Arc::new(vec![entry(9, 20)]), None)?.is_none());
-                append(wal, 20)
-            },
+            |wal| wal.prepare(&Batch { entries: &[entry(9, 20)], hard_state: None }).map(drop),
             |wal| wal.reserve(1 << 20),
             Wal::seal,
             Wal::release_all,
@@ -192,18 +189,18 @@ mod tests {
     fn a_batch_during_a_write_prevents_a_pause_but_hides_none() {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = create(dir.path());
-        let write = wal.prepare(&Arc::new(vec![entry(1, 10)]), None).unwrap().unwrap();
+        let write = wal.prepare(&Batch { entries: &[entry(1, 10)], hard_state: None }).unwrap().unwrap();
         let second = Arc::new(vec![entry(2, 10)]);
 
         let ahead = Some(SystemTime::now() + MIN_PAUSE / 2);
         wal.written_at = ahead;
-        assert!(wal.prepare(&second, None).unwrap().is_none(), "the depth is 1");
+        assert!(wal.prepare_shared(&second, None).unwrap().is_none(), "the depth is 1");
         assert_ne!(wal.written_at, ahead);
 
         wal.written_at = Some(SystemTime::UNIX_EPOCH);
-        assert!(wal.prepare(&second, None).unwrap().is_none());
+        assert!(wal.prepare_shared(&second, None).unwrap().is_none());
         wal.complete(write).unwrap();
-        assert!(wal.prepare(&second, None).unwrap().is_none(), "only `append` may wait for reads");
+        assert!(wal.prepare_shared(&second, None).unwrap().is_none(), "only `append` may wait for reads");
         assert_eq!(wal.written_at, Some(SystemTime::UNIX_EPOCH));
         append(&mut wal, 10).unwrap();
         assert_ne!(wal.written_at, Some(SystemTime::UNIX_EPOCH));

@@ -58,10 +58,19 @@ impl Wal {
     ///
     /// Returns `None` if the batch must wait for a write in flight; call again after the next `complete`. With none in
     /// flight, it may wait for a segment and fail as [`Wal::append`] does. After an error the batch is not in the log.
-    ///
-    /// It never waits for a read. So it also returns `None` after a pause: call [`Wal::append`] when no write is in
-    /// flight, which checks the files first.
-    pub fn prepare(
+    pub fn prepare(&mut self, batch: &Batch<'_>) -> Result<Option<Write>, Error> {
+        self.ensure_usable()?;
+        if self.in_flight.is_empty() {
+            self.check_no_other_writer()?;
+        } else if !self.continues_without_pause() {
+            return Ok(None);
+        }
+        self.prepare_frame(&Arc::new(batch.entries.to_vec()), batch.hard_state)
+    }
+
+    /// Like [`Wal::prepare`], without a copy of the list of entries, and without waiting for a read. So it also
+    /// returns `None` after a pause: call [`Wal::append`] when no write is in flight, which checks the files first.
+    pub fn prepare_shared(
         &mut self,
         entries: &Arc<Vec<Entry>>,
         hard_state: Option<HardState>,
@@ -70,6 +79,14 @@ impl Wal {
         if !self.continues_without_pause() {
             return Ok(None);
         }
+        self.prepare_frame(entries, hard_state)
+    }
+
+    fn prepare_frame(
+        &mut self,
+        entries: &Arc<Vec<Entry>>,
+        hard_state: Option<HardState>,
+    ) -> Result<Option<Write>, Error> {
         self.collect_encoded();
         let content = self.content_of(&Batch { entries, hard_state })?;
         let header = self.next_header(&content)?;

@@ -28,7 +28,7 @@ fn log(disk: &Disk, options: &Options) -> Wal {
 }
 
 fn try_prepare(wal: &mut Wal, entries: &[Entry]) -> Option<Write> {
-    wal.prepare(&Arc::new(entries.to_vec()), None).unwrap()
+    wal.prepare(&Batch { entries, hard_state: None }).unwrap()
 }
 
 /// Prepares one batch for each entry. In a new log, the write of entry `n` is block `n - 1`.
@@ -79,7 +79,7 @@ fn a_batch_replaces_entries_in_flight() {
     let mut wal = log(&disk, &options);
     let old = try_prepare(&mut wal, &[entry(1, 1, 9), entry(2, 2, 9), entry(3, 3, 9), entry(4, 3, 9)]);
     let new = try_prepare(&mut wal, &[entry(3, 4, 9)]);
-    let gap = wal.prepare(&Arc::new(vec![entry(5, 4, 9)]), None);
+    let gap = wal.prepare(&Batch { entries: &[entry(5, 4, 9)], hard_state: None });
     assert!(matches!(gap, Err(Error::Order { highest: 4, .. })));
     assert_eq!([new, old].map(|write| wal.complete(write.unwrap()).unwrap()), [0, 2]);
     let recovered = open(&disk, &options).unwrap().1;
@@ -294,7 +294,7 @@ fn a_failed_write_poisons_the_others() {
     for write in [third, first] {
         assert!(matches!(wal.complete(write), Err(Error::Poisoned(_))));
     }
-    assert!(matches!(wal.prepare(&Arc::default(), None), Err(Error::Poisoned(_))));
+    assert!(matches!(wal.prepare(&Batch::default()), Err(Error::Poisoned(_))));
     assert_eq!((wal.last_index(), wal.writes_in_flight()), (0, 0));
 }
 

@@ -1,10 +1,9 @@
 //! The workload's step with several writes in flight, which run and complete in random orders.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use rand::RngExt;
-use wal::{Error, MAX_WRITES_IN_FLIGHT, Wal, Write, WriteDepth};
+use wal::{Batch, Error, MAX_WRITES_IN_FLIGHT, Wal, Write, WriteDepth};
 
 use super::workload::Workload;
 use crate::support::Model;
@@ -45,7 +44,7 @@ impl Workload {
     fn prepare(&mut self, wal: &mut Wal, in_flight: &mut InFlight) -> Result<(), Error> {
         let mut with = in_flight.models.back().unwrap_or(&self.expected.acknowledged).clone();
         let (entries, hard_state) = self.batch(wal, with.entries.last().map_or(0, |entry| entry.index));
-        let mut write = match wal.prepare(&Arc::new(entries.clone()), hard_state) {
+        let mut write = match wal.prepare(&Batch { entries: &entries, hard_state }) {
             Ok(Some(write)) => write,
             Ok(None) | Err(Error::NoSegment { .. }) => return Ok(()),
             Err(error) => return Err(error),

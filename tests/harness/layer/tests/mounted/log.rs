@@ -75,7 +75,7 @@ fn writes_in_flight_use_separate_inodes_of_one_file() {
         (1..=4).map(|index| Entry { index, term: 1, kind: 0, data: vec![7; 300].into() }).collect();
     let (mut writes, mut inodes) = (Vec::new(), std::collections::BTreeSet::new());
     for entry in entries.chunks(1) {
-        writes.push(wal.prepare(&Arc::new(entry.to_vec()), None).unwrap().unwrap());
+        writes.push(wal.prepare(&Batch { entries: entry, hard_state: None }).unwrap().unwrap());
         inodes.insert(std::fs::metadata(mount.path("0000000000000001.wal")).unwrap().ino());
     }
     assert_eq!(inodes.len(), 4);
