@@ -6,11 +6,11 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::data::{Data, Dataset, MIN_KEY_BYTES};
+use crate::footprint::{self, ShortRuns};
+use crate::goals;
 use crate::rows::Row;
-use crate::short_runs::ShortRuns;
 use crate::stores::{self, Kind, Settings, Tuning};
 use crate::turn::Turn;
-use crate::{footprint, goals};
 
 /// LMDB's limit.
 const MAX_KEY_BYTES: u64 = 511;

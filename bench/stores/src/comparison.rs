@@ -6,14 +6,13 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use crate::agreement::Agreement;
 use crate::arguments::Args;
 use crate::cgroup::Cgroup;
 use crate::data::{Checksum, Dataset};
 use crate::directory::{Directory, Stage};
 use crate::report::{Figure, Figures, Report};
 use crate::rows::Row;
-use crate::stores::print_versions;
+use crate::stores::{Kind, print_versions};
 use crate::table::{Line, MAX_STEAL_PERCENT, Table, rounded};
 use crate::turn::{Purpose, Turn};
 use crate::{files, plot};
@@ -211,4 +210,23 @@ fn count_deferred_work(figures: &mut Figures, earlier_seconds: f64) {
     let all_seconds = earlier_seconds + call_seconds + figures[&Figure::DeferredTime];
     figures.insert(Figure::Rate, figures[&Figure::Rate] * call_seconds / all_seconds);
     figures.insert(Figure::EarlierDeferredTime, earlier_seconds);
+}
+
+/// The longest sequence of checksums that any store has returned for the same reads.
+#[derive(Default)]
+struct Agreement {
+    longest: Vec<Checksum>,
+    source: &'static str,
+}
+
+impl Agreement {
+    /// Fails if the checksums differ from those of an earlier store, as far as both have read.
+    fn check(&mut self, kind: Kind, checksums: Vec<Checksum>) -> Result<()> {
+        let agrees = checksums.iter().zip(&self.longest).all(|(own, other)| own == other);
+        ensure!(agrees, "{} and {} returned different data", kind.name(), self.source);
+        if checksums.len() > self.longest.len() {
+            *self = Agreement { longest: checksums, source: kind.name() };
+        }
+        Ok(())
+    }
 }

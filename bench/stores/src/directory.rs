@@ -152,7 +152,10 @@ impl Directory {
     }
 
     pub fn remove(&self) -> Result<()> {
-        files::remove(&self.path)
+        if self.path.exists() {
+            fs::remove_dir_all(&self.path)?;
+        }
+        Ok(())
     }
 
     fn stage(&self) -> Option<Stage> {

@@ -54,13 +54,6 @@ pub fn evict(dir: &Path) -> Result<()> {
     })
 }
 
-pub fn remove(dir: &Path) -> Result<()> {
-    if dir.exists() {
-        fs::remove_dir_all(dir)?;
-    }
-    Ok(())
-}
-
 fn for_each_file(path: &Path, visit: &impl Fn(&File) -> Result<()>) -> Result<()> {
     if path.is_dir() {
         return fs::read_dir(path)?.try_for_each(|entry| for_each_file(&entry?.path(), visit));

@@ -1,16 +1,19 @@
 //! What a store costs apart from its rates: disk space, threads, wake-ups, and the time to open it.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::env;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
+use crate::arguments::name;
+use crate::data;
 use crate::files::disk_bytes;
 use crate::stores::{Kind, LOAD_BATCH, Settings, Store, print_versions};
 use crate::table::median;
-use crate::{data, short_runs};
 
 const KEYS: u64 = 1_000_000;
 const OPENINGS: usize = 21;
@@ -18,6 +21,9 @@ const ROUNDS_OF_PROCESSES: usize = 3;
 /// The time that a store gets for its background work before it counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(15);
 const IDLE_DURATION: Duration = Duration::from_secs(5);
+
+const PROCESSES: u64 = 8;
+const RUNS: u64 = 50;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Case {
@@ -100,7 +106,7 @@ fn processes(kind: Kind, parent: &Path) -> Result<Vec<Figure>> {
     let mut bytes = 0;
     for _ in 0..ROUNDS_OF_PROCESSES {
         let dir = tempfile::tempdir_in(parent)?;
-        let times = short_runs::measure(kind, dir.path())?;
+        let times = run_processes(kind, dir.path())?;
         seconds.push(times.total.as_secs_f64());
         longest_run = longest_run.max(times.longest_run);
         bytes = disk_bytes(&dir.path().join("store"))?;
@@ -147,4 +153,70 @@ fn waits_by_thread() -> Result<BTreeMap<PathBuf, u64>> {
         threads.insert(thread, waits.context("a thread's status has no context switches")?.trim().parse()?);
     }
     Ok(threads)
+}
+
+/// The work of one process.
+#[derive(clap::Args)]
+pub struct ShortRuns {
+    kind: Kind,
+    process: u64,
+}
+
+struct Times {
+    total: Duration,
+    /// Of one opening, put and closing, with its wait.
+    longest_run: Duration,
+}
+
+impl ShortRuns {
+    /// Prints the microseconds of the longest run.
+    pub fn run(&self, dir: &Path) -> Result<()> {
+        let mut longest = Duration::ZERO;
+        for run in 0..RUNS {
+            let start = Instant::now();
+            let lock = if self.kind.is_graven() { None } else { Some(lock_file(dir)?) };
+            let store = self.kind.open(&dir.join("store"), Settings::default())?;
+            store.commit(&data::slices(&[data::small_pair(self.process * RUNS + run)]))?;
+            drop(store);
+            drop(lock);
+            longest = longest.max(start.elapsed());
+        }
+        println!("{}", longest.as_micros());
+        Ok(())
+    }
+}
+
+fn lock_file(dir: &Path) -> Result<File> {
+    let file = File::create(dir.join("lock"))?;
+    file.lock()?;
+    Ok(file)
+}
+
+/// Runs processes that start together, and each open a store, put a key and close it again and again.
+///
+/// Graven waits for its own lock. The other stores get a lock file, for which the kernel makes the processes wait.
+///
+/// The first process creates the store, in the directory `store` below `dir`. Fails unless it gets all keys.
+fn run_processes(kind: Kind, dir: &Path) -> Result<Times> {
+    fs::create_dir(dir.join("store"))?;
+    let start = Instant::now();
+    let mut children = Vec::new();
+    for process in 0..PROCESSES {
+        let mut command = Command::new(env::current_exe()?);
+        command.arg("--dir").arg(dir).args(["short-runs", &name(&kind), &process.to_string()]);
+        children.push(command.stdout(Stdio::piped()).spawn()?);
+    }
+    let outputs: Vec<_> = children.into_iter().map(|child| child.wait_with_output()).collect();
+    let total = start.elapsed();
+
+    let mut longest_run = Duration::ZERO;
+    for output in outputs {
+        let output = output?;
+        ensure!(output.status.success(), "a process ended with {}", output.status);
+        let micros = String::from_utf8(output.stdout)?.trim().parse()?;
+        longest_run = longest_run.max(Duration::from_micros(micros));
+    }
+    let keys = kind.open(&dir.join("store"), Settings::default())?.contents()?.values;
+    ensure!(keys == PROCESSES * RUNS, "the store has {keys} keys");
+    Ok(Times { total, longest_run })
 }

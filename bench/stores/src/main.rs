@@ -10,7 +10,6 @@
 //! - Maintenance is compaction and defragmentation in Graven, a compacted copy in LMDB, and a full compaction in the
 //!   other stores.
 
-mod agreement;
 mod arguments;
 mod cgroup;
 mod comparison;
@@ -19,11 +18,9 @@ mod directory;
 mod files;
 mod footprint;
 mod goals;
-mod measurement;
 mod plot;
 mod report;
 mod rows;
-mod short_runs;
 mod stores;
 mod table;
 mod turn;

@@ -2,8 +2,6 @@
 //!
 //! Each case runs in a new process, so that its memory has nothing from the preparation or from another case.
 
-mod cost;
-
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -15,10 +13,14 @@ use graven::{Options, Store};
 
 use crate::arguments::name;
 use crate::data::{self, Dataset};
-use cost::Cost;
+use crate::usage::{Usage, repeat_during, timed};
 
 const KEYSPACE: &str = "events";
 const HOUR: Duration = Duration::from_secs(3600);
+
+/// The pause between two puts of the other writer.
+const PUT_INTERVAL: Duration = Duration::from_millis(5);
+const OTHER_KEY: &str = "other writer";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Case {
@@ -170,4 +172,46 @@ fn get(store: &Store, keys: u64) -> Result<Cost> {
     };
     get_random_keys(0)?;
     Cost::of(|| get_random_keys(1))
+}
+
+/// One line of the table: what an operation has used, and how long another writer has waited.
+struct Cost {
+    usage: Usage,
+    longest_other_put: Option<Duration>,
+}
+
+impl Cost {
+    fn of(operation: impl FnOnce() -> Result<()>) -> Result<Cost> {
+        let ((), usage) = Usage::of(operation)?;
+        Ok(Cost { usage, longest_other_put: None })
+    }
+
+    /// Another thread puts one key again and again, and its bytes count too. The key is deleted afterward.
+    fn beside_a_writer(store: &Store, operation: impl FnOnce() -> Result<()>) -> Result<Cost> {
+        let mut longest = Duration::ZERO;
+        let put = || {
+            let (_, time) = timed(|| Ok(store.put(OTHER_KEY, "")?))?;
+            longest = longest.max(time);
+            Ok(())
+        };
+        let cost = repeat_during(PUT_INTERVAL, put, || Cost::of(operation))?;
+        store.delete(OTHER_KEY)?;
+        Ok(Cost { longest_other_put: Some(longest), ..cost })
+    }
+
+    fn print_header() {
+        println!("| | keys | s | ns a key | anonymous MiB | MB written | another writer's longest put, ms |");
+        println!("|---|{}", "---:|".repeat(6));
+    }
+
+    fn print(&self, title: &str, keys: u64) {
+        let seconds = self.usage.time.as_secs_f64();
+        let nanos_per_key = self.usage.time.as_nanos() / u128::from(keys);
+        let memory = self.usage.anonymous_bytes >> 20;
+        let written = self.usage.written_bytes / 1_000_000;
+        let other_put = self.longest_other_put.map(|time| time.as_millis().to_string()).unwrap_or_default();
+        println!(
+            "| {title} | {keys} | {seconds:.2} | {nanos_per_key} | {memory} | {written} | {other_put} |"
+        );
+    }
 }
