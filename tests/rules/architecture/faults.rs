@@ -52,7 +52,7 @@ fn unused(faults: &[(&str, &str)], production: &[&str], tests: &[&str]) -> Vec<S
 #[test]
 fn each_fault_has_a_site_and_a_test() {
     let mut subjects = with_tests(DECLARATIONS);
-    subjects.retain(|(path, _)| !path.ends_with("mod.rs") && !path.ends_with("registry.rs"));
+    subjects.retain(|(path, _)| !path.ends_with("mod.rs"));
     for (path, text) in &subjects {
         assert!(!declared(text).is_empty(), "the check finds no fault in {}", relative(path));
     }
@@ -82,7 +82,7 @@ fn there_is_one_switch() {
     let statics = sources.iter().flat_map(|(path, text)| {
         code_lines(text).flat_map(words).filter(|word| *word == "static").map(|_| relative(path))
     });
-    assert_eq!(Vec::from_iter(statics), ["wal/base/src/mutants/registry.rs"]);
+    assert_eq!(Vec::from_iter(statics), ["wal/base/src/mutants/mod.rs"]);
 }
 
 #[test]

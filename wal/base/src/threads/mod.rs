@@ -16,8 +16,6 @@ mod kind;
 mod pace_calls;
 mod pacing;
 mod pool;
-mod priority;
-mod retry;
 mod start;
 mod starter;
 mod sync;
@@ -35,10 +33,9 @@ pub use kind::Kind;
 pub use pace_calls::PaceCalls;
 pub use pacing::{has_new_requests, pace, pace_item, record_request, set_paced, take_yield_time};
 pub use pool::{Hold, Pool};
-pub use priority::lower_priorities_if;
-pub use retry::retry_starts;
 pub use start::{
-    Reserve, before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts,
+    Reserve, before_each_ends, failed_starts, lower_priorities_if, retry_starts, spawn, spawn_numbered,
+    spawn_scoped, when_each_starts,
 };
 pub use starter::Starter;
 pub use system::time_since_boot;

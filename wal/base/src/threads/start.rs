@@ -1,16 +1,18 @@
 //! The only place where a thread starts.
+//!
+//! Background threads get a lower priority. It is relative, so `nice` on the process moves all of its threads.
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::marker::PhantomData;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Mutex, OnceLock, Weak};
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
 use crate::threads::kind::Kind;
-use crate::threads::priority::{self, IS_LOWERED};
+use crate::threads::lock;
 use crate::threads::system::BlockedSignals;
 
 /// Fixed, so that a program's `RUST_MIN_STACK` cannot make it too small. Only the part that is used takes memory.
@@ -19,6 +21,13 @@ const STACK_BYTES: usize = 2 << 20;
 static AT_START: OnceLock<fn()> = OnceLock::new();
 static BEFORE_END: OnceLock<fn(Kind)> = OnceLock::new();
 static FAILED_STARTS: AtomicU64 = AtomicU64::new(0);
+static MAY_LOWER_PRIORITY: OnceLock<fn() -> bool> = OnceLock::new();
+
+/// Starts the threads for the waiting jobs of one pool, which owns this function.
+pub(crate) type Retry = dyn Fn() + Send + Sync;
+
+/// For each pool in which a start has ever failed.
+static RETRIES: Mutex<Vec<Weak<Retry>>> = Mutex::new(Vec::new());
 
 /// Every thread calls `hook` before its work. Only the first hook is kept.
 pub fn when_each_starts(hook: fn()) {
@@ -33,6 +42,22 @@ pub fn before_each_ends(hook: fn(Kind)) {
 /// How often the system has refused this process a thread.
 pub fn failed_starts() -> u64 {
     FAILED_STARTS.load(Ordering::Relaxed)
+}
+
+/// Tries again to start threads for the jobs that wait after a failed start. A program whose pools may grow calls it
+/// every few seconds, from a thread that is awake anyway. All threads of such a pool are busy and no further one can
+/// start, so it has no thread for a timer.
+pub fn retry_starts() {
+    let retries = lock(&RETRIES).clone();
+    for retry in retries.iter().filter_map(Weak::upgrade) {
+        retry();
+    }
+}
+
+pub(crate) fn register_retry(retry: Weak<Retry>) {
+    let mut retries = lock(&RETRIES);
+    retries.retain(|known| known.strong_count() > 0);
+    retries.push(retry);
 }
 
 /// Starts a thread. A background thread can start only its own kind, because others would inherit its priority.
@@ -165,7 +190,7 @@ fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
         if inherits_lower {
             IS_LOWERED.set(true);
         } else if kind == Kind::Background {
-            IS_LOWERED.set(priority::lower());
+            IS_LOWERED.set(lower_priority());
         }
         crate::threads::set_paced(kind.is_paced());
         if let Some(hook) = AT_START.get() {
@@ -189,4 +214,64 @@ fn is_failed_by_test() -> bool {
     let Ok(text) = std::fs::read_to_string(path) else { return false };
     let Ok(period) = text.trim().parse() else { return false };
     STARTS.fetch_add(1, Ordering::Relaxed).checked_rem(period) == Some(0)
+}
+
+thread_local! {
+    /// A new thread inherits the priority, and cannot raise it again.
+    static IS_LOWERED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Priorities change only after this call, and only while `is_allowed` says so: a system call filter may kill a process
+/// for `setpriority`. Only the first function is kept.
+pub fn lower_priorities_if(is_allowed: fn() -> bool) {
+    MAY_LOWER_PRIORITY.get_or_init(|| is_allowed);
+}
+
+/// Returns whether the calling thread's priority was lowered.
+fn lower_priority() -> bool {
+    MAY_LOWER_PRIORITY.get().is_some_and(|is_allowed| is_allowed()) && add_niceness()
+}
+
+#[cfg(target_os = "linux")]
+fn add_niceness() -> bool {
+    use rustix::process::{getpriority_process, setpriority_process};
+
+    /// Beside a busy thread of the process's priority, this leaves a tenth of a core.
+    const NICENESS: i32 = 10;
+    const MAX_NICENESS: i32 = 19;
+
+    let Ok(own) = getpriority_process(None) else { return false };
+    setpriority_process(None, (own + NICENESS).min(MAX_NICENESS)).is_ok()
+}
+
+/// Other systems would lower the whole process.
+#[cfg(not(target_os = "linux"))]
+fn add_niceness() -> bool {
+    false
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use rustix::process::{getpriority_process, setpriority_process};
+
+    use crate::threads::{Kind, spawn};
+
+    fn niceness_of(kind: Kind) -> Option<i32> {
+        Some(spawn(kind, || getpriority_process(None).unwrap()).ok()?.join().unwrap())
+    }
+
+    #[test]
+    fn only_background_threads_are_lowered_once_and_relative_to_the_process() {
+        super::lower_priorities_if(|| true);
+        let process = std::thread::spawn(|| {
+            let own = (getpriority_process(None).unwrap() + 2).min(19);
+            setpriority_process(None, own).unwrap();
+            let lowered = Some((own + 10).min(19));
+            assert_eq!([Kind::Background, Kind::Job].map(niceness_of), [lowered, Some(own)]);
+            let nested = spawn(Kind::Background, || [Kind::Background, Kind::Job].map(niceness_of));
+            assert_eq!(nested.unwrap().join().unwrap(), [lowered, None]);
+        });
+        process.join().unwrap();
+    }
 }

@@ -5,7 +5,7 @@ pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, current};
 use std::time::Instant;
 
-pub(crate) use crate::threads::retry::{Retry, register as register_retry};
+pub(crate) use crate::threads::start::{Retry, register_retry};
 pub(crate) use crate::threads::starter::Starter;
 
 pub(crate) fn now() -> Instant {
