@@ -24,7 +24,7 @@
 //! | committing at a follower | `node/announce.rs` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
 //! | what a member remembers after a kill, and after a power cut | `known_commit.rs`, `raft_core/held_changes.rs` |
-//! | preparing entries beside apply | `raft_core/concurrent.rs`, `preparation.rs` |
+//! | preparing entries beside apply | `preparation.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
 //! | two members and a witness | `witness.rs`, `node/witness.rs` |
@@ -64,14 +64,13 @@
 //! in no log.
 //!
 //! This crate does not know keys, requests or sockets, and no peer protobuf except the membership change. raft-rs types
-//! appear only in `node` and `membership`. Only `driver` reads the clock.
+//! appear only in `node`. Only `driver` reads the clock.
 
 mod apply_stage;
+mod clock;
 mod driver;
-mod due;
 mod extension;
 mod known_commit;
-mod membership;
 mod node;
 mod policy;
 mod preparation;
@@ -103,10 +102,10 @@ pub use node::ready::{Output, Persist};
 pub use node::validate::DropReason;
 pub use node::{InitialState, Node, NodeConfig, Placement};
 pub use policy::WritePolicy;
+pub use preparation::ConcurrentJob;
 pub use queue::buffer::ProposalBuffer;
 pub use queue::peer_inbox::PeerInbox;
 pub use queue::proposer::{Proposer, Rejected};
-pub use raft_core::concurrent::ConcurrentJob;
 pub use read_index::{ReadGate, ReadIndexResult, ReadWaiter, Reads};
 pub use stepper::Stepper;
 pub use storage::job::LogWrite;

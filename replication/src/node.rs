@@ -28,12 +28,10 @@ use std::collections::{BTreeMap, VecDeque};
 use base::mutants::fault;
 use entries::{Entry, Error, HardState, Leadership, LogRange, Membership, MembershipChange, Position};
 
-use self::election::{FALLBACK_TICKS, LeaderLoss};
+use self::election::{FALLBACK_TICKS, Jitter, LeaderLoss};
 use self::leader::{Follower, Retention};
-use self::raft_rs::{Raft, StateRole};
+use self::raft_rs::{Raft, StateRole, to_conf_state, to_raft_change};
 use self::witness::Witness;
-use crate::membership::{to_conf_state, to_raft_change};
-use crate::node::election::Jitter;
 use crate::node::log::{EntryTotals, MemoryLog};
 use crate::node::outbound::Outbox;
 use crate::node::recovery::Recovery;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use entries::{Config, Error, Log, ReplicatedState, Status};
 
 use crate::apply_stage::ApplyStage;
-use crate::due::Due;
+use crate::clock::Due;
 use crate::policy::WritePolicy;
+use crate::preparation::ConcurrentJob;
 use crate::queue::Inputs;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
-use crate::raft_core::concurrent::ConcurrentJob;
 use crate::raft_core::{RaftCore, StepCause};
 use crate::read_index::Reads;
 use crate::storage::job::LogWrite;

@@ -10,7 +10,6 @@ mod jobs;
 mod pool;
 #[cfg(test)]
 pub(crate) mod tests;
-mod workers;
 
 use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::{Duration, Instant};
@@ -18,9 +17,8 @@ use std::time::{Duration, Instant};
 use base::threads::{CoreCount, Kind};
 use entries::{Config, Error, FailStop, Log, RejectReason, ReplicatedState, Status};
 
-use self::jobs::NextApply;
+use self::jobs::{MAX_WORKERS, MIN_WORKERS, NextApply};
 use self::pool::Pool;
-use self::workers::{MAX_WORKERS, MIN_WORKERS};
 use crate::node::logger;
 use crate::policy::WritePolicy;
 use crate::queue::peer_inbox::PeerInbox;

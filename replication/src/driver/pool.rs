@@ -16,9 +16,8 @@ use std::{mem, thread};
 use base::mutants::fault;
 use entries::{Error, RejectReason, ReplicatedState, Status};
 
-use super::jobs::{Jobs, NextApply, Sample};
-use super::workers::LogWorkers;
-use crate::due::Due;
+use super::jobs::{Jobs, LogWorkers, NextApply, Sample};
+use crate::clock::Due;
 use crate::policy::WritePolicy;
 use crate::queue::handoff::{Request, Runner};
 use crate::queue::{Inputs, Queue};

@@ -3,8 +3,8 @@
 use entries::{Entry, EntryKind, HardState, Leadership, Membership, Position};
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
-use crate::membership::to_conf_state;
 use crate::node::log::{MemoryLog, to_raft};
+use crate::node::raft_rs::to_conf_state;
 use crate::read_index::ReadIndexResult;
 use crate::transport::{Message, MessageKind};
 

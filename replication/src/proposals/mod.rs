@@ -1,6 +1,5 @@
-//! The containers that hold proposals: batched in the queue (`batch`), waiting to be applied (`pending`), or received from a
-//! follower (`relay`). `raft_core/propose.rs` and `raft_core/forward.rs` move proposals between them.
+//! The containers that hold this member's proposals: batched in the queue (`batch`), or waiting to be applied
+//! (`pending`). `raft_core/propose.rs` moves proposals between them.
 
 pub(crate) mod batch;
 pub(crate) mod pending;
-pub(crate) mod relay;

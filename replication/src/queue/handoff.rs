@@ -16,7 +16,7 @@ use base::mutants::fault;
 use entries::RejectReason;
 
 use super::{Hold, Inputs};
-use crate::due::Due;
+use crate::clock::Due;
 use crate::sync::{Mutex, MutexGuard, Thread, current};
 
 /// The driver, for a thread that has become active. All methods leave the handoff again.

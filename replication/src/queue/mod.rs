@@ -21,7 +21,7 @@ use entries::{
     ENTRY_OVERHEAD, LARGE_PROPOSAL_BYTES, Limits, MembershipChange, RejectReason, SpaceEffect, set_flag,
 };
 
-use crate::due::Due;
+use crate::clock::Due;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::queue::handoff::{Handoff, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};

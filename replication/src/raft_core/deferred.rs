@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::due::Due;
+use crate::clock::Due;
 use crate::transport::{Message, MessageKind};
 
 /// A message follows another closely if it comes within this time.

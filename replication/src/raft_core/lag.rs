@@ -11,8 +11,8 @@
 use entries::{Lag, Status};
 
 use super::apply::ApplyQueue;
-use super::clock::Clock;
 use super::leader_transfer::STALL_ELECTIONS;
+use crate::clock::Clock;
 use crate::node::Node;
 use crate::storage::Storage;
 use crate::storage::space::UNLIMITED;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use entries::{Entry, EntryKind, Error, MarkerFile, ReplicatedState, SpaceEffect, Status};
 
 use super::RaftCore;
-use super::clock::Clock;
 use super::leader_transfer::STALL_ELECTIONS;
+use crate::clock::Clock;
 use crate::extension::Extension;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::{EndedSnapshot, Inbox, MAX_INBOX_BYTES, ReceivedSnapshot, SnapshotCell};

@@ -11,8 +11,6 @@
 
 mod apply;
 mod catch_up;
-mod clock;
-pub(crate) mod concurrent;
 mod deferred;
 mod divergence;
 mod forward;
@@ -44,9 +42,8 @@ use entries::{
 
 use self::apply::ApplyQueue;
 use self::catch_up::CatchUp;
-use self::clock::Clock;
-use self::concurrent::ConcurrentJobs;
 use self::divergence::OwnHistory;
+use self::forward::Relay;
 use self::idle::IdleTimer;
 use self::invariants::LogRules;
 use self::lag::LagTracker;
@@ -57,10 +54,10 @@ use self::proposals::Proposals;
 use self::quorum_space::QuorumSpace;
 use self::resend::KnownLeader;
 use self::state::State;
-use crate::due::Due;
+use crate::clock::{Clock, Due};
 use crate::node::{Node, NodeConfig};
 use crate::policy::WritePolicy;
-use crate::proposals::relay::Relay;
+use crate::preparation::ConcurrentJobs;
 use crate::queue::{Inputs, Queue};
 use crate::read_index::LocalReads;
 use crate::read_index::pending::PendingReads;

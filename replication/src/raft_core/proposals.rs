@@ -8,8 +8,8 @@ use std::time::Duration;
 use base::mutants::fault;
 use entries::{Entry, Inspect, MembershipChange, RejectReason, ReplicatedState};
 
-use super::clock::Clock;
 use crate::apply_stage::Outcomes;
+use crate::clock::Clock;
 use crate::node::{Node, Placement};
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::proposals::pending::{Forwarded, Original, PendingProposals, SentAt};

@@ -8,7 +8,7 @@ use entries::{ENTRY_OVERHEAD, RejectReason, ReplicatedState, SpaceEffect};
 use super::RaftCore;
 use super::proposals::WaitingChange;
 use super::quorum_space::Allowed;
-use crate::due::Due;
+use crate::clock::Due;
 use crate::node::Placement;
 use crate::policy::{MAX_HOLD, MAX_LOADED_HOLD, MIN_UNCOMMITTED_TO_HOLD};
 use crate::proposals::batch::{Caller, ProposalBatch};

@@ -4,9 +4,9 @@ use std::mem;
 
 use entries::{Inspect, RejectReason, ReplicatedState};
 
-use super::clock::Clock;
 use super::proposals::{Proposals, WaitingChange};
 use super::state::State;
+use crate::clock::Clock;
 use crate::proposals::batch::{Filtered, ProposalBatch};
 use crate::proposals::pending::{AppendedBatch, SentAt};
 

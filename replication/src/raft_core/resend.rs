@@ -19,8 +19,8 @@ use std::collections::VecDeque;
 
 use entries::{Inspect, Leadership, RejectReason, ReplicatedState};
 
-use super::clock::Clock;
 use super::proposals::Proposals;
+use crate::clock::Clock;
 use crate::proposals::batch::ProposalBatch;
 use crate::proposals::pending::{AppendedBatch, Forwarded, Original};
 use crate::read_index::pending::PendingReads;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use entries::RejectReason;
 
-use crate::due::Due;
+use crate::clock::Due;
 use crate::read_index::{ReadCallback, ReadIndexResult};
 
 /// A ReadIndex request in flight.

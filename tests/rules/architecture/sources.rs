@@ -18,11 +18,11 @@ fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> 
 const NO_FILES: [&str; 0] = [];
 
 #[test]
-fn raft_rs_is_used_by_four_files() {
+fn raft_rs_is_used_by_three_files() {
     let files = files_with(&with_tests("replication/src"), |line| {
         line.match_indices("raft::").any(|(at, _)| !line[..at].ends_with('_'))
     });
-    let expected = ["membership.rs", "node/log.rs", "node/raft_rs.rs", "node/ready.rs"];
+    let expected = ["node/log.rs", "node/raft_rs.rs", "node/ready.rs"];
     assert_eq!(files, expected.map(|file| format!("replication/src/{file}")));
 }
 
@@ -118,10 +118,7 @@ fn unsafe_code_is_in_the_listed_modules() {
 fn faults_are_planted_only_by_the_macro() {
     let reads_switch = |line: &str| ["planted(", "planted_fault("].iter().any(|call| line.contains(call));
     let is_woven = |line: &str| reads_switch(line) || line.find("fault!(").is_some_and(|at| at > 0);
-    assert_eq!(
-        files_with(&product(), is_woven),
-        ["wal/base/src/mutants/mod.rs", "wal/base/src/mutants/registry.rs"]
-    );
+    assert_eq!(files_with(&product(), is_woven), ["wal/base/src/mutants/mod.rs"]);
 }
 
 #[test]
