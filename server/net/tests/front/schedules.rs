@@ -6,8 +6,6 @@ mod directory;
 #[path = "../../src/front/call/inbox/parking.rs"]
 #[expect(dead_code, reason = "no thread is replaced here")]
 mod parking;
-#[path = "../../src/front/call/inbox/relay.rs"]
-mod relay;
 
 use std::panic::catch_unwind;
 use std::sync::Arc;
@@ -22,8 +20,7 @@ use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use shuttle::sync::{Mutex, MutexGuard, mpsc};
 
 use self::directory::Directory;
-use self::parking::Parking;
-use self::relay::Relay;
+use self::parking::{Parking, Relay};
 
 const LOOPS: usize = 16;
 const SENDERS: usize = 2;

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A service reserves memory before it builds a large response. Small responses are not reserved, and count only once
-//! they add up on a connection. While a claim waits, responses that clients have stopped reading end (`unsent.rs`).
+//! they add up on a connection. While a claim waits, responses that clients have stopped reading end (`UnsentBytes`).
 //! Code that holds a reservation must not wait for another one, because the first claim may need the whole limit.
 //!
 //! Claims wait at the *limit*, which is a quarter of `--response-memory-bytes`. The rest is for *overdrafts*: work that
@@ -46,7 +46,7 @@ pub struct MemoryBudget {
     has_changed: AtomicBool,
     unsent: Total,
     reserved: Total,
-    /// A total of its own: see `request_bytes.rs`.
+    /// A total of its own: see `RequestBytes`.
     requests: Total,
     /// The length of `queue.claims`, to be read without the lock.
     waiting: AtomicUsize,

@@ -15,6 +15,7 @@ use server_base::grpc::{Code, Status};
 use tokio::time::{Sleep, sleep, sleep_until};
 
 use super::PREFIX_BYTES;
+use super::connection_bytes::{REPORT_STEP, UnsentBytes};
 use super::counters::ClientCounter;
 use super::errors::STOPPED;
 use super::frame::Frame;
@@ -26,10 +27,8 @@ use super::lifecycle::{
 };
 use super::metadata::Metadata;
 use super::method::{Kind, Method};
-use super::service::{CallId, StreamState};
+use super::service::{CallId, CallTimer, StreamState};
 use super::shortage::Wait;
-use super::timer::CallTimer;
-use super::unsent::{REPORT_STEP, UnsentBytes};
 
 pub(crate) enum ResponsePart {
     Whole(HttpResponse),

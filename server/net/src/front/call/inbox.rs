@@ -2,7 +2,6 @@
 
 mod directory;
 mod parking;
-mod relay;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,8 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use self::directory::Directory;
-use self::parking::Parking;
-use self::relay::Relay;
+use self::parking::{Parking, Relay};
 use super::cancellation::ExecutedWrites;
 use super::client_addresses::ClientAddresses;
 use super::frame::Frame;

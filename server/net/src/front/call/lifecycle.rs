@@ -21,6 +21,7 @@ use server_base::grpc::header::Header;
 use server_base::grpc::{Code, Status};
 
 use super::PREFIX_BYTES;
+use super::connection_bytes::UnsentBytes;
 use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::event_loop::{EventLoop, Mailbox};
 use super::frame::Frame;
@@ -28,9 +29,9 @@ use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection, OnResponse};
-use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker, Timeout};
-use super::timer::CallTimer;
-use super::unsent::UnsentBytes;
+use super::service::{
+    Call, CallId, CallTimer, Outcome, Stream, StreamOut, StreamState, StreamWaker, Timeout,
+};
 use crate::front::net::{LocalAddress, Origin};
 use crate::spans::{Span, Tracer, Value};
 

@@ -17,6 +17,7 @@ mod batch;
 mod budget;
 mod cancellation;
 mod client_addresses;
+mod connection_bytes;
 mod counters;
 mod event_loop;
 mod frame;
@@ -32,16 +33,14 @@ mod nested_stream;
 mod observer;
 mod options;
 mod pacer;
-mod request_bytes;
 mod service;
 mod shortage;
 mod single_client;
-mod timer;
-mod unsent;
 mod work;
 
 pub use budget::{Claim, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
 pub use cancellation::{Cancellation, Cancellations};
+pub(crate) use connection_bytes::{REPORT_STEP, RequestBytes, UnsentBytes};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use errors::STOPPED;
@@ -69,14 +68,13 @@ pub use observer::{
 pub use options::Options;
 pub use pacer::Pacer;
 pub(crate) use pacer::thread_cpu_time;
-pub(crate) use request_bytes::RequestBytes;
 pub(crate) use server_base::grpc::errors;
 pub(crate) use server_base::grpc::framing::PREFIX_BYTES;
 pub use server_base::grpc::{Code, LARGE_RESPONSE_BYTES, Status};
 pub(crate) use service::StreamState;
-pub use service::{Call, CallId, MovedStream, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
+pub use service::{
+    Call, CallId, CallTimer, MovedStream, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout,
+};
 pub(crate) use shortage::Wait;
 pub(crate) use single_client::{DetachedConnection, Standby, WriteSlot, is_thread_replaced, until_replaced};
-pub use timer::CallTimer;
-pub(crate) use unsent::{REPORT_STEP, UnsentBytes};
 pub(crate) use work::{NOTABLE_SHARE, STEADY_CALLS_PER_SECOND};

@@ -5,8 +5,8 @@
 use rustix::process::{Resource, getrlimit};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::connection_bytes::UnsentBytes;
 use super::event_loop::EventLoop;
-use super::unsent::UnsentBytes;
 
 /// Descriptors are short when only one in this many is left for new connections.
 const FREE_DESCRIPTORS_DIVISOR: usize = 8;

@@ -329,7 +329,7 @@ const QUEUED_CALL_UNITS: usize = 8;
 pub(super) struct TimeSlice {
     /// When the turn started.
     pub(super) now: Instant,
-    /// The last time read, unless significant work has run since. See `call/timer.rs`.
+    /// The last time read, unless significant work has run since. See `CallTimer`.
     pub(super) timed_until: Option<Instant>,
     ends: Instant,
     work: usize,

@@ -5,15 +5,21 @@
 //! sequentially consistent operations, so at least one sees the other's write. A loop whose thread has ended counts as
 //! parked.
 //!
-//! `AtomicBool` comes from the parent module, so that `tests/front/schedules.rs` can compile this file against a seeded
+//! The atomics come from the parent module, so that `tests/front/schedules.rs` can compile this file against a seeded
 //! scheduler.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use base::mutants::fault;
 use tokio::sync::Notify;
 
-use super::AtomicBool;
+use super::{AtomicBool, AtomicU64};
+
+/// The loops that the stage wakes at the end of a batch, and those that each loop wakes.
+const FIRST_WAKES: usize = 2;
+const FURTHER_WAKES: usize = 4;
+const WORD_BITS: usize = u64::BITS as usize;
 
 #[derive(Default)]
 #[repr(align(128))]
@@ -28,7 +34,7 @@ pub(crate) struct Parking {
 
 impl Parking {
     pub(crate) fn defer_start(&self) {
-        self.is_deferred.store(true, Ordering::SeqCst);
+        self.is_deferred.store(true, SeqCst);
     }
 
     /// On the loop's thread, which must end if this returns true. Loop 0 calls it again after late items.
@@ -37,7 +43,7 @@ impl Parking {
             return false;
         }
         self.defer_start();
-        self.parked.store(true, Ordering::SeqCst);
+        self.parked.store(true, SeqCst);
         fault!(DriverFault::LoopEndsWithItem, return true);
         if has_work() {
             self.late_item.notify_one();
@@ -57,11 +63,11 @@ impl Parking {
     }
 
     pub(crate) fn set_started(&self) {
-        self.is_deferred.store(false, Ordering::SeqCst);
+        self.is_deferred.store(false, SeqCst);
     }
 
     pub(crate) fn is_deferred(&self) -> bool {
-        self.is_deferred.load(Ordering::SeqCst)
+        self.is_deferred.load(SeqCst)
     }
 
     pub(crate) async fn notified(&self) {
@@ -75,26 +81,26 @@ impl Parking {
 
     /// On the loop's thread, just before it parks.
     pub(crate) fn before_park(&self, has_work: impl Fn() -> bool) {
-        self.parked.store(true, Ordering::SeqCst);
+        self.parked.store(true, SeqCst);
         if has_work() {
-            self.parked.store(false, Ordering::SeqCst);
+            self.parked.store(false, SeqCst);
             self.wake_loop();
         }
     }
 
     /// On the loop's thread, after it was unparked.
     pub(crate) fn after_unpark(&self) {
-        self.parked.store(false, Ordering::SeqCst);
+        self.parked.store(false, SeqCst);
     }
 
     pub(crate) fn is_parked(&self) -> bool {
-        self.parked.load(Ordering::SeqCst)
+        self.parked.load(SeqCst)
     }
 
     /// Call it after an item was added. Returns whether it has woken the loop's own thread.
     pub(crate) fn wake_if_parked(&self) -> bool {
         // Only the sender that clears the flag wakes the loop. A second wake would waste a system call.
-        if !self.parked.swap(false, Ordering::SeqCst) {
+        if !self.parked.swap(false, SeqCst) {
             return false;
         }
         let has_thread = !self.is_deferred();
@@ -103,5 +109,50 @@ impl Parking {
             self.late_item.notify_one();
         }
         has_thread
+    }
+}
+
+/// Loops wake each other, so that a serial stage makes at most four system calls for a batch (`threads::WakeBatch`).
+///
+/// Each loop wakes some of the marked ones when it is unparked, before it runs any task. Only a loop that was parked
+/// counts as woken, so none waits for a busy or blocked one. All take from one set, so a loop that gets no core delays
+/// no particular other.
+pub(crate) struct Relay {
+    loops: Box<[Arc<Parking>]>,
+    marked: Box<[AtomicU64]>,
+}
+
+impl Relay {
+    pub(crate) fn new(loops: &[Arc<Parking>]) -> Relay {
+        Relay { loops: loops.into(), marked: loops.chunks(WORD_BITS).map(|_| AtomicU64::new(0)).collect() }
+    }
+
+    /// `start` must follow.
+    pub(crate) fn mark(&self, index: usize) {
+        self.marked[index / WORD_BITS].fetch_or(1 << (index % WORD_BITS), SeqCst);
+    }
+
+    /// On a loop's thread, after it has started or was unparked.
+    pub(crate) fn after_unpark(&self, index: usize) {
+        self.loops[index].after_unpark();
+        self.wake(FURTHER_WAKES);
+    }
+
+    fn wake(&self, mut count: usize) {
+        for (word, loops) in self.marked.iter().zip(self.loops.chunks(WORD_BITS)) {
+            while count > 0
+                && let Ok(bits) = word.fetch_update(SeqCst, SeqCst, |bits| Some(bits & bits.checked_sub(1)?))
+            {
+                let is_woken = loops[bits.trailing_zeros() as usize].wake_if_parked();
+                fault!(LoopFault::ReliesOnRunningLoop, let is_woken = true);
+                count -= usize::from(is_woken);
+            }
+        }
+    }
+}
+
+impl base::threads::WakeRelay for Relay {
+    fn start(&self) {
+        self.wake(FIRST_WAKES);
     }
 }

@@ -1,12 +1,8 @@
-//! Counts the responses that clients have not read against the memory budget.
-//!
-//! Each connection counts its own bytes and updates the shared total in steps, so a small response costs only a
-//! comparison. While memory is short, the streams and connections that clients have stopped reading are ended. If the
-//! unsent bytes alone exceed the limit, streams send one message at a time, connections with a backlog accept no new
-//! calls, and large responses without a reservation are rejected.
+//! Counts the bytes that each connection holds against the memory budget: unsent responses, and incomplete requests.
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::LARGE_RESPONSE_BYTES;
 use super::budget::MemoryBudget;
@@ -16,6 +12,12 @@ use super::frame::Frame;
 /// A connection updates the total when its count has changed by this much. A response of this size counts as large.
 pub(crate) const REPORT_STEP: usize = LARGE_RESPONSE_BYTES;
 
+/// The responses that a client has not read.
+///
+/// Each connection counts its own bytes and updates the shared total in steps, so a small response costs only a
+/// comparison. While memory is short, the streams and connections that clients have stopped reading are ended. If the
+/// unsent bytes alone exceed the limit, streams send one message at a time, connections with a backlog accept no new
+/// calls, and large responses without a reservation are rejected.
 pub(crate) struct UnsentBytes {
     bytes: Cell<usize>,
     /// The part of `bytes` that the total includes.
@@ -83,6 +85,61 @@ impl UnsentBytes {
 impl Drop for UnsentBytes {
     fn drop(&mut self) {
         self.report(0);
+    }
+}
+
+/// Limits the memory of requests that are incomplete, or wait for their client to read.
+///
+/// Flow control cannot do that, because a client interleaves its messages. So all connections share a total. Above the
+/// budget's limit, a connection may hold only one message of the largest size, and stalled requests are reset. Above
+/// twice the limit, no large request may grow. Small requests are never affected.
+///
+/// One connection's share of the total, rounded down to a multiple of `REPORT_STEP`.
+pub(crate) struct RequestBytes {
+    budget: Arc<MemoryBudget>,
+    max_message_bytes: usize,
+    counted: usize,
+    /// Since when `counted` has not decreased. `None` while it is zero.
+    held_since: Option<Instant>,
+}
+
+impl RequestBytes {
+    pub(crate) fn for_loop(event_loop: &EventLoop) -> RequestBytes {
+        let (budget, max_message_bytes) =
+            (event_loop.counters.budget().clone(), event_loop.options.max_receive_bytes);
+        RequestBytes { budget, max_message_bytes, counted: 0, held_since: None }
+    }
+
+    /// Records what the connection holds now. Returns false if that has grown, and the total is too large.
+    #[inline]
+    pub(crate) fn set(&mut self, bytes: usize) -> bool {
+        let counted = bytes - bytes % REPORT_STEP;
+        counted == self.counted || self.change(counted)
+    }
+
+    #[cold]
+    fn change(&mut self, counted: usize) -> bool {
+        let before = std::mem::replace(&mut self.counted, counted);
+        if counted < before || before == 0 {
+            self.held_since = (counted > 0).then(Instant::now);
+        }
+        let limits = if counted <= self.max_message_bytes { 2 } else { 1 };
+        self.budget.update_requests(before, counted) <= limits * self.budget.limit() || counted < before
+    }
+
+    /// Since when the connection has held large requests without completing one.
+    pub(crate) fn held_since(&self) -> Option<Instant> {
+        self.held_since
+    }
+
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.budget.request_bytes() > self.budget.limit()
+    }
+}
+
+impl Drop for RequestBytes {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 
