@@ -2,15 +2,15 @@
 //!
 //! They come from the flag definitions, so they cannot get out of date. `tools/package/build` packages them.
 
-mod proxy_commands;
 mod server_flags;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use clap::{Command, Parser};
+use clap::{Arg, ArgAction, Command, Parser};
 use clap_complete::Shell;
+use server_base::pflag::{Flag, Kind};
 
 /// Generates the files that a Graven installation needs besides its binaries.
 #[derive(Parser)]
@@ -29,7 +29,7 @@ const SHELLS: [(Shell, &str); 3] = [
 fn main() -> anyhow::Result<()> {
     let dir = Arguments::parse().dir;
     let programs = [
-        server_flags::definition().subcommands(proxy_commands::definitions()).disable_help_subcommand(true),
+        server_flags::definition().subcommands(proxy_commands()).disable_help_subcommand(true),
         tools::gravenctl_definition(),
         tools::gravenutl_definition(),
         disk::definition(),
@@ -63,4 +63,23 @@ fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let parent = path.parent().context("the path has no parent directory")?;
     fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Describes `graven gateway start` and `graven grpc-proxy start` to clap.
+fn proxy_commands() -> impl Iterator<Item = Command> {
+    features::proxy::DEFINITIONS.iter().map(|proxy| {
+        let start = Command::new("start").about(proxy.about).args(proxy.flags.iter().map(proxy_argument));
+        Command::new(proxy.name).about(proxy.about).subcommand_required(true).subcommand(start)
+    })
+}
+
+fn proxy_argument(flag: &Flag) -> Arg {
+    let arg = Arg::new(flag.name).long(flag.name).help(format!("{}{}", flag.usage, flag.kind.default_note()));
+    match flag.kind {
+        Kind::Bool(_) => arg.action(ArgAction::SetTrue),
+        Kind::Int(_) | Kind::Uint(_) => arg.value_name("NUMBER"),
+        Kind::Text(_) => arg.value_name("TEXT"),
+        Kind::Duration(_) => arg.value_name("DURATION"),
+        Kind::List(_) => arg.value_name("TEXT,..."),
+    }
 }
