@@ -383,7 +383,7 @@ mod matrix_tests {
     #[test]
     fn the_best_is_strong_and_marked() {
         let html = matrix_table(&matrix(), "t");
-        assert!(html.contains("<td class=\"c1\">100<small>&plusmn;3&nbsp;%</small>"), "{html}");
+        assert!(html.contains("<td class=\"c1\">100&nbsp;&micro;s<small>&plusmn;3&nbsp;%</small>"), "{html}");
         assert!(html.contains("<td class=\"c6 win\">"), "{html}");
         assert!(html.contains("a&lt;b") && html.contains("<td class=\"none\">"), "{html}");
         assert_eq!(html.matches("class=\"group\"").count(), 1);
