@@ -10,8 +10,8 @@ use base::mutants::{DriverFault, WalFault};
 use harness::fake_disk::{Disk, Fault, Op, SECTOR};
 use harness::test_size::sized;
 use wal::{
-    Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Position, Scrub, Wal, Write, WriteDepth,
-    inspect,
+    Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Position, Scrub, Wal, Write,
+    WriteDepth, inspect,
 };
 
 use crate::crash::must_find;
