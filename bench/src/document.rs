@@ -37,6 +37,12 @@ pub(crate) fn write_page(document: &impl Document, path: &Path) -> Result<()> {
     write_output(path, |out| out.write_all(page.as_bytes()))
 }
 
+/// Writes the files of `--json` and `--html`, if they were requested.
+pub(crate) fn write_files(document: &impl Document, json: Option<&Path>, html: Option<&Path>) -> Result<()> {
+    json.map_or(Ok(()), |path| write_json(document, path))?;
+    html.map_or(Ok(()), |path| write_page(document, path))
+}
+
 /// Writes the histogram log. Fails with [`Error::Usage`] if the document has no timelines.
 pub(crate) fn write_log(document: &impl Document, path: &Path) -> Result<()> {
     let Some((started, timelines)) = document.timelines() else {

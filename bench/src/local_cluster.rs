@@ -72,14 +72,8 @@ fn start(arguments: &Arguments, dir: &WorkDir, stop: &Stop) -> Result<Cluster> {
         let mut command = Command::new(program);
         command.args(addresses.flags(member_dir.path())).args(&arguments.flags);
         let flag = format!("--server {}", program.display());
-        members.push(Server::spawn(
-            command,
-            &flag,
-            &addresses.name,
-            Target::local(addresses.client, None),
-            member_dir,
-            &reaper,
-        )?);
+        let target = Target::local(addresses.client, None);
+        members.push(Server::spawn(command, &flag, &addresses.name, target, member_dir, &reaper)?);
     }
     Cluster::form(members, stop)
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::document::{Document, FORMAT, VERSION, write_json, write_log, write_page};
+use crate::document::{Document, FORMAT, VERSION, write_files, write_log};
 use crate::error::{Error, Result};
 use crate::measure::{Format, SavedReport, check_outputs_beside, read_text};
 use crate::{compare, load, preset, ssd, storage};
@@ -66,12 +66,7 @@ fn read(path: &Path) -> Result<SavedReport> {
 }
 
 fn show(document: &impl Document, arguments: &Arguments) -> Result<()> {
-    if let Some(path) = &arguments.json {
-        write_json(document, path)?;
-    }
-    if let Some(path) = &arguments.html {
-        write_page(document, path)?;
-    }
+    write_files(document, arguments.json.as_deref(), arguments.html.as_deref())?;
     if let Some(path) = &arguments.hdr {
         write_log(document, path)?;
     }

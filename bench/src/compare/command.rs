@@ -35,7 +35,7 @@ pub(super) struct Command {
     /// `--a`, for messages.
     pub(super) flag: String,
     pub(super) name: String,
-    line: String,
+    pub(super) line: String,
     pub(super) cores: Option<Cores>,
 }
 
@@ -103,10 +103,6 @@ impl Command {
     /// Whether the member tells the others the port of its relay.
     pub(super) fn advertises_relay(&self) -> bool {
         self.line.contains("{flags}") || self.line.contains("{advertised-peer-port}")
-    }
-
-    pub(super) fn line(&self) -> &str {
-        &self.line
     }
 
     pub(super) fn uses_tls(&self) -> bool {

@@ -272,6 +272,11 @@ impl RoundResult {
 }
 
 impl Document {
+    /// The indexes into the loads of each server.
+    pub(super) fn load_positions(&self) -> std::ops::Range<usize> {
+        0..self.servers.first().map_or(0, |server| server.loads.len())
+    }
+
     /// The turns of a server that were not repeated.
     pub(super) fn turns_of(&self, server: &Server) -> impl Iterator<Item = &RoundResult> {
         self.turns.iter().filter(|turn| turn.server == server.name && !turn.dropped)

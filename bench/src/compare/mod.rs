@@ -40,7 +40,7 @@ use document::{Load, RoundResult, Sample, Server, Settings, load_of};
 use placement::ClientsAt;
 use rounds::{Rounds, Version};
 
-use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
+use crate::document::{Document as _, FORMAT, VERSION, write_files};
 use crate::error::{Error, Result};
 use crate::load::{Ending, ReplayLoad};
 use crate::measure::machine::WriteCache;
@@ -124,12 +124,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         complaint: complaint.as_ref().map(|(_, text)| text.clone()),
     };
     document.print();
-    if let Some(path) = &arguments.json {
-        write_json(&document, path)?;
-    }
-    if let Some(path) = &arguments.html {
-        write_page(&document, path)?;
-    }
+    write_files(&document, arguments.json.as_deref(), arguments.html.as_deref())?;
     let failed: u64 = document.servers.iter().flat_map(|server| &server.loads).map(|load| load.failed).sum();
     match (measured, complaint) {
         (Err(error), _) if error.is_interruption() => Err(Error::Partial),
@@ -287,7 +282,7 @@ fn servers(
         }
         servers.push(Server {
             name: command.name.clone(),
-            command: command.line().to_owned(),
+            command: command.line.clone(),
             cores: command.cores.as_ref().map(|cores| cores.server.len()),
             version: version.api.clone(),
             program: version.program.clone(),

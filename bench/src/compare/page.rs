@@ -198,15 +198,7 @@ fn section(document: &Document, name: &str) -> Section {
             Figure::new("99th percentile of the latency", tails)
                 .caption("Medians of the rounds, closed loop."),
         );
-    let series: Vec<KneeSeries> = document
-        .servers
-        .iter()
-        .map(|server| KneeSeries {
-            name: server.name.clone(),
-            loads: points(server, name),
-            knee: knee(server, name),
-        })
-        .collect();
+    let series: Vec<KneeSeries> = document.servers.iter().map(|server| knee_series(server, name)).collect();
     if series.iter().all(|series| series.loads.len() > 1) {
         let knee = Knee { unit: "requests/s".to_owned(), series, ..Knee::default() };
         section = section.with(
@@ -242,7 +234,9 @@ fn open_section(document: &Document, name: &str) -> Section {
         .with(figure("99th percentile of the latency", |kind| kind.p99_us))
 }
 
-fn points(server: &Server, name: &str) -> Vec<Point> {
+/// The knee is the lowest client count that reaches nearly the peak throughput. More clients only add latency.
+fn knee_series(server: &Server, name: &str) -> KneeSeries {
+    const KNEE_THRESHOLD: f64 = 0.9;
     let mut loads: Vec<&Load> = server.loads.iter().filter(|load| load.name == name).collect();
     loads.sort_by_key(|load| load.clients);
     let point = |load: &&Load| Point {
@@ -250,15 +244,9 @@ fn points(server: &Server, name: &str) -> Vec<Point> {
         per_second: load.per_second,
         latency: load.latency.summary(),
     };
-    loads.iter().map(point).collect()
-}
-
-/// The lowest client count that reaches nearly the peak throughput. More clients only add latency.
-fn knee(server: &Server, name: &str) -> Option<usize> {
-    const KNEE_THRESHOLD: f64 = 0.9;
-    let points = points(server, name);
-    let max = points.iter().map(|point| point.per_second).fold(0.0, f64::max);
-    points.iter().position(|point| point.per_second >= max * KNEE_THRESHOLD)
+    let max = loads.iter().map(|load| load.per_second).fold(0.0, f64::max);
+    let knee = loads.iter().position(|load| load.per_second >= max * KNEE_THRESHOLD);
+    KneeSeries { name: server.name.clone(), loads: loads.iter().map(point).collect(), knee }
 }
 
 fn cost(document: &Document) -> Section {

@@ -211,16 +211,14 @@ pub(super) fn early_end_text(document: &Document) -> Option<String> {
 
 /// All (server, load) pairs, grouped by load.
 pub(super) fn each(document: &Document) -> impl Iterator<Item = (&Server, &Load)> {
-    let loads = document.servers.first().map_or(0, |server| server.loads.len());
-    (0..loads).flat_map(|at| {
+    document.load_positions().flat_map(|at| {
         document.servers.iter().filter_map(move |server| Some((server, server.loads.get(at)?)))
     })
 }
 
 /// All kinds of requests of all servers, grouped by load and then by kind.
 pub(super) fn each_kind(document: &Document) -> impl Iterator<Item = (&Server, &Load, &KindLatency)> {
-    let loads = document.servers.first().map_or(0, |server| server.loads.len());
-    (0..loads).flat_map(|at| KINDS.map(|name| (at, name))).flat_map(|(at, name)| {
+    document.load_positions().flat_map(|at| KINDS.map(|name| (at, name))).flat_map(|(at, name)| {
         document.servers.iter().filter_map(move |server| {
             let load = server.loads.get(at)?;
             Some((server, load, load.kinds.iter().find(|kind| kind.name == name)?))

@@ -270,7 +270,7 @@ impl Scenario for Leases {
     }
 
     fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        if Streams::owns(event.tag) {
+        if event.tag >= FIRST_TAG {
             return self.on_stream_event(grpc, event, finished);
         }
         let client = event.tag as usize;
@@ -393,10 +393,6 @@ struct Streams {
 impl Streams {
     fn new(connections: usize) -> Streams {
         Streams { open: vec![None; connections], waiting: vec![VecDeque::new(); connections] }
-    }
-
-    fn owns(tag: u64) -> bool {
-        tag >= FIRST_TAG
     }
 
     fn send(&mut self, grpc: &mut Client, connection: usize, client: usize, message: &[u8]) {

@@ -26,7 +26,7 @@ use super::watching::{Watch, WatchGet, WatchMode};
 use super::workload::{self, RequestSource};
 use crate::activity::ActivityMeter;
 use crate::client::{Client, find_leader, identify_cluster, log_in};
-use crate::document::{Document as _, write_json, write_log, write_page};
+use crate::document::{Document as _, write_files, write_log};
 use crate::error::{Error, Result};
 use crate::measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
 
@@ -52,8 +52,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     drop(progress);
     document.print();
     let Files { json, html, hdr } = &plan.files;
-    json.as_deref().map_or(Ok(()), |path| write_json(&document, path))?;
-    html.as_deref().map_or(Ok(()), |path| write_page(&document, path))?;
+    write_files(&document, json.as_deref(), html.as_deref())?;
     hdr.as_deref().map_or(Ok(()), |path| write_log(&document, path))?;
     let missed =
         document.search.as_ref().filter(|search| search.rate.is_none()).map(|search| search.conclusion());

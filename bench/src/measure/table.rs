@@ -100,8 +100,11 @@ impl Table {
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
+}
 
-    fn drawn(&self) -> comfy_table::Table {
+/// Renders one line per row, without wrapping. The output is valid Markdown.
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = comfy_table::Table::new();
         table.load_preset(presets::ASCII_MARKDOWN).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(self.columns().map(|(name, _)| name));
@@ -113,14 +116,7 @@ impl Table {
                 drawn.set_cell_alignment(CellAlignment::Right);
             }
         }
-        table
-    }
-}
-
-/// Renders one line per row, without wrapping. The output is valid Markdown.
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.drawn())
+        write!(f, "{table}")
     }
 }
 

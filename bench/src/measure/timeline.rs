@@ -51,7 +51,7 @@ impl Timeline {
     /// Records `count` equal samples.
     pub(crate) fn record_many_at(&mut self, since_start: Duration, latency: Duration, count: u64) {
         self.total.record_many(latency, count);
-        let index = self.index_of(since_start);
+        let index = (since_start.as_nanos() / self.interval.as_nanos()) as usize;
         while self.closed.len() + self.open.len() <= index {
             self.extend();
         }
@@ -123,10 +123,6 @@ impl Timeline {
             None => self.closed[index].iter().collect(),
             Some(open) => self.open.get(open).map_or_else(Vec::new, |open| counts_of(open).collect()),
         }
-    }
-
-    fn index_of(&self, since_start: Duration) -> usize {
-        (since_start.as_nanos() / self.interval.as_nanos()) as usize
     }
 
     /// Appends an interval, and compacts the oldest dense one.

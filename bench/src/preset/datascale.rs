@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 use std::time::SystemTime;
 
+use super::CheckConfig;
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{DATASCALE, Document, Settings};
 use super::puts::{Pace, Puts};
-use super::{CheckConfig, DatascaleArguments, check_prefix};
 use crate::calls::drive;
 use crate::client::{Client, Target};
 use crate::error::{Error, Result};
@@ -18,16 +18,6 @@ const SIZES: (usize, usize) = (512, 512);
 /// Excludes the prefix, as etcd's output does.
 const PAIR_BYTES: usize = SIZES.0 + SIZES.1;
 const RESIDENT: &str = "process_resident_memory_bytes";
-
-/// Runs the check and prints etcd's output lines. Fails with [`Error::CheckFailed`] if a line says FAIL.
-pub(crate) fn run(arguments: &DatascaleArguments) -> Result<()> {
-    check_prefix(&arguments.prefix)?;
-    let stop = Stop::listen()?;
-    let config = arguments.shared.config(&arguments.prefix)?;
-    let (document, ending) = check(&config, arguments.keys, &stop)?;
-    arguments.shared.write(&document)?;
-    ending
-}
 
 /// Runs the check with `keys` keys, by default those of the cluster size. Returns the results and the outcome. Fails if
 /// the check stopped before it had results.

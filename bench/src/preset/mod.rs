@@ -19,15 +19,13 @@ use rustls::ClientConfig;
 use crate::activity::ActivityMeter;
 use crate::calls::Login;
 use crate::client::{Endpoint, Servers, Target, log_in};
-use crate::document::{write_json, write_page};
+use crate::document::write_files;
 use crate::error::{Error, Result};
 use crate::load::Server;
 use crate::measure::{Stop, check_outputs};
 
 pub(crate) use clean::slow_call;
-pub(crate) use datascale::{check as check_datascale, run as run_datascale};
 pub(crate) use document::{DATASCALE, Document, PERF};
-pub(crate) use perf::{check as check_perf, run as run_perf};
 
 /// The parameters of a check, from `graven-bench` or `gravenctl`.
 pub(crate) struct CheckConfig<'a> {
@@ -132,27 +130,40 @@ pub(crate) struct DatascaleArguments {
     keys: Option<u64>,
 }
 
-impl CheckFlags {
-    /// Writes the requested files.
-    fn write(&self, document: &Document) -> Result<()> {
-        self.json.as_deref().map_or(Ok(()), |path| write_json(document, path))?;
-        self.html.as_deref().map_or(Ok(()), |path| write_page(document, path))
-    }
+pub(crate) fn run_perf(arguments: &PerfArguments) -> Result<()> {
+    let time = Duration::from_secs(arguments.duration);
+    arguments.shared.run(&arguments.prefix, |config, stop| perf::check(config, time, stop))
+}
 
-    /// Checks the output files, connects to the servers and authenticates.
-    fn config<'a>(&self, prefix: &'a str) -> Result<CheckConfig<'a>> {
+pub(crate) fn run_datascale(arguments: &DatascaleArguments) -> Result<()> {
+    arguments.shared.run(&arguments.prefix, |config, stop| datascale::check(config, arguments.keys, stop))
+}
+
+impl CheckFlags {
+    /// Runs `check`, which prints etcd's output lines, and writes the requested files. Fails with
+    /// [`Error::CheckFailed`] if a line says FAIL.
+    fn run(
+        &self,
+        prefix: &str,
+        check: impl FnOnce(&CheckConfig<'_>, &Stop) -> Result<(Document, Result<()>)>,
+    ) -> Result<()> {
+        check_prefix(prefix)?;
+        let stop = Stop::listen()?;
         check_outputs([("--json", self.json.as_deref()), ("--html", self.html.as_deref())])?;
         let mut target = self.servers.target()?;
         let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
         let (size, auto_compact, auto_defrag) = (self.load, self.auto_compact, self.auto_defrag);
         let server_name = ActivityMeter::start(&target).and_then(|meter| meter.server_name());
         let server = Server::new(&target, version, server_name);
-        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, server })
+        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, server };
+        let (document, ending) = check(&config, &stop)?;
+        write_files(&document, self.json.as_deref(), self.html.as_deref())?;
+        ending
     }
 }
 
 /// Rejects an empty prefix, because the cleanup would delete all keys.
-pub(crate) fn check_prefix(prefix: &str) -> Result<()> {
+fn check_prefix(prefix: &str) -> Result<()> {
     if prefix.is_empty() {
         return Err(Error::Usage("--prefix is empty; give one that nothing else uses".to_owned()));
     }
@@ -250,8 +261,8 @@ impl EtcdCheck {
         let CheckRequest { ref prefix, auto_compact, auto_defrag, .. } = *request;
         let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login, server };
         let (_, ending) = match self {
-            EtcdCheck::Perf => check_perf(&config, PERF_DURATION, &stop)?,
-            EtcdCheck::Datascale => check_datascale(&config, None, &stop)?,
+            EtcdCheck::Perf => perf::check(&config, PERF_DURATION, &stop)?,
+            EtcdCheck::Datascale => datascale::check(&config, None, &stop)?,
         };
         ending
     }

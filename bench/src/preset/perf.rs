@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use super::CheckConfig;
 use super::clean::{check_empty, clean, clean_on_panic};
 use super::document::{Document, PERF, Settings};
 use super::puts::{Pace, PutStats, Puts};
-use super::{CheckConfig, PerfArguments, check_prefix};
 use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -19,16 +19,6 @@ const MIN_RATE_RATIO: f64 = 0.9;
 pub(super) const MAX_LATENCY: f64 = 0.5;
 /// In seconds.
 const MAX_DEVIATION: f64 = 0.1;
-
-/// Runs the check and prints etcd's output lines. Fails with [`Error::CheckFailed`] if a line says FAIL.
-pub(crate) fn run(arguments: &PerfArguments) -> Result<()> {
-    check_prefix(&arguments.prefix)?;
-    let stop = Stop::listen()?;
-    let config = arguments.shared.config(&arguments.prefix)?;
-    let (document, ending) = check(&config, Duration::from_secs(arguments.duration), &stop)?;
-    arguments.shared.write(&document)?;
-    ending
-}
 
 /// Runs the check. Returns the results and the outcome. Fails if the check stopped before it had results.
 pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Result<(Document, Result<()>)> {

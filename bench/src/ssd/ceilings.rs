@@ -112,12 +112,8 @@ fn large_writes(session: &mut Session<'_>, files: &TestFiles<'_>, ceilings: &mut
         let measured = warm_up_and_measure(session, WRITES_SHARE, || files.writers(write_bytes).collect())?;
         let sync_share = measured.0.per_second() / small_rate;
         let limit = if sync_share <= MAX_OPERATIONS_SHARE { Limit::DeviceBytes } else { Limit::Unknown };
-        ceilings.all.push(ceiling(
-            session,
-            (DeviceLoad::DurableWrite, write_bytes, WRITERS),
-            measured,
-            limit,
-        ));
+        let operations = (DeviceLoad::DurableWrite, write_bytes, WRITERS);
+        ceilings.all.push(ceiling(session, operations, measured, limit));
         if sync_share <= MAX_SYNC_SHARE || largest <= CHUNK_BYTES {
             break;
         }
@@ -137,12 +133,8 @@ fn reads(
             warm_up_and_measure(session, READS_SHARE, || files.readers(BLOCK as u64, depth).collect())?;
         // The rate that the latency of these reads would allow at the depth of the large ones.
         small_rate = small_rate.max(measured.0.per_second() * (LARGE_READS as f64 / depth as f64).min(1.0));
-        ceilings.all.push(ceiling(
-            session,
-            (DeviceLoad::RandomRead, BLOCK as u64, depth),
-            measured,
-            Limit::DeviceReads,
-        ));
+        let operations = (DeviceLoad::RandomRead, BLOCK as u64, depth);
+        ceilings.all.push(ceiling(session, operations, measured, Limit::DeviceReads));
     }
     let measured =
         warm_up_and_measure(session, READS_SHARE, || files.readers(CHUNK_BYTES, LARGE_READS).collect())?;

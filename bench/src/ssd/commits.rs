@@ -45,7 +45,7 @@ pub(crate) fn measure(
     let end = Instant::now() + time;
     let time_left = || end.saturating_duration_since(Instant::now());
     let mut search = Search::new(session.plan, value_bytes);
-    while let Some(shape) = search.next() {
+    while let Some(shape) = search.next {
         let Some(row) = measure_row(session, ceilings, value_bytes, shape, time.mul_f64(STEP_SHARE))? else {
             break;
         };
@@ -286,6 +286,7 @@ pub(crate) struct Search<'p> {
     /// The shape with the highest rate so far.
     best: Option<(Shape, f64)>,
     adds_threads: bool,
+    /// The shape to measure. `None` at the end.
     next: Option<Shape>,
 }
 
@@ -294,11 +295,6 @@ impl<'p> Search<'p> {
         let has_choice = plan.stores.is_none() || plan.threads_per_store.is_none();
         let next = has_choice.then(|| plan.first_shape());
         Search { plan, value_bytes, best: None, adds_threads: plan.threads_per_store.is_none(), next }
-    }
-
-    /// The shape to measure. `None` at the end.
-    pub(crate) fn next(&self) -> Option<Shape> {
-        self.next
     }
 
     pub(crate) fn best(&self) -> Shape {
@@ -393,7 +389,7 @@ mod tests {
     fn visited(flags: &str, memory_bytes: u64, rate: impl Fn(Shape) -> usize) -> String {
         let plan = plan(flags, memory_bytes).unwrap();
         let (mut search, mut shapes) = (Search::new(&plan, 64 << 10), Vec::new());
-        while let Some(shape) = search.next() {
+        while let Some(shape) = search.next {
             shapes.push(shape);
             search.record(shape, rate(shape) as f64);
         }

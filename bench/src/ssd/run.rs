@@ -119,17 +119,17 @@ fn measure(
     report: &mut Report,
 ) -> Result<()> {
     let plan = session.plan;
-    session.stage("the device's ceilings");
+    session.progress.stage("the device's ceilings");
     let depths: Vec<usize> = Readers::all(plan).into_iter().map(Readers::depth).collect();
     ceilings::measure(session, direct_io, &depths, ceilings)?;
 
     for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
-        session.stage(&format!("commits of {}", bytes(value_bytes)));
+        session.progress.stage(&format!("commits of {}", bytes(value_bytes)));
         let time = time_of_size(session, END_OF_COMMITS, done);
         commits::measure(session, ceilings, value_bytes, time, &mut report.rows)?;
     }
     for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
-        session.stage(&format!("reads of {}", bytes(value_bytes)));
+        session.progress.stage(&format!("reads of {}", bytes(value_bytes)));
         let time = time_of_size(session, END_OF_READS, done);
         if reads::measure(session, ceilings, value_bytes, time, &mut report.rows)? == Source::Cache {
             report.rows.retain(|row| row.load == Load::Commit || row.value_bytes != value_bytes);
@@ -143,7 +143,7 @@ fn measure(
     if session.time_until(1.0).is_zero() {
         return Ok(());
     }
-    session.stage("the ceiling of writes again");
+    session.progress.stage("the ceiling of writes again");
     let first = ceilings.large(DeviceLoad::DurableWrite).expect("it was measured first");
     let last_rate = ceilings::repeat_writes(session, direct_io, first.block_bytes)?;
     if last_rate < FALL_SHARE * first.bytes_per_second {

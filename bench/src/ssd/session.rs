@@ -26,7 +26,7 @@ pub(crate) struct Session<'a> {
     work: &'a WorkDir,
     guard: SpaceGuard,
     stop: Stop,
-    progress: Progress,
+    pub(crate) progress: Progress,
     started: Instant,
     whole_run: Meter,
 }
@@ -42,10 +42,6 @@ impl<'a> Session<'a> {
     ) -> Session<'a> {
         let whole_run = machine.start_meter();
         Session { plan, machine, work, guard, stop, progress, started: Instant::now(), whole_run }
-    }
-
-    pub(crate) fn stage(&mut self, name: &str) {
-        self.progress.stage(name);
     }
 
     pub(crate) fn elapsed(&self) -> Duration {

@@ -61,6 +61,14 @@ impl Bench {
         Ok(self.sizes.options(self.method).open(dir)?)
     }
 
+    /// Also puts `keys` keys, and checkpoints them.
+    fn open_filled_store(&self, dir: &Path, keys: u64, value_bytes: usize) -> Result<Store> {
+        let store = self.open_store(dir)?;
+        load::fill(&self.stop, &store, 0, keys, value_bytes)?;
+        drive::flush(&store)?;
+        Ok(store)
+    }
+
     /// Also records the member's longest pauses, which costs a system call for each reading of its clock.
     fn open_timed_store(&self, dir: &Path) -> Result<(Store, Recorder)> {
         let (options, recorder) = Recorder::attach(self.sizes.options(self.method));

@@ -73,10 +73,6 @@ fn turns<'a>(document: &'a Document, server: &'a Server, at: usize) -> Vec<(&'a 
         .collect()
 }
 
-fn positions(document: &Document) -> std::ops::Range<usize> {
-    0..document.servers.first().map_or(0, |server| server.loads.len())
-}
-
 fn p99(kinds: &[KindSample], name: &str) -> Option<f64> {
     kinds.iter().find(|kind| kind.name == name && kind.requests >= MIN_REQUESTS).map(|kind| kind.p99_us)
 }
@@ -96,7 +92,7 @@ pub(super) fn table(document: &Document) -> Option<Table> {
         "ratio",
     ];
     let mut table = Table::labeled(2, columns);
-    for at in positions(document) {
+    for at in document.load_positions() {
         for server in &document.servers {
             let turns = turns(document, server, at);
             let Some((_, first)) = turns.first() else { continue };
@@ -137,7 +133,7 @@ pub(super) fn section(document: &Document) -> Option<Section> {
 fn over_time(document: &Document) -> Lines {
     let line = |server: &Server| Line { name: server.name.clone(), points: Vec::new() };
     let (mut lines, mut spans) = (Vec::from_iter(document.servers.iter().map(line)), Vec::<Span>::new());
-    for at in positions(document) {
+    for at in document.load_positions() {
         let (start, mut span) = (spans.last().map_or(0.0, |last| last.to), None::<Span>);
         for (server, line) in document.servers.iter().zip(&mut lines) {
             let Some(&(_, beside)) = turns(document, server, at).first() else { continue };

@@ -8,8 +8,8 @@ use graven::Store;
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::measure::machine::own_written_bytes;
-use crate::storage::drive::{Pace, Progress, drive, flush};
-use crate::storage::load::{fill, random_puts};
+use crate::storage::drive::{Pace, Progress, drive};
+use crate::storage::load::random_puts;
 use crate::storage::report::{Row, Spec};
 use crate::storage::{Bench, Repeat, measure};
 
@@ -88,9 +88,7 @@ fn until_checkpoint(store: &Store, min_duration: Duration) -> impl FnMut(Progres
 fn written(bench: &Bench, dir: &Path, value_bytes: usize) -> Result<Written> {
     let dir = crate::measure::ScratchDir::create(dir.join("member"))?;
     let keys = bench.sizes.million;
-    let store = bench.open_store(dir.path())?;
-    fill(&bench.stop, &store, 0, keys, value_bytes)?;
-    flush(&store)?;
+    let store = bench.open_filled_store(dir.path(), keys, value_bytes)?;
     // Warm up until the WAL has its steady length, because each new segment is first filled with zeros. Then measure
     // from the end of one checkpoint to the end of another, so that each put pays only its share of a checkpoint.
     let part = Duration::from_secs_f64(bench.sizes.round.as_secs_f64() * PART_ROUNDS);

@@ -11,8 +11,8 @@ use rand_chacha::ChaCha8Rng;
 use super::read::{page, warm};
 use super::{RowKind, Space};
 use crate::error::Result;
-use crate::storage::drive::{Pace, drive, flush, for_requests};
-use crate::storage::load::{self, Values, fill};
+use crate::storage::drive::{Pace, drive, for_requests};
+use crate::storage::load::{self, Values};
 use crate::storage::report::{Row, Spec};
 use crate::storage::{Bench, Repeat, measure};
 
@@ -41,9 +41,7 @@ const SPECS: [Spec; 4] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let store = bench.open_store(scratch.path())?;
-    fill(&bench.stop, &store, 0, keys, VALUE)?;
-    flush(&store)?;
+    let store = bench.open_filled_store(scratch.path(), keys, VALUE)?;
     let then = store.revision()?;
     change(bench, &store, keys)?;
     let view = store.member().reader().view();

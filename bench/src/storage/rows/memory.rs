@@ -60,14 +60,8 @@ fn start(program: &Path, dir: ScratchDir, stop: &Stop) -> Result<Cluster> {
     let mut command = Command::new(program);
     command.args(addresses.flags(dir.path())).args(["--quota-backend-bytes", QUOTA]);
     let flag = format!("--server {}", program.display());
-    let server = Server::spawn(
-        command,
-        &flag,
-        "graven",
-        Target::local(addresses.client, None),
-        dir,
-        &Rc::new(Reaper::start()?),
-    )?;
+    let target = Target::local(addresses.client, None);
+    let server = Server::spawn(command, &flag, "graven", target, dir, &Rc::new(Reaper::start()?))?;
     Cluster::form(vec![server], stop)
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::measure::machine::own_major_faults;
-use crate::storage::drive::{Pace, drive, flush, for_duration};
-use crate::storage::load::{fill, random_puts, random_txns};
+use crate::storage::drive::{Pace, drive, for_duration};
+use crate::storage::load::{random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
 use crate::storage::{Bench, Repeat, measure};
 
@@ -48,9 +48,7 @@ const SPECS: [Spec; 13] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let store = bench.open_store(scratch.path())?;
-    fill(&bench.stop, &store, 0, keys, VALUE)?;
-    flush(&store)?;
+    let store = bench.open_filled_store(scratch.path(), keys, VALUE)?;
     let mut seed = 0;
     let row = measure(kind, bench, SPECS, rounds, Repeat::Yes, |bench| {
         seed += 1;

@@ -10,8 +10,6 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{RowKind, Space};
 use crate::error::{Error, Result};
-use crate::storage::drive::flush;
-use crate::storage::load::fill;
 use crate::storage::report::{Row, Spec};
 use crate::storage::{Bench, Repeat, load, measure};
 
@@ -39,9 +37,7 @@ const SPECS: [Spec; 2] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let store = bench.open_store(scratch.path())?;
-    fill(&bench.stop, &store, 0, keys, VALUE)?;
-    flush(&store)?;
+    let store = bench.open_filled_store(scratch.path(), keys, VALUE)?;
     let view = store.member().reader().view();
     warm(&view)?;
     let mut rng = ChaCha8Rng::seed_from_u64(5);

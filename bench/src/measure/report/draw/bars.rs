@@ -27,7 +27,7 @@ pub(super) fn draw(picture: &Bars, viewport: Viewport) -> Svg {
         true => lines as f64 * LINE + 4.0 + BAR,
         false => (lines as f64 * LINE).max(BAR),
     };
-    let top = if picture.thresholds.is_empty() { 4.0 } else { 4.0 + LINE * picture.thresholds.len() as f64 };
+    let top = 4.0 + LINE * picture.thresholds.len() as f64;
     let body: f64 = heads.iter().map(|lines| height_of(lines.len()) + GAP).sum();
     let mut svg = Svg::new(viewport.width(), top + body + 2.0);
 

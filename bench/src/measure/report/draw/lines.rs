@@ -18,12 +18,9 @@ pub(super) fn draw(picture: &Lines, viewport: Viewport) -> Svg {
     let positions = || picture.lines.iter().flat_map(|line| line.points.iter().copied());
     let (min, max) =
         positions().fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), (x, _)| (low.min(x), high.max(x)));
-    let x =
-        match min > 0.0 && max > min * MAX_LINEAR_RATIO && picture.spans.is_empty() && picture.x != "seconds"
-        {
-            true => Axis::around(Scale::Log, [min, max], area.left, area.right),
-            false => Axis::around(Scale::Linear, [min, max], area.left, area.right),
-        };
+    let is_log =
+        min > 0.0 && max > min * MAX_LINEAR_RATIO && picture.spans.is_empty() && picture.x != "seconds";
+    let x = Axis::around(if is_log { Scale::Log } else { Scale::Linear }, [min, max], area.left, area.right);
     let values = || positions().map(|(_, y)| y);
     let lowest = values().fold(f64::INFINITY, f64::min);
     let highest = values().fold(0.0, f64::max);

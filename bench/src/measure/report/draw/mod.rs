@@ -39,21 +39,17 @@ impl Viewport {
 
 /// Both versions of a figure's chart. Empty for a matrix, which is an HTML table.
 pub(super) fn pictures(figure: &Figure, number: usize) -> String {
-    [Viewport::Wide, Viewport::Narrow]
-        .into_iter()
-        .filter_map(|viewport| picture(figure, viewport, number))
-        .collect()
-}
-
-fn picture(figure: &Figure, viewport: Viewport, number: usize) -> Option<String> {
-    let drawn = match &figure.picture {
-        Picture::Percentiles(picture) => lines::draw_percentiles(picture, viewport),
-        Picture::HeatMap(picture) => heat_map::draw(picture, viewport),
-        Picture::Knee(picture) => knee::draw(picture, viewport),
-        Picture::Bars(picture) => bars::draw(picture, viewport),
-        Picture::Lines(picture) => lines::draw(picture, viewport),
-        Picture::Matrix(_) => return None,
+    let picture = |viewport: Viewport| {
+        let drawn = match &figure.picture {
+            Picture::Percentiles(picture) => lines::draw_percentiles(picture, viewport),
+            Picture::HeatMap(picture) => heat_map::draw(picture, viewport),
+            Picture::Knee(picture) => knee::draw(picture, viewport),
+            Picture::Bars(picture) => bars::draw(picture, viewport),
+            Picture::Lines(picture) => lines::draw(picture, viewport),
+            Picture::Matrix(_) => return None,
+        };
+        let id = format!("f{number}-{}", viewport.class());
+        Some(drawn.finish(&id, viewport.class(), &figure.title, &figure.caption))
     };
-    let id = format!("f{number}-{}", viewport.class());
-    Some(drawn.finish(&id, viewport.class(), &figure.title, &figure.caption))
+    [Viewport::Wide, Viewport::Narrow].into_iter().filter_map(picture).collect()
 }

@@ -33,19 +33,13 @@ impl Svg {
     }
 
     pub(super) fn line(&mut self, class: &str, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
-        let _ = writeln!(
-            self.body,
-            "<line class=\"{class}\" x1=\"{}\" y1=\"{}\" x2=\"{}\" y2=\"{}\"/>",
-            coordinate(x1),
-            coordinate(y1),
-            coordinate(x2),
-            coordinate(y2)
-        );
+        let [x1, y1, x2, y2] = [x1, y1, x2, y2].map(coordinate);
+        let _ =
+            writeln!(self.body, "<line class=\"{class}\" x1=\"{x1}\" y1=\"{y1}\" x2=\"{x2}\" y2=\"{y2}\"/>");
     }
 
     pub(super) fn rect(&mut self, class: &str, (x, y): (f64, f64), width: f64, height: f64) {
-        let (x, y, width, height) =
-            (coordinate(x), coordinate(y), coordinate(width.max(0.0)), coordinate(height.max(0.0)));
+        let [x, y, width, height] = [x, y, width.max(0.0), height.max(0.0)].map(coordinate);
         let _ = writeln!(
             self.body,
             "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{height}\"/>"
@@ -53,13 +47,8 @@ impl Svg {
     }
 
     pub(super) fn dot(&mut self, class: &str, (x, y): (f64, f64), radius: f64) {
-        let _ = writeln!(
-            self.body,
-            "<circle class=\"{class}\" cx=\"{}\" cy=\"{}\" r=\"{}\"/>",
-            coordinate(x),
-            coordinate(y),
-            coordinate(radius)
-        );
+        let [x, y, radius] = [x, y, radius].map(coordinate);
+        let _ = writeln!(self.body, "<circle class=\"{class}\" cx=\"{x}\" cy=\"{y}\" r=\"{radius}\"/>");
     }
 
     pub(super) fn path(&mut self, class: &str, shape: &str) {
