@@ -259,21 +259,17 @@ impl BackgroundLoad {
         let work = LoadState::default();
         let started = Instant::now();
         let (result, worked) = thread::scope(|scope| {
-            let working = scope.spawn(|| self.work(&work));
+            let working = scope.spawn(|| match self.kind {
+                Kind::Checkpoint => checkpoint(&self.path, &work),
+                Kind::Reader => read(&self.path, &work),
+                Kind::Neighbor => append_and_sync(&self.path, &work),
+            });
             let result = run(&work.moved);
             work.ended.store(true, Ordering::Relaxed);
             (result, working.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         });
         worked.map_err(Error::io("use", &self.path))?;
         Ok((result, work.moved.into_inner() as f64 / started.elapsed().as_secs_f64()))
-    }
-
-    fn work(&self, work: &LoadState) -> io::Result<()> {
-        match self.kind {
-            Kind::Checkpoint => checkpoint(&self.path, work),
-            Kind::Reader => read(&self.path, work),
-            Kind::Neighbor => append_and_sync(&self.path, work),
-        }
     }
 }
 

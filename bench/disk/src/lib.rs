@@ -80,7 +80,8 @@ enum Command {
     /// Reports whether the byte rates and random reads of the disk suit a store of a given size.
     Size(size::Arguments),
     /// Tests whether a sync really makes data durable.
-    Honesty(honesty::Arguments),
+    #[command(subcommand)]
+    Honesty(honesty::Command),
     /// Measures continuously with a light load and exports a histogram to Prometheus.
     Watch(watch::Arguments),
     /// Compares several reports side by side.
@@ -110,7 +111,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Qualify(arguments) => qualify::run(&arguments),
         Command::Endure(arguments) => endure::run(&arguments),
         Command::Size(arguments) => size::run(&arguments),
-        Command::Honesty(arguments) => honesty::run(&arguments),
+        Command::Honesty(command) => honesty::run(&command),
         Command::Watch(arguments) => watch::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),

@@ -27,7 +27,7 @@ use series::{CpuWait, Series};
 
 pub(crate) use load::{Load, LoadResult};
 pub(crate) use series::{Interference, Second, SlowWrite, Span};
-pub(crate) use show::{at_least, section, table};
+pub(crate) use show::{at_least, knee_series, section, table};
 
 /// The size of a proposal for a put with a 256-byte value.
 pub(crate) const RECORD_BYTES: usize = 300;
@@ -122,13 +122,11 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     let mut search = KneeSearch::new(peak);
     while let Some(rate) = search.next() {
         let point = measure(Load::PerSecond(rate))?;
-        search.record(Trial::of(&point, rate));
+        search.trials.push(Trial::of(&point, rate));
         open.push(point);
     }
     open.sort_by(|one, other| one.offered.unwrap_or(0.0).total_cmp(&other.offered.unwrap_or(0.0)));
-    let method = log.method();
-    let knee = search.knee();
-    Ok(Commit { method, record_bytes: RECORD_BYTES, closed, open, knee })
+    Ok(Commit { method: log.method(), record_bytes: RECORD_BYTES, closed, open, knee: search.knee() })
 }
 
 // Finds the knee: the rate above which latency rises sharply.
@@ -199,10 +197,6 @@ impl KneeSearch {
             }
             _ => None,
         }
-    }
-
-    fn record(&mut self, trial: Trial) {
-        self.trials.push(trial);
     }
 
     /// The highest passing rate below the lowest failing one.
@@ -360,7 +354,7 @@ mod tests {
         while let Some(rate) = search.next() {
             let load = rate / capacity;
             let p99_us = if load < 1.0 { base_us / (1.0 - load) } else { 1e6 };
-            search.record(Trial { rate, offered: rate, achieved: rate.min(capacity), p99_us });
+            search.trials.push(Trial { rate, offered: rate, achieved: rate.min(capacity), p99_us });
             points += 1;
         }
         (search.knee(), points)
@@ -402,7 +396,7 @@ mod tests {
         let mut search = KneeSearch::new(1_000.0);
         for p99_us in [100.0, 100.0, 50_000.0] {
             let rate = search.next().unwrap();
-            search.record(Trial { rate, offered: rate, achieved: rate, p99_us });
+            search.trials.push(Trial { rate, offered: rate, achieved: rate, p99_us });
         }
         let next = search.next().unwrap();
         assert!((100.0..200.0).contains(&next), "{next}");

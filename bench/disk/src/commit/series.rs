@@ -72,14 +72,14 @@ pub(crate) struct Span {
 pub(crate) struct Series {
     started: Instant,
     pauses: PauseMonitor,
-    seconds: Vec<Second>,
+    pub(crate) seconds: Vec<Second>,
     long: SlowWrites,
     at: u32,
     small: Latencies,
     longest: Duration,
     syncs: u64,
     /// All durable writes, for charts.
-    timeline: Timeline,
+    pub(crate) timeline: Timeline,
     /// The total time of the durable writes in the current second.
     writing: Duration,
     /// How long the commit thread waited for a CPU in the current second.
@@ -96,7 +96,7 @@ impl Series {
             started,
             pauses: PauseMonitor::start(),
             seconds: Vec::new(),
-            long: SlowWrites::new(MAX_SLOW_WRITES),
+            long: SlowWrites { limit: MAX_SLOW_WRITES, kept: Vec::new() },
             at: started.elapsed().as_secs() as u32,
             small: Latencies::new(),
             longest: Duration::ZERO,
@@ -203,14 +203,6 @@ impl Series {
         self.at = next;
     }
 
-    pub(crate) fn seconds(&self) -> &[Second] {
-        &self.seconds
-    }
-
-    pub(crate) fn timeline(&self) -> &Timeline {
-        &self.timeline
-    }
-
     /// The slowest writes, in time order.
     pub(crate) fn long(&self) -> Vec<SlowWrite> {
         self.long.longest()
@@ -225,10 +217,6 @@ struct SlowWrites {
 }
 
 impl SlowWrites {
-    fn new(limit: usize) -> SlowWrites {
-        SlowWrites { limit, kept: Vec::new() }
-    }
-
     fn push(&mut self, write: SlowWrite) {
         if self.kept.len() == 2 * self.limit {
             self.kept = self.longest();
@@ -285,7 +273,7 @@ mod tests {
     #[test]
     fn keeps_the_slowest_writes_in_any_order() {
         let write = |number: usize, ms: f64| SlowWrite { at: number as f64, ms, cpu_ms: 0.0 };
-        let mut writes = SlowWrites::new(10);
+        let mut writes = SlowWrites { limit: 10, kept: Vec::new() };
         // All writes are slow, and there is one stall near the end.
         (0..995).for_each(|number| writes.push(write(number, 12.0 + (number % 7) as f64 / 10.0)));
         writes.push(write(995, 900.0));

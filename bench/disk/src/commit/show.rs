@@ -76,24 +76,18 @@ fn noise_warning(commit: &Commit, knee: Knee) -> String {
 
 /// Describes the knee in a sentence.
 fn knee_text(commit: &Commit) -> String {
-    match commit.knee {
-        Some(knee) if !at_least(commit, knee).is_empty() => format!(
-            "Knee: at least {} records/s, the highest rate that was tried, with a p99 of {} ({} at low load).{}",
-            rounded(knee.per_second),
-            micros(knee.p99_us),
-            micros(knee.low_p99_us),
-            noise_warning(commit, knee)
-        ),
-        Some(knee) => format!(
-            "Knee: {} records/s with a p99 of {} ({} at low load). This is the highest rate at which 99 % of the \
-             records complete in time, and the p99 is at most 1 ms or four times that at low load.{}",
-            rounded(knee.per_second),
-            micros(knee.p99_us),
-            micros(knee.low_p99_us),
-            noise_warning(commit, knee)
-        ),
-        None => "No knee: the open loop did not sustain even 1/500 of the closed loop's rate.".to_owned(),
+    let Some(knee) = commit.knee else {
+        return "No knee: the open loop did not sustain even 1/500 of the closed loop's rate.".to_owned();
+    };
+    let (rate, warning) = (rounded(knee.per_second), noise_warning(commit, knee));
+    let p99 = format!("with a p99 of {} ({} at low load)", micros(knee.p99_us), micros(knee.low_p99_us));
+    if !at_least(commit, knee).is_empty() {
+        return format!("Knee: at least {rate} records/s, the highest rate that was tried, {p99}.{warning}");
     }
+    format!(
+        "Knee: {rate} records/s {p99}. This is the highest rate at which 99 % of the records complete in time, and \
+         the p99 is at most 1 ms or four times that at low load.{warning}"
+    )
 }
 
 fn knee_title(commit: &Commit) -> String {
@@ -130,6 +124,16 @@ fn percentiles_title(commit: &Commit) -> String {
     }
 }
 
+/// The points for a chart of throughput against latency, without a mark at the knee.
+pub(crate) fn knee_series(name: &str, points: &[Point]) -> KneeSeries {
+    let load = |point: &Point| Load {
+        label: load_text(point),
+        per_second: point.achieved,
+        latency: point.latency.summary(),
+    };
+    KneeSeries { name: name.to_owned(), loads: points.iter().map(load).collect(), knee: None }
+}
+
 pub(crate) fn section(commit: &Commit) -> Section {
     let title = match commit.knee {
         Some(knee) => {
@@ -138,23 +142,14 @@ pub(crate) fn section(commit: &Commit) -> Section {
         }
         None => "The log sustains no steady load".to_owned(),
     };
-    let load = |point: &Point| Load {
-        label: load_text(point),
-        per_second: point.achieved,
-        latency: point.latency.summary(),
-    };
     // The chart marks the measured point closest to the knee.
     let knee = commit.knee.and_then(|knee| {
         let away = |point: &Point| (point.achieved - knee.per_second).abs();
         (0..commit.open.len())
             .min_by(|&one, &other| away(&commit.open[one]).total_cmp(&away(&commit.open[other])))
     });
-    let open = KneeSeries { name: "open loop".into(), loads: commit.open.iter().map(load).collect(), knee };
-    let closed = KneeSeries {
-        name: "closed loop".into(),
-        loads: commit.closed.iter().map(load).collect(),
-        knee: None,
-    };
+    let open = KneeSeries { knee, ..knee_series("open loop", &commit.open) };
+    let closed = knee_series("closed loop", &commit.closed);
     let knee_chart = KneePicture { unit: "records/s".into(), series: vec![open], ..KneePicture::default() };
     let group = KneePicture { unit: "records/s".into(), series: vec![closed], ..KneePicture::default() };
     let curves =

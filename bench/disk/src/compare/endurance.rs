@@ -1,7 +1,7 @@
 //! The rows and the charts for reports of `endure`.
 
 use bench::measure::Tone;
-use bench::measure::report::{Curve, Figure, Line, Lines, Percentiles, Section};
+use bench::measure::report::{Block, Curve, Figure, Line, Lines, Percentiles, Section};
 use bench::measure::units::{bytes, rounded};
 
 use super::ranking::Better::{Higher, Lower};
@@ -115,9 +115,8 @@ pub(super) fn with_charts(mut section: Section, disks: &[Disk]) -> Section {
         ("Writes of 1 MiB", &[Load::Fill, Load::Bytes]),
         ("Durable writes of 4 KiB", &[Load::Syncs]),
     ];
-    for figure in kinds.into_iter().filter_map(|(title, loads)| curves(disks, title, loads)) {
-        section = section.with(figure);
-    }
+    let figures = kinds.into_iter().filter_map(|(title, loads)| curves(disks, title, loads));
+    section.blocks.extend(figures.map(Block::from));
     let curve = |disk: &Disk| {
         Some(Curve {
             name: disk.title(),
@@ -149,12 +148,10 @@ fn curves(disks: &[Disk], title: &str, loads: &[Load]) -> Option<Figure> {
             .collect(),
     });
     let picture = Lines { x, unit: "MiB/s".to_owned(), lines: lines.collect(), ..Lines::default() };
-    Some(
-        match difference(disks, |document| {
-            Some(loads.iter().find_map(|load| result(document, *load))?.title())
-        }) {
-            Some(titles) => Figure::new(title, picture).caption(format!("The loads differ ({titles}).")),
-            None => Figure::new(first.title(), picture),
-        },
-    )
+    let load_title =
+        |document: &Document| Some(loads.iter().find_map(|load| result(document, *load))?.title());
+    Some(match difference(disks, load_title) {
+        Some(titles) => Figure::new(title, picture).caption(format!("The loads differ ({titles}).")),
+        None => Figure::new(first.title(), picture),
+    })
 }

@@ -2,13 +2,13 @@
 
 use bench::measure::Tone;
 use bench::measure::report::{
-    Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load, Page, Percentiles, Section, Threshold,
-    Verdict,
+    Bar, Bars, Block, Curve, Fact, Figure, Knee, Page, Percentiles, Section, Threshold, Verdict,
 };
-use bench::measure::units::{counted, number, rounded};
+use bench::measure::units::{number, rounded};
 
 use super::ranking::Value;
 use super::{Disk, STAR, endurance, rows, table, warnings};
+use crate::commit::knee_series;
 use crate::document::Ending;
 
 /// Disks are ranked at this many clients: a small cluster's load, where the disk limits the rate, not the CPU.
@@ -19,9 +19,7 @@ pub(super) fn page(disks: &[Disk]) -> Page {
     let pictures = [puts(disks), percentiles(disks), throughput(disks)];
     let mut side_by_side =
         Section::new("table", "Side by side").with(table(disks, rows::all(disks))).with(STAR);
-    for line in super::findings(disks) {
-        side_by_side = side_by_side.with(line);
-    }
+    side_by_side.blocks.extend(super::findings(disks).into_iter().map(Block::from));
     let mut sections = Vec::from_iter(sustained(disks));
     sections.push(side_by_side);
     sections.extend(pictures.into_iter().flatten());
@@ -92,10 +90,8 @@ fn verdict(disks: &[Disk]) -> Verdict {
 }
 
 fn puts(disks: &[Disk]) -> Option<Section> {
-    let bars: Vec<Bar> = disks
-        .iter()
-        .filter_map(|disk| Some(Bar { name: disk.name.clone(), value: predicted(disk)?, ..Bar::default() }))
-        .collect();
+    let bar = |disk: &Disk| Some(Bar { name: disk.name.clone(), value: predicted(disk)?, ..Bar::default() });
+    let bars = disks.iter().filter_map(bar).collect();
     let picture = Bars { unit: "puts/s".to_owned(), bars, ..Bars::default() };
     let figure = Figure::new(format!("Predicted puts per second with {CLIENTS} clients"), picture);
     (!disks.iter().all(|disk| predicted(disk).is_none()))
@@ -104,11 +100,10 @@ fn puts(disks: &[Disk]) -> Option<Section> {
 
 /// The sync latency with one writer.
 fn percentiles(disks: &[Disk]) -> Option<Section> {
-    let curves: Vec<Curve> = disks
-        .iter()
-        .filter_map(|disk| Some((disk, rows::closed(&disk.document, 1)?)))
-        .map(|(disk, point)| Curve { name: disk.name.clone(), latencies: point.sync.clone() })
-        .collect();
+    let curve = |disk: &Disk| {
+        Some(Curve { name: disk.name.clone(), latencies: rows::closed(&disk.document, 1)?.sync.clone() })
+    };
+    let curves = Vec::from_iter(disks.iter().filter_map(curve));
     if curves.is_empty() {
         return None;
     }
@@ -122,23 +117,8 @@ fn percentiles(disks: &[Disk]) -> Option<Section> {
 }
 
 fn throughput(disks: &[Disk]) -> Option<Section> {
-    let series: Vec<KneeSeries> = disks
-        .iter()
-        .filter_map(|disk| Some((disk, disk.document.commit.as_ref()?)))
-        .map(|(disk, commit)| KneeSeries {
-            name: disk.name.clone(),
-            loads: commit
-                .closed
-                .iter()
-                .map(|point| Load {
-                    label: point.writers.map_or_else(String::new, |writers| counted(writers, "writer")),
-                    per_second: point.achieved,
-                    latency: point.latency.summary(),
-                })
-                .collect(),
-            knee: None,
-        })
-        .collect();
+    let closed = |disk: &Disk| Some(knee_series(&disk.name, &disk.document.commit.as_ref()?.closed));
+    let series = Vec::from_iter(disks.iter().filter_map(closed));
     if series.is_empty() {
         return None;
     }

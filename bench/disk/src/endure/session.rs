@@ -75,10 +75,6 @@ impl Session<'_> {
         Ok(Session { arguments, stalls, work, space, budget, sensors, direct_io, guard, check, stop })
     }
 
-    pub(super) fn round_seconds(&self) -> f64 {
-        self.arguments.round.as_secs_f64()
-    }
-
     /// Fails after Ctrl-C, or if `more_bytes` would leave too little free space.
     pub(super) fn ensure_may_take(&self, more_bytes: u64) -> Result<()> {
         self.stop.check()?;
@@ -168,9 +164,10 @@ impl Session<'_> {
                 (format!("writes of {}", bytes(write_bytes)), self.arguments.max_time)
             }
         };
+        let round_seconds = self.arguments.round.as_secs_f64();
         let written = |at: Sample| at.writes as u64 * write_bytes;
         let level = |samples: &[Sample]| {
-            let level = Level::of(samples, self.round_seconds());
+            let level = Level::of(samples, round_seconds);
             Level { steady: level.steady && written(last(samples)) >= min_steady_bytes, ..level }
         };
         let mut recording = Recording::new(self.arguments.round);
@@ -188,9 +185,7 @@ impl Session<'_> {
             ended_by: Some(*ended_by.as_ref().unwrap_or(&EndedBy::Stopped)),
             min_steady_bytes,
             level,
-            cache_bytes: cache_end(&recording.samples, self.round_seconds())
-                .filter(|_| shows_cache)
-                .map(written),
+            cache_bytes: cache_end(&recording.samples, round_seconds).filter(|_| shows_cache).map(written),
             recovery: None,
             latencies: Some(recording.latencies()),
             last_latencies: Some(recording.last_latencies()),

@@ -154,7 +154,7 @@ fn limit_facts(root: &Root, stack: &DeviceStack) -> Vec<Fact> {
 
 fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
     let mut all = groups.io_limits();
-    all.retain(|limit| concerns(stack, &limit.device));
+    all.retain(|limit| stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == limit.device));
     let mut limits = Vec::new();
     for of_device in all.chunk_by(|one, next| one.device == next.device) {
         let settings: Vec<_> = of_device.iter().map(ToString::to_string).collect();
@@ -164,10 +164,6 @@ fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
         return Fact::new("cgroup_io", "no limit", Level::Fine, IO);
     }
     Fact::new("cgroup_io", limits.join("; "), Level::Warning, IO)
-}
-
-fn concerns(stack: &DeviceStack, device: &str) -> bool {
-    stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == device)
 }
 
 fn cpu(groups: &Cgroups) -> Fact {

@@ -23,12 +23,9 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
         (vendor, None) => vendor.filter(|_| !virtualized),
     };
     let model = model.unwrap_or_else(|| "unknown".to_owned());
-    add(
-        "model",
-        Some(model),
-        Level::Fine,
-        "The model shows whether this is a server drive. Consumer drives slow down when their cache is full.",
-    );
+    let why =
+        "The model shows whether this is a server drive. Consumer drives slow down when their cache is full.";
+    add("model", Some(model), Level::Fine, why);
 
     let rotational = number("rotational").map(|spins| spins == 1);
     let (text, level) = match (rotational, virtualized) {
@@ -70,12 +67,8 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     let largest = number("max_sectors_kb").map(|size| format!("{size} KiB"));
     let level =
         if number("max_sectors_kb").is_some_and(|size| size < 64) { Level::Note } else { Level::Fine };
-    add(
-        "max_request",
-        largest,
-        level,
-        "A larger append is split, and is durable only when all of its parts are.",
-    );
+    let why = "A larger append is split, and is durable only when all of its parts are.";
+    add("max_request", largest, level, why);
 
     let blocks = number("logical_block_size")
         .zip(number("physical_block_size"))

@@ -16,7 +16,7 @@ use crate::document::{FORMAT, write_json};
 const MAX_SHOWN: usize = 20;
 
 #[derive(Args, Clone, Debug)]
-pub(super) struct Arguments {
+pub(crate) struct Arguments {
     /// The directory that was written to.
     #[arg(value_name = "DIR")]
     dir: PathBuf,

@@ -11,17 +11,10 @@ use std::path::PathBuf;
 
 use bench::measure::Result;
 pub(crate) use check::{Plausibility, examine};
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Subcommand};
 use cut::{witness, write};
 
 use crate::Outcome;
-
-/// Options of `graven-disk honesty`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Arguments {
-    #[command(subcommand)]
-    command: Command,
-}
 
 const CUT_HELP: &str = "\
 The power-cut protocol, on two machines:
@@ -32,7 +25,7 @@ The power-cut protocol, on two machines:
 A reset or kill -9 is no power cut: the disk keeps its cache.";
 
 #[derive(Subcommand, Clone, Debug)]
-enum Command {
+pub(crate) enum Command {
     /// Checks whether the kernel's I/O counters and the sync latency are plausible.
     Check {
         /// Directory on the disk to check.
@@ -60,8 +53,8 @@ enum Command {
     Verify(conclusion::Arguments),
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
-    match &arguments.command {
+pub(crate) fn run(command: &Command) -> Result<Outcome> {
+    match command {
         Command::Check { dir } => check::run(dir),
         Command::Witness { listen, record, max_record } => {
             witness::run(listen, record, *max_record).map(|()| Outcome::Fit)

@@ -148,10 +148,6 @@ impl VisitRecorder {
         let Visit { latencies, took, .. } = &self.visit;
         latencies.len() >= self.bounds.writes || (*took > self.bounds.time && !latencies.is_empty())
     }
-
-    pub(super) fn visit(self) -> Visit {
-        self.visit
-    }
 }
 
 /// A file opened for one method.
@@ -234,7 +230,7 @@ fn calls(
             break;
         }
     }
-    Ok(recorder.visit())
+    Ok(recorder.visit)
 }
 
 /// Keeps `depth` writes in flight. Writes submitted before the ring was full are not measured.
@@ -274,7 +270,7 @@ fn in_flight(
             pending += 1;
         }
     }
-    failed.map_or(Ok(recorder.visit()), Err)
+    failed.map_or(Ok(recorder.visit), Err)
 }
 
 /// Writes through the tokio-uring crate, with one task on a runtime on the calling thread.
@@ -320,7 +316,7 @@ impl TokioWriter {
                     break;
                 }
             }
-            Ok(recorder.visit())
+            Ok(recorder.visit)
         })
     }
 }
@@ -335,7 +331,7 @@ mod tests {
         let mut recorder = VisitRecorder::new(bounds);
         let enough = |number: &u32| recorder.ended(Some(begin + ms * *number), begin + ms * (number + 2));
         let enough = (0..ends as u32).filter(enough).map(|number| number as usize).collect::<Vec<_>>();
-        (recorder.visit(), enough.first().copied())
+        (recorder.visit, enough.first().copied())
     }
 
     #[test]
@@ -359,7 +355,7 @@ mod tests {
             assert!(!recorder.ended(None, begin + ms * end), "the time is over, but there is no latency");
         }
         assert!(recorder.ended(Some(begin + ms), begin + ms * 5));
-        let visit = recorder.visit();
+        let visit = recorder.visit;
         assert_eq!((visit.ended, visit.took, visit.latencies), (4, ms * 4, vec![ms * 4]));
     }
 }

@@ -1,7 +1,7 @@
 //! Visits all cells in rounds, each in a new random order.
 
 use std::collections::HashMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -140,7 +140,7 @@ fn visit(
     time: Duration,
 ) -> Result<Visit, String> {
     let bounds = Bounds { writes: writes(samples.bytes), time };
-    let open = || Writer::open(samples.way, test_file.path(), &writers.bytes);
+    let open = || Writer::open(samples.way, &test_file.path, &writers.bytes);
     let writer = writers.open.entry((samples.test_file, samples.way)).or_insert_with(open);
     let writer = writer.as_mut().map_err(|why| why.clone())?;
     let offsets = test_file.offsets(bounds.writes + unmeasured_writes(samples.way), samples.bytes);
@@ -215,8 +215,7 @@ impl TestFile {
     fn create(dir: &Path, extents: Extents, direct: bool) -> Result<TestFile, String> {
         let path = dir.join(format!("{extents:?}-{}", if direct { "direct" } else { "cached" }));
         let bytes = if extents == Extents::Written { WRITTEN_BYTES } else { UNWRITTEN_BYTES };
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
-        let file = file.map_err(|error| error.to_string())?;
+        let file = File::create_new(&path).map_err(|error| error.to_string())?;
         if direct && extents == Extents::Unwritten && !DirectAccess::of(&file).allows_writes() {
             return Err("direct writes into preallocated space are not safe on this file system".to_owned());
         }
@@ -230,10 +229,6 @@ impl TestFile {
             Extents::Written | Extents::Sparse => error.to_string(),
         })?;
         Ok(test_file)
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// Returns the offsets for the next `writes` writes. Resets the file if too little space is left.

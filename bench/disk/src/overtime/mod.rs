@@ -87,9 +87,7 @@ pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
     let episodes = detectors::episodes(seconds, long, baseline, slow_from);
     let periodic = detectors::find_period(&episodes, seconds);
     found.extend(fall);
-    if let Some(periodic) = &periodic {
-        found.push(periodic.finding());
-    }
+    found.extend(periodic.iter().map(|periodic| periodic.finding()));
     let isolated =
         episodes.iter().filter(|one| !periodic.as_ref().is_some_and(|periodic| periodic.explains(one)));
     found.extend(detectors::isolated(isolated, baseline));
@@ -234,12 +232,8 @@ impl OverTime {
     /// The share of seconds with this kind of interference. Seconds disturbed on purpose are not counted.
     pub(crate) fn unreliable(&self, doubt: Interference) -> f64 {
         let seconds = self.seconds.iter().filter(|second| second.doubt != Some(Interference::Disturbed));
-        let (mut unreliable, mut all) = (0.0, 0.0);
-        for second in seconds {
-            all += 1.0;
-            unreliable += f64::from(second.doubt == Some(doubt));
-        }
-        if all == 0.0 { 0.0 } else { unreliable / all }
+        let unreliable = seconds.clone().filter(|second| second.doubt == Some(doubt)).count();
+        unreliable as f64 / seconds.count().max(1) as f64
     }
 
     /// The slowest durable write that is not explained by a CPU wait or a deliberate disturbance.
@@ -280,7 +274,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     let (monitor, neighbors) = (PauseMonitor::start(), Neighbors::watch(context.dir.path()));
     let result = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
     let pauses = Some(monitor.pauses());
-    let seconds = log.series.seconds().to_vec();
+    let seconds = log.series.seconds.clone();
     let mut long = log.series.long();
     let findings = findings(&seconds, &long);
     long.sort_by(|one, other| other.ms.total_cmp(&one.ms));
@@ -290,7 +284,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         achieved: result.achieved,
         steady: result.timeline,
         sync: result.sync,
-        syncs: log.series.timeline().clone(),
+        syncs: log.series.timeline.clone(),
         spans: log.series.spans(),
         seconds,
         long,

@@ -73,12 +73,8 @@ pub(crate) fn section(time: &OverTime) -> Section {
         [one, more @ ..] => format!("Over time: {}, and {} more", headline(one), more.len()),
     };
     let mut section = Section::new("time", title);
-    for finding in &time.findings {
-        section = section.with(Block::Note(Tone::Warn, finding.text()));
-    }
-    for condition in conditions(time) {
-        section = section.with(condition);
-    }
+    section.blocks.extend(time.findings.iter().map(|finding| Block::Note(Tone::Warn, finding.text())));
+    section.blocks.extend(conditions(time).into_iter().map(Block::from));
     let spans: Vec<PageSpan> = time
         .spans
         .iter()

@@ -95,13 +95,9 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
              its next put when the previous one completes. Clients and server share this machine.");
     }
     section = section.with(puts(prediction));
-    let curves: Vec<Curve> = prediction
-        .puts
-        .iter()
-        .filter_map(|one| {
-            Some(Curve { name: counted(one.clients, "client"), latencies: one.latency.clone()? })
-        })
-        .collect();
+    let curve =
+        |one: &Puts| Some(Curve { name: counted(one.clients, "client"), latencies: one.latency.clone()? });
+    let curves = Vec::from_iter(prediction.puts.iter().filter_map(curve));
     if !curves.is_empty() {
         let title = many.latency.as_ref().map_or("Latency of a put".to_owned(), |latency| {
             format!("99 % of the puts of 64 clients take at most {}", micros(latency.micros(0.99)))

@@ -5,8 +5,7 @@
 
 mod beside_fio;
 
-use std::fs;
-use std::fs::OpenOptions;
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -28,21 +27,21 @@ struct Recipe {
     name: &'static str,
     by: &'static str,
     job: Job,
-    bound: Duration,
 }
+
+/// The limit of both recipes.
+const BOUND_US: f64 = 10_000.0;
 
 const RECIPES: [Recipe; 2] = [
     Recipe {
         name: "ibm",
         by: "IBM 2019: fio, 22 MB in writes of 2,300 B",
         job: Job { total: 22 << 20, bytes: 2300 },
-        bound: Duration::from_millis(10),
     },
     Recipe {
         name: "openshift",
         by: "OpenShift etcd-perf: fio, 100 MB in writes of 8,000 B",
         job: Job { total: 100 << 20, bytes: 8000 },
-        bound: Duration::from_millis(10),
     },
 ];
 
@@ -74,10 +73,6 @@ impl Row {
         let share = if self.name == "openshift" { 0.999 } else { 0.99 };
         self.sync.count() > 0 && self.sync.micros(share) < self.bound_us
     }
-
-    pub(crate) fn writes_per_second(&self) -> f64 {
-        self.sync.count() as f64 / self.seconds.max(1e-9)
-    }
 }
 
 fn time_limit(settings: &Settings) -> Duration {
@@ -106,7 +101,7 @@ pub(crate) fn run(context: &Context) -> Result<Recipes> {
             by: recipe.by.to_owned(),
             bytes: recipe.job.bytes as u64,
             total_bytes: recipe.job.total,
-            bound_us: recipe.bound.as_secs_f64() * 1e6,
+            bound_us: BOUND_US,
             complete: result.complete,
             seconds: result.took.as_secs_f64(),
             sync: result.sync,
@@ -136,8 +131,7 @@ struct JobResult {
 fn run_job(job: Job, dir: &Path, time_limit: Duration, stop: &Stop) -> Result<JobResult> {
     let path = dir.join("recipe");
     let io = |what| Error::io(what, &path);
-    let file =
-        OpenOptions::new().read(true).write(true).create_new(true).open(&path).map_err(io("create"))?;
+    let file = File::create_new(&path).map_err(io("create"))?;
     // fio also ignores a failure here.
     let _ = fallocate(&file, FallocateFlags::empty(), 0, job.total);
     let _ = fadvise(&file, 0, None, Advice::Sequential);
@@ -208,7 +202,7 @@ pub(crate) fn table(recipes: &Recipes) -> String {
         format!("Known recipes (one writer, write + fdatasync; latency of the fdatasync)\n{table}\n");
     for row in &recipes.rows {
         let end = if row.complete { "" } else { ", stopped at the time limit" };
-        let rate = rounded(row.writes_per_second());
+        let rate = rounded(row.sync.count() as f64 / row.seconds.max(1e-9));
         let text = format!("{}: {}; {rate} writes/s{end}", row.name, row.by);
         wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
     }

@@ -44,7 +44,7 @@ pub(super) struct Metrics {
     syncs: Histogram,
     errors: IntCounter,
     stalls: IntCounter,
-    missed: IntCounter,
+    pub(super) missed: IntCounter,
     in_flight: Gauge,
     last_success: Gauge,
     info: IntGaugeVec,
@@ -126,10 +126,6 @@ impl Metrics {
         if took.or(started.map(|started| started.elapsed())).is_some_and(|took| took > self.stall) {
             self.stalls.inc();
         }
-    }
-
-    pub(super) fn miss(&self) {
-        self.missed.inc();
     }
 
     pub(super) fn text(&self) -> Vec<u8> {

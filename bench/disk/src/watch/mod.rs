@@ -142,7 +142,7 @@ fn watch(
         while due < now {
             // Skip the writes missed during a stall, to avoid a burst.
             due += period;
-            metrics.miss();
+            metrics.missed.inc();
         }
         if let Some(file) = textfile {
             file.check()?;

@@ -6,11 +6,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use base::files::sync_dir;
 use bench::measure::{AlignedBuffer, WalMethod};
 use wal::{Access, Io, Method, OsIo};
 
 use super::plan::{Lane, Pattern, Sync, mix};
 use super::protocol::Ack;
+use crate::matrix::check_full_write;
 
 pub(crate) struct LaneWriter {
     pub(crate) lane: Lane,
@@ -66,7 +68,7 @@ impl LaneWriter {
             Pattern::Append | Pattern::InPlace => {
                 if self.open.as_ref().is_none_or(|(file, _)| *file != first.file) {
                     self.open_file(first.file, Access::Create)?;
-                    self.sync_directory()?;
+                    sync_dir(&self.dir)?;
                 }
                 for range in &ranges {
                     self.fill(sequence, range.file, range.offset);
@@ -79,7 +81,7 @@ impl LaneWriter {
                 self.fill(sequence, first.file, 0);
                 file.write_all_at(self.memory.as_slice(), 0)?;
                 file.sync_all()?;
-                self.sync_directory()?;
+                sync_dir(&self.dir)?;
             }
             Pattern::Rename => {
                 let next = self.dir.join(self.lane.next_name());
@@ -88,7 +90,7 @@ impl LaneWriter {
                 file.write_all_at(self.memory.as_slice(), 0)?;
                 file.sync_all()?;
                 fs::rename(&next, self.dir.join(self.lane.file_name(first.file)))?;
-                self.sync_directory()?;
+                sync_dir(&self.dir)?;
             }
         }
         Ok(Ack {
@@ -134,10 +136,7 @@ impl LaneWriter {
         let bytes = self.memory.as_slice();
         match &mut self.open.as_mut().expect("a file is open").1 {
             Target::Plain(file) => file.write_all_at(bytes, offset),
-            Target::Log(file) => match file.write_durable(offset, bytes)? {
-                written if written == bytes.len() => Ok(()),
-                _ => Err(io::ErrorKind::WriteZero.into()),
-            },
+            Target::Log(file) => check_full_write(file.write_durable(offset, bytes)?, bytes.len()),
         }
     }
 
@@ -147,10 +146,6 @@ impl LaneWriter {
             (_, Target::Plain(file)) => file.sync_all(),
             (_, Target::Log(_)) => Ok(()),
         }
-    }
-
-    fn sync_directory(&self) -> io::Result<()> {
-        File::open(&self.dir)?.sync_all()
     }
 }
 

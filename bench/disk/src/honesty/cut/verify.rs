@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::lane::{Decoded, SECTOR, Sector};
 use super::plan::{BlockRange, FILES, Lane, Pattern, Plan, RENAMED_FILES, SEGMENTS, WINDOW};
-use super::record::RecordedRun;
+use super::record::{LaneRecord, RecordedRun};
 
 /// What happened to an acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -89,9 +89,8 @@ pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> 
     let run = &recorded.run;
     let plan = Plan::new(run.seed, run.size)?;
     if plan.lanes.len() != recorded.lanes.len() {
-        return Err(record_mismatch(
-            "has different lanes than this version: use the graven-disk that wrote it",
-        ));
+        let problem = "the record has different lanes than this version: use the graven-disk that wrote it";
+        return Err(Error::Wrong(problem.to_owned()));
     }
     check_record(&plan, recorded)?;
     drop_page_cache(run_dir);
@@ -103,7 +102,7 @@ pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> 
             verdict.looked_at += u64::from(expected.sequence > 0);
             observed.push((lane, read_range(run_dir, lane, run.id, expected)?));
         }
-        find_reappeared(run_dir, lane, record.last, recorded, &mut verdict.findings)?;
+        find_reappeared(run_dir, lane, record, &mut verdict.findings)?;
     }
     // Find the newest surviving write and the unacknowledged writes.
     let mut newest = (0, String::new());
@@ -141,17 +140,13 @@ fn check_record(plan: &Plan, recorded: &RecordedRun) -> Result<()> {
             let length: u64 = ranges.iter().map(|range| range.length).sum();
             let first = ranges.first().map(|range| (range.file, range.offset, length));
             if first != Some((ack.file, ack.offset, ack.length)) {
-                return Err(record_mismatch(
-                    "has writes that this version would not make: use the graven-disk that wrote it",
-                ));
+                let problem = "the record has writes that this version would not make: use the graven-disk that \
+                               wrote it";
+                return Err(Error::Wrong(problem.to_owned()));
             }
         }
     }
     Ok(())
-}
-
-fn record_mismatch(what: &str) -> Error {
-    Error::Wrong(format!("the record {what}"))
 }
 
 /// The ranges that must exist if the lane's writes up to `last` were acknowledged.
@@ -325,13 +320,8 @@ fn classify(
 }
 
 /// Finds files that exist although their removal was durable before an acknowledged write.
-fn find_reappeared(
-    run_dir: &Path,
-    lane: &Lane,
-    last: u64,
-    recorded: &RecordedRun,
-    findings: &mut Vec<Finding>,
-) -> Result<()> {
+fn find_reappeared(run_dir: &Path, lane: &Lane, record: &LaneRecord, found: &mut Vec<Finding>) -> Result<()> {
+    let last = record.last;
     let first_kept = match lane.pattern {
         Pattern::InPlace | Pattern::Rename => return Ok(()),
         _ if last == 0 => return Ok(()),
@@ -360,8 +350,7 @@ fn find_reappeared(
             Pattern::Create => file + FILES,
             _ => (file + SEGMENTS) * lane.blocks + 1,
         };
-        let record = &recorded.lanes[lane.number as usize];
-        findings.push(Finding {
+        found.push(Finding {
             kind: Kind::Returned,
             lane: lane.name(),
             file: lane.file_name(file),
