@@ -54,7 +54,8 @@ pub(crate) fn usage(path: &Path) -> String {
     let mut out = String::from("Usage:\n");
     if matches!(command.action, Action::Run(_)) {
         let flags = if command.is_usage_complete { "" } else { " [flags]" };
-        out += &format!("  {}{}{flags}\n", parents(path), command.usage);
+        let arguments = &command.usage[command.name().len()..];
+        out += &format!("  {}{arguments}{flags}\n", path.names());
     }
     if !command.subcommands.is_empty() {
         out += &format!("  {} [command]\n", path.names());
@@ -84,12 +85,6 @@ pub(crate) fn usage(path: &Path) -> String {
             &format!("\nUse \"{} [command] --help\" for more information about a command.\n", path.names());
     }
     path.corrected(out)
-}
-
-/// The names of the parent commands, each followed by a space.
-fn parents(path: &Path) -> String {
-    let names = path.names();
-    names.strip_suffix(path.command().name()).unwrap_or_default().to_owned()
 }
 
 fn list_subcommands(out: &mut String, path: &Path) {

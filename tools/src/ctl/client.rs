@@ -94,16 +94,12 @@ impl std::fmt::Display for CallError {
             CallError::Status(status) if status.message.starts_with("etcdserver: ") => {
                 f.write_str(&status.message)
             }
-            CallError::Status(status) => status.fmt(f),
+            CallError::Status(StatusText { code, message }) => {
+                // tonic names all other codes as grpc-go does.
+                let code = if *code == tonic::Code::Ok { "OK".to_owned() } else { format!("{code:?}") };
+                write!(f, "rpc error: code = {code} desc = {message}")
+            }
         }
-    }
-}
-
-impl std::fmt::Display for StatusText {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // tonic names all other codes as grpc-go does.
-        let code = if self.code == tonic::Code::Ok { "OK".to_owned() } else { format!("{:?}", self.code) };
-        write!(f, "rpc error: code = {code} desc = {}", self.message)
     }
 }
 
@@ -146,6 +142,7 @@ services!(
     pb::kv_client::KvClient<Channel>,
     pb::lease_client::LeaseClient<Channel>,
     pb::maintenance_client::MaintenanceClient<Channel>,
+    pb::watch_client::WatchClient<Channel>,
     gravenpb::about_client::AboutClient<Channel>,
     gravenpb::doctor_client::DoctorClient<Channel>,
     gravenpb::limits_client::LimitsClient<Channel>,
@@ -158,7 +155,7 @@ services!(
 /// Connects to the endpoints on demand.
 pub(crate) struct Client {
     settings: Settings,
-    dialer: Dialer,
+    pub(crate) dialer: Dialer,
     /// One for each endpoint.
     states: RefCell<Vec<EndpointState>>,
     /// The endpoint that worked last.
@@ -209,18 +206,18 @@ impl Client {
         &self.settings.endpoints
     }
 
-    pub(crate) fn dialer(&self) -> &Dialer {
-        &self.dialer
-    }
-
     /// The token from the login or from `--auth-jwt-token`.
     pub(crate) fn token(&self) -> Option<String> {
         self.token.borrow().clone()
     }
 
-    /// The maximum message sizes for sending and for receiving.
-    pub(crate) fn limits(&self) -> (usize, usize) {
-        (self.settings.max_request_bytes, self.settings.max_receive_bytes)
+    pub(crate) fn max_receive_bytes(&self) -> usize {
+        self.settings.max_receive_bytes
+    }
+
+    /// A generated client that honors `--max-recv-bytes`.
+    pub(crate) fn service<S: Service>(&self, channel: Channel) -> S {
+        S::open(channel, self.max_receive_bytes())
     }
 
     /// Logs in if there is a user with a password. Also succeeds if the cluster has authentication disabled.
@@ -245,14 +242,14 @@ impl Client {
             let mut request = self.request(request.clone(), deadline);
             // Older etcds reject a login that carries an invalid token.
             request.metadata_mut().remove("token");
-            pb::auth_client::AuthClient::new(channel).authenticate(request).await
+            self.service::<pb::auth_client::AuthClient<Channel>>(channel).authenticate(request).await
         };
         match self.call_with_token(Retry::Yes, deadline, call).await {
             Ok(response) => {
                 self.token_issued_at.set(Instant::now());
                 self.token.replace(Some(response.token))
             }
-            Err(CallError::Status(s)) if s.message == "etcdserver: authentication is not enabled" => {
+            Err(failure) if failure.has_message("etcdserver: authentication is not enabled") => {
                 self.token.take()
             }
             Err(failure) => return Err(failure),
@@ -307,9 +304,19 @@ impl Client {
         request: &M,
     ) -> Result<T, CallError> {
         let send = async |channel| {
-            method(&mut S::open(channel, self.limits().1), self.request(request.clone(), deadline)).await
+            method(&mut self.service::<S>(channel), self.request(request.clone(), deadline)).await
         };
         self.call(retry, deadline, send).await
+    }
+
+    /// Makes one attempt on this channel, without a deadline.
+    pub(crate) async fn send<S: Service, M, T>(
+        &self,
+        channel: &Channel,
+        method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
+        message: M,
+    ) -> Result<T, Status> {
+        Ok(method(&mut self.service::<S>(channel.clone()), self.request(message, None)).await?.into_inner())
     }
 
     /// Calls `send` with a channel. Logs in again and retries if the token has become invalid.
@@ -337,7 +344,7 @@ impl Client {
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
         let work = async {
-            let mut other_endpoints = 1..self.endpoint_count();
+            let mut other_endpoints = 1..self.endpoints().len();
             loop {
                 let (at, connection) = self.connection().await;
                 let failure = match send(connection.channel.clone()).await {
@@ -392,10 +399,6 @@ impl Client {
             let retry_at = self.states.borrow().iter().map(|state| state.retry_at).min().flatten();
             tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now).into()).await;
         }
-    }
-
-    pub(crate) fn endpoint_count(&self) -> usize {
-        self.settings.endpoints.len()
     }
 
     /// Returns `None` if the endpoint is backing off, or the attempt to connect fails.

@@ -1,5 +1,6 @@
 //! Sends many independent writes at once, so that they share round trips and the member's disk writes.
 
+use api::etcdserverpb::kv_client::KvClient;
 use prost::Message;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -18,7 +19,7 @@ pub(crate) async fn try_concurrently<M: Message, T: Send + 'static, F>(
     client: &Client,
     deadline: Deadline,
     messages: Vec<M>,
-    send: impl Fn(Channel, Request<M>) -> F,
+    send: impl Fn(KvClient<Channel>, Request<M>) -> F,
 ) -> Vec<Option<T>>
 where
     F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
@@ -29,7 +30,7 @@ where
         let mut calls = tokio::task::JoinSet::new();
         for (at, message) in messages.into_iter().enumerate() {
             if client.check_size(&message).is_ok() {
-                let call = send(channel.clone(), client.request(message, deadline));
+                let call = send(client.service(channel.clone()), client.request(message, deadline));
                 calls.spawn(async move { (at, call.await) });
             }
         }

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::client::{CallError, Client, Deadline, Retry, Service};
@@ -84,16 +83,6 @@ impl Session {
         self.runtime.block_on(work)
     }
 
-    /// Makes one call to any available endpoint.
-    pub(crate) fn call<T>(
-        &self,
-        retry: Retry,
-        deadline: Deadline,
-        send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, CallError> {
-        self.run(self.client.call(retry, deadline, send))
-    }
-
     /// Sends a request within the command's timeout.
     pub(crate) fn unary<S: Service, M: Clone, T>(
         &self,
@@ -102,19 +91,6 @@ impl Session {
         request: &M,
     ) -> Result<T, CallError> {
         self.run(self.client.unary(retry, self.deadline(), method, request))
-    }
-
-    /// Like `unary` with retries, for a client with its own limit on responses.
-    pub(crate) fn retried<C, M: Clone, T>(
-        &self,
-        service: impl Fn(Channel) -> C,
-        method: impl AsyncFn(&mut C, Request<M>) -> Result<Response<T>, Status>,
-        request: &M,
-    ) -> Result<T, CallError> {
-        let deadline = self.deadline();
-        self.call(Retry::Yes, deadline, async |channel| {
-            method(&mut service(channel), self.client.request(request.clone(), deadline)).await
-        })
     }
 
     pub(crate) fn print(&self, output: &Output) -> Result<(), Exit> {

@@ -84,10 +84,6 @@ fn findings(report: &Report) -> String {
     out
 }
 
-fn number(value: impl ToString) -> String {
-    value.to_string()
-}
-
 fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -97,20 +93,20 @@ fn database(out: &mut String, found: &Database) {
     let head =
         ["meta_page", "generation", "pages", "revision", "compact_revision", "applied_index", "applied_term"];
     let rows = found.metas.iter().enumerate().map(|(slot, meta)| {
-        let mut row = vec![number(slot)];
+        let mut row = vec![slot.to_string()];
         match meta {
             None => row.extend(["unreadable"].into_iter().chain(["-"; 5]).map(str::to_owned)),
             Some(meta) => row.extend([
-                number(meta.generation),
-                number(meta.pages),
-                number(meta.revision),
+                meta.generation.to_string(),
+                meta.pages.to_string(),
+                meta.revision.to_string(),
                 format!(
                     "{}{}",
                     meta.compact_revision,
                     if meta.compaction_pending { " (pending)" } else { "" }
                 ),
-                number(meta.applied_index),
-                number(meta.applied_term),
+                meta.applied_index.to_string(),
+                meta.applied_term.to_string(),
             ]),
         }
         row
@@ -127,13 +123,13 @@ fn tree(out: &mut String, found: &Tree) {
         let fill = (bucket.bytes * 100).checked_div(bucket.pages * 4096);
         vec![
             bucket.name.to_owned(),
-            number(bucket.entries),
+            bucket.entries.to_string(),
             // In other buckets, the weight of an entry does not mean that it is live.
-            if bucket.name == "keys" { number(bucket.live) } else { "-".to_owned() },
-            number(bucket.pages),
-            number(bucket.bytes),
+            if bucket.name == "keys" { bucket.live.to_string() } else { "-".to_owned() },
+            bucket.pages.to_string(),
+            bucket.bytes.to_string(),
             fill.map_or_else(|| "-".to_owned(), |fill| format!("{fill} %")),
-            number(bucket.runs),
+            bucket.runs.to_string(),
         ]
     });
     out.push_str(&draw(&head, &rows.collect::<Vec<_>>()));
@@ -186,17 +182,17 @@ fn log(out: &mut String, found: &Log) {
             SegmentState::Unreadable => "unreadable",
         };
         vec![
-            number(segment.id),
+            segment.id.to_string(),
             state.to_owned(),
-            number(segment.frames),
-            number(segment.entries),
+            segment.frames.to_string(),
+            segment.entries.to_string(),
             or_dash(segment.first_index),
             or_dash(segment.last_index),
-            number(segment.sequence),
-            number(segment.watermark),
-            number(segment.oldest_needed),
-            number(segment.used_bytes),
-            number(segment.file_bytes),
+            segment.sequence.to_string(),
+            segment.watermark.to_string(),
+            segment.oldest_needed.to_string(),
+            segment.used_bytes.to_string(),
+            segment.file_bytes.to_string(),
         ]
     });
     out.push_str(&draw(&head, &rows.collect::<Vec<_>>()));

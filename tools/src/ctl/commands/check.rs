@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use bench::{CheckError, CheckRequest, EtcdCheck, Login};
 use net::discovery::{Address, Target};
 
-use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind};
+use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
 
@@ -73,19 +73,12 @@ static DATASCALE: Command = Command {
 };
 
 fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let load = invocation.flags.text("load").to_owned();
-    if !EtcdCheck::is_valid_load(&load) {
+    let load = invocation.flags.text("load");
+    if !EtcdCheck::is_valid_load(load) {
         return Err(Exit::new(Code::BadFeature, format!("unknown load option {load}")));
     }
     let session = Session::open(&mut invocation)?;
-    let flags = &invocation.flags;
-    let request = CheckRequest {
-        load,
-        prefix: flags.text("prefix").to_owned(),
-        auto_compact: flags.bool("auto-compact"),
-        auto_defrag: flags.bool("auto-defrag"),
-        ..servers(&session)?
-    };
+    let request = request(&session, &invocation.flags)?;
     let (program, prefix) = (invocation.path.program.name, &request.prefix);
     let login = SessionLogin { session: &session, renewal: RefCell::default() };
     check.run(&request, &login).map_err(|error| match error {
@@ -123,8 +116,8 @@ impl Login for SessionLogin<'_> {
     }
 }
 
-/// The session's endpoints and credentials. All endpoints use the TLS settings of the first.
-fn servers(session: &Session) -> Result<CheckRequest, Exit> {
+/// Has the session's endpoints and credentials. All endpoints use the TLS settings of the first.
+fn request(session: &Session, flags: &Flags) -> Result<CheckRequest, Exit> {
     let client = &session.client;
     let parse = |endpoint: &String| {
         Address::parse(endpoint).map_err(|why| Exit::bad_args(format!("--endpoints {endpoint}: {why}")))
@@ -140,16 +133,14 @@ fn servers(session: &Session) -> Result<CheckRequest, Exit> {
         let port = authority.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         endpoints.push((address.server_name().to_owned(), port.expect("an address has a port")));
     }
-    let dialer = client.dialer();
-    let tls = dialer.tls(&addresses[0], &addresses[0]).map_err(Exit::bad_args)?;
     Ok(CheckRequest {
         endpoints,
-        tls,
-        server_name: dialer.server_name.clone(),
+        tls: client.dialer.tls(&addresses[0], &addresses[0]).map_err(Exit::bad_args)?,
+        server_name: client.dialer.server_name.clone(),
         token: client.token(),
-        load: String::new(),
-        prefix: String::new(),
-        auto_compact: false,
-        auto_defrag: false,
+        load: flags.text("load").to_owned(),
+        prefix: flags.text("prefix").to_owned(),
+        auto_compact: flags.bool("auto-compact"),
+        auto_defrag: flags.bool("auto-defrag"),
     })
 }

@@ -4,7 +4,7 @@
 //!   browser --HTTP--> http: the token, then Host, Origin and the list of calls --> calls --gRPC--> a member
 //! ```
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         check_access(&session).await?;
         let mut signals = StopSignals::listen()?;
         let server = Server::new(session.clone());
-        write_out(format!("{}\n", server.url(listener.local_addr().map_err(Exit::error)?)).as_bytes());
+        let address = listener.local_addr().map_err(Exit::error)?;
+        write_out(format!("http://{address}/{}/console/\n", server.token).as_bytes());
         write_err("Open this address in a browser, and keep it private. Press Ctrl-C to stop.\n");
         tokio::task::spawn_local(Rc::new(server).serve(listener));
         signals.next().await;
@@ -91,10 +92,6 @@ impl Server {
     fn new(session: Rc<Session>) -> Server {
         // This generator is cryptographically secure, and seeded by the system.
         Server { session, site: Site::on_loopback(), token: format!("{:032x}", rand::random::<u128>()) }
-    }
-
-    fn url(&self, address: SocketAddr) -> String {
-        format!("http://{address}/{}/console/", self.token)
     }
 
     async fn serve(self: Rc<Self>, listener: TcpListener) {
@@ -241,7 +238,8 @@ async fn send(session: &Session, path: &'static str, request: Bytes) -> Result<B
         _ => session.deadline(),
     };
     let attempt = async |channel: Channel| {
-        let mut grpc = tonic::client::Grpc::new(channel).max_decoding_message_size(client.limits().1);
+        let mut grpc =
+            tonic::client::Grpc::new(channel).max_decoding_message_size(client.max_receive_bytes());
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         grpc.unary(client.request(request.clone(), deadline), PathAndQuery::from_static(path), BytesCodec)
             .await

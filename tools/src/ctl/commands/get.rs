@@ -15,7 +15,7 @@ use super::learners::note_staleness;
 use crate::cli::{
     Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode, note, printable, write_out,
 };
-use crate::ctl::client::{CallError, Deadline, Retry};
+use crate::ctl::client::{CallError, Retry};
 use crate::ctl::print::{Format, Output, Shown, Style};
 use crate::ctl::range::{Extent, bounds};
 use crate::ctl::session::Session;
@@ -67,11 +67,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request = request(&invocation.flags, &invocation.args, mode)?;
     let is_single = request.range_end.is_empty();
     let mut session = Session::open(&mut invocation)?;
-    let deadline = session.deadline();
     let flags = &invocation.flags;
     let decoding = requested_decoding(flags, session.style)?;
     let response = if flags.bool("stream") {
-        stream(&session, request, deadline).map_err(Exit::error)?
+        stream(&session, &request)?
     } else {
         session.client.check_size(&request)?;
         let range = async |kv: &mut KvClient<Channel>, sent: Request<pb::RangeRequest>| {
@@ -102,15 +101,9 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 /// Merges the chunks of a RangeStream into one response.
-fn stream(
-    session: &Session,
-    request: pb::RangeRequest,
-    deadline: Deadline,
-) -> Result<pb::RangeResponse, CallError> {
-    let client = &session.client;
-    session.call(Retry::No, deadline, async |channel| {
-        let mut kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
-        let response = kv.range_stream(client.request(request.clone(), deadline)).await?;
+fn stream(session: &Session, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {
+    let merge = async |kv: &mut KvClient<Channel>, sent: Request<pb::RangeRequest>| {
+        let response = kv.range_stream(sent).await?;
         if request.serializable {
             note_staleness(&response, session.style.mode);
         }
@@ -126,7 +119,8 @@ fn stream(
             whole.count = whole.count.max(part.count);
         }
         Ok(tonic::Response::new(whole))
-    })
+    };
+    session.unary(Retry::No, merge, request)
 }
 
 const USAGE_ERROR: &str = "get command needs one argument as key and an optional argument as range_end";

@@ -88,9 +88,11 @@ impl<'s> Prefix<'s> {
 
     pub(super) fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {
         let limit = if request.limit > 1 { MAX_RESPONSE_BYTES } else { usize::MAX };
-        let limit = limit.min(self.session.client.limits().1);
-        let kv = |channel: Channel| KvClient::new(channel).max_decoding_message_size(limit);
-        retry_rate_limited(|| self.session.retried(kv, KvClient::range, request))
+        let limit = limit.min(self.session.client.max_receive_bytes());
+        let range = async |kv: &mut KvClient<Channel>, sent: tonic::Request<pb::RangeRequest>| {
+            kv.clone().max_decoding_message_size(limit).range(sent).await
+        };
+        retry_rate_limited(|| self.session.unary(Retry::Yes, &range, request))
     }
 
     /// The current revision, by a linearizable read.

@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use crate::cli::{Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_out};
-use crate::ctl::client::{CallError, Retry, Service as _};
+use crate::ctl::client::{CallError, Retry};
 use crate::ctl::print::{Format, Output};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
@@ -94,9 +94,8 @@ fn keep_alive(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let once = invocation.flags.bool("once");
     let session = Session::open(&mut invocation)?;
     if once {
-        let response =
-            session.call(Retry::Yes, None, async |channel| keep_alive_once(&session, channel, id).await);
-        let response = response.map_err(no_connection)?;
+        let send = async |channel| keep_alive_once(&session, channel, id).await;
+        let response = session.run(session.client.call(Retry::Yes, None, send)).map_err(no_connection)?;
         if response.ttl <= 0 {
             return Err(no_connection("etcdserver: requested lease not found"));
         }
@@ -121,9 +120,7 @@ async fn keep_alive_once(
     id: i64,
 ) -> Result<tonic::Response<pb::LeaseKeepAliveResponse>, tonic::Status> {
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-    let request = session.client.request(requests, None);
-    let mut client = LeaseClient::open(channel, session.client.limits().1);
-    let mut responses = client.lease_keep_alive(request).await?.into_inner();
+    let mut responses = session.client.send(&channel, LeaseClient::lease_keep_alive, requests).await?;
     let response = responses.message().await?;
     response.map(tonic::Response::new).ok_or_else(|| tonic::Status::unavailable("transport is closing"))
 }
@@ -174,10 +171,9 @@ async fn keep_alive_over_one_stream(
     };
     // The server sends no response headers before the first request.
     send_keep_alive().await.expect("the receiver is alive");
-    let request = session.client.request(ReceiverStream::new(receiver), None);
-    let mut client = LeaseClient::open(channel, session.client.limits().1);
-    let mut responses = match client.lease_keep_alive(request).await {
-        Ok(responses) => responses.into_inner(),
+    let stream = ReceiverStream::new(receiver);
+    let mut responses = match session.client.send(&channel, LeaseClient::lease_keep_alive, stream).await {
+        Ok(responses) => responses,
         Err(status) => return broken(status),
     };
     loop {

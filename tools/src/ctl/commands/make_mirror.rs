@@ -247,7 +247,7 @@ impl Mirror<'_> {
         let mut puts = kvs.into_iter().map(|kv| self.put(kv)).peekable();
         while puts.peek().is_some() {
             let batch = take_batch(&mut puts, Message::encoded_len, MAX_CALLS, MAX_CALLS_BYTES);
-            let put = |channel, request| async move { KvClient::new(channel).put(request).await };
+            let put = |mut kv: KvClient<Channel>, request| async move { kv.put(request).await };
             let responses = try_concurrently(&self.destination, None, batch.clone(), put).await;
             for (put, response) in batch.into_iter().zip(responses) {
                 if response.is_none() {

@@ -27,7 +27,7 @@ use super::child;
 use super::lease::keep_alive_until_gone;
 use super::watch_stream::WatchStream;
 use crate::cli::{Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_err};
-use crate::ctl::client::{CallError, Retry, StatusText};
+use crate::ctl::client::{CallError, Retry};
 use crate::ctl::print::Output;
 use crate::ctl::range::prefix_end;
 use crate::ctl::session::Session;
@@ -181,10 +181,7 @@ async fn wait_for_deletion(session: &Session, key: Bytes, revision: i64) -> Resu
                 return Ok(());
             }
             if let Some(why) = report.end {
-                return Err(CallError::Status(StatusText {
-                    code: tonic::Code::FailedPrecondition,
-                    message: why,
-                }));
+                return Err(tonic::Status::failed_precondition(why).into());
             }
         }
     }

@@ -144,7 +144,7 @@ async fn open(session: &Session, connect_timeout: Duration) -> Result<Opened, St
     loop {
         let connected = tokio::time::timeout(connect_timeout, client.connected()).await;
         let (_, channel) = connected.map_err(|_| format!("no connection within {connect_timeout:?}"))?;
-        match request(session, channel).await {
+        match request(session, &channel).await {
             Err(status) if renewal.may_cure(client, status.message()) => {
                 renewal.log_in(client, session.deadline()).await.map_err(|failure| failure.to_string())?;
             }
@@ -154,10 +154,9 @@ async fn open(session: &Session, connect_timeout: Duration) -> Result<Opened, St
 }
 
 /// Waits for the first message, because a server may reject the token after it has sent its headers.
-async fn request(session: &Session, channel: Channel) -> Result<Opened, Status> {
-    let mut client = MaintenanceClient::new(channel).max_decoding_message_size(session.client.limits().1);
+async fn request(session: &Session, channel: &Channel) -> Result<Opened, Status> {
     let mut messages =
-        client.snapshot(session.client.request(pb::SnapshotRequest {}, None)).await?.into_inner();
+        session.client.send(channel, MaintenanceClient::snapshot, pb::SnapshotRequest {}).await?;
     Ok((messages.message().await?, messages))
 }
 

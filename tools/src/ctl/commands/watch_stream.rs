@@ -108,7 +108,7 @@ impl<'c> WatchStream<'c> {
     /// Waits for the next response and returns an update for each watcher that it concerns, possibly none. Never
     /// returns if there is no watcher. Cancel safe.
     pub(super) async fn next(&mut self) -> Vec<WatchUpdate> {
-        let mut other_endpoints = 1..self.client.endpoint_count();
+        let mut other_endpoints = 1..self.client.endpoints().len();
         loop {
             if self.active().next().is_none() {
                 std::future::pending::<()>().await;
@@ -170,7 +170,7 @@ impl<'c> WatchStream<'c> {
         }
         let mut request = self.client.request(UnboundedReceiverStream::new(receiver), None);
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let mut watch = WatchClient::new(channel).max_decoding_message_size(self.client.limits().1);
+        let mut watch = self.client.service::<WatchClient<_>>(channel);
         let responses =
             watch.watch(request).await.inspect_err(|_| self.client.drop_connection(endpoint))?.into_inner();
         self.pending = self.active().collect();

@@ -96,8 +96,9 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::unauthenticated(&mut invocation)?;
     let is_json = du::is_json(&session)?;
+    let request = pb::WitnessStatusRequest { local: false };
     let response = match session.run(session.client.log_in(session.deadline())) {
-        Ok(()) => request_status(&session)?,
+        Ok(()) => session.unary(Retry::Yes, WitnessClient::status, &request).map_err(explain)?,
         Err(failure) => status_without_login(&session, failure)?,
     };
     let time = can_fail_over(&response.members).then(|| request_failover_ms(&session)).flatten();
@@ -113,11 +114,6 @@ fn can_fail_over(members: &[pb::WitnessView]) -> bool {
 fn request_failover_ms(session: &Session) -> Option<u64> {
     let response = session.unary(Retry::Yes, WitnessClient::failover, &pb::WitnessFailoverRequest {});
     Some(response.ok()?.expected_ms).filter(|ms| *ms > 0)
-}
-
-fn request_status(session: &Session) -> Result<pb::WitnessStatusResponse, Exit> {
-    let request = pb::WitnessStatusRequest { local: false };
-    session.unary(Retry::Yes, WitnessClient::status, &request).map_err(explain)
 }
 
 /// A login needs a leader, but `/metrics` does not. If there is a leader, the login's failure is the result.

@@ -17,16 +17,16 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
         Output::Txn(response) => lines.txn(response),
         Output::Watch(report) => lines.watch(report),
         Output::Grant(response) => {
-            lines.line(&format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl));
+            lines.line(format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl));
         }
-        Output::Revoke { id, .. } => lines.line(&format!("lease {id:016x} revoked")),
+        Output::Revoke { id, .. } => lines.line(format!("lease {id:016x} revoked")),
         Output::KeepAlive(response) => {
-            lines.line(&format!("lease {:016x} keepalived with TTL({})", response.id, response.ttl));
+            lines.line(format!("lease {:016x} keepalived with TTL({})", response.id, response.ttl));
         }
         Output::TimeToLive { response, keys } => lines.time_to_live(response, *keys),
         Output::Leases(response) => {
-            lines.line(&format!("found {} leases", response.leases.len()));
-            response.leases.iter().for_each(|lease| lines.line(&format!("{:016x}", lease.id)));
+            lines.line(format!("found {} leases", response.leases.len()));
+            response.leases.iter().for_each(|lease| lines.line(format!("{:016x}", lease.id)));
         }
         Output::Cluster { message, .. } => lines.line(message),
         Output::Access(output) => lines.out = access::simple(style, output),
@@ -39,14 +39,14 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
                 0 => String::new(),
                 id => format!("memberID:{id} "),
             };
-            lines.line(&format!("{member}alarm:{}", alarm_name(alarm.alarm)));
+            lines.line(format!("{member}alarm:{}", alarm_name(alarm.alarm)));
         }),
         Output::Health(all) => {
             for health in all {
                 let endpoint = &health.endpoint;
                 if health.error.is_empty() {
                     let took = &health.took;
-                    lines.line(&format!(
+                    lines.line(format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {took}"
                     ));
                 } else {
@@ -67,17 +67,13 @@ struct Lines {
 }
 
 impl Lines {
-    fn line(&mut self, text: &str) {
-        self.bytes(text.as_bytes());
-    }
-
-    fn bytes(&mut self, bytes: &[u8]) {
-        self.out.extend_from_slice(bytes);
+    fn line(&mut self, text: impl AsRef<[u8]>) {
+        self.out.extend_from_slice(text.as_ref());
         self.out.push(b'\n');
     }
 
     fn row(&mut self, cells: &[String]) {
-        self.line(&cells.join(", "));
+        self.line(cells.join(", "));
     }
 
     fn kv(&mut self, kv: &KeyValue) {
@@ -92,9 +88,9 @@ impl Lines {
         for part in parts {
             if self.style.hex {
                 let hex: String = part.iter().map(|byte| format!("\\x{byte:02x}")).collect();
-                self.line(&hex);
+                self.line(hex);
             } else {
-                self.bytes(part);
+                self.line(part);
             }
         }
     }
@@ -109,7 +105,7 @@ impl Lines {
     }
 
     fn del(&mut self, response: &pb::DeleteRangeResponse) {
-        self.line(&response.deleted.to_string());
+        self.line(response.deleted.to_string());
         response.prev_kvs.iter().for_each(|kv| self.kv(kv));
     }
 
@@ -121,7 +117,7 @@ impl Lines {
                 Some(Response::ResponseRange(response)) => self.get(response),
                 Some(Response::ResponsePut(response)) => self.put(response),
                 Some(Response::ResponseDeleteRange(response)) => self.del(response),
-                Some(Response::ResponseTxn(_)) | None => self.line(&format!("unexpected response {op:?}")),
+                Some(Response::ResponseTxn(_)) | None => self.line(format!("unexpected response {op:?}")),
             }
         }
     }
@@ -137,7 +133,7 @@ impl Lines {
     fn time_to_live(&mut self, response: &pb::LeaseTimeToLiveResponse, keys: bool) {
         let id = response.id;
         if response.granted_ttl == 0 && response.ttl == -1 {
-            self.line(&format!("lease {id:016x} already expired"));
+            self.line(format!("lease {id:016x} already expired"));
             return;
         }
         let head = format!(
@@ -150,6 +146,6 @@ impl Lines {
             line.extend_from_slice(&response.keys.join(&b' '));
             line.extend_from_slice(b"])");
         }
-        self.bytes(&line);
+        self.line(line);
     }
 }

@@ -7,7 +7,7 @@ use graven::{InspectedEntry, InspectedKeyspace, Options, Store};
 use serde_json::json;
 
 use crate::cli::table::draw;
-use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, write_out};
+use crate::cli::{Action, Code, Command, Exit, Flag, Flags, Invocation, Kind, write_out};
 use crate::utl::data_dir::path_of;
 use crate::utl::examine::examine;
 use crate::utl::print::{self, Format};
@@ -56,8 +56,7 @@ static FLAGS: [Flag; 6] = [
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let flags = &invocation.flags;
-    let given = |name: &str| flags.is_changed(name).then(|| flags.text(name));
-    let keyspace = given("keyspace");
+    let keyspace = flags.is_changed("keyspace").then(|| flags.text("keyspace"));
     if keyspace.is_none() && ["from", "to", "limit"].iter().any(|name| flags.is_changed(name)) {
         return Err(undecided("--from, --to and --limit need --keyspace".to_owned()));
     }
@@ -69,11 +68,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 
     let (format, dir, wal_dir) = examined_files(&invocation)?;
     let printed = open_store(&dir, wal_dir).and_then(|store| match keyspace {
-        Some(keyspace) => {
-            let limit = Some(flags.uint("limit")).filter(|limit| *limit > 0);
-            let selection = Selection { keyspace, from: given("from"), to: given("to"), limit };
-            print_entries(&store, &selection, format)
-        }
+        Some(keyspace) => print_entries(&store, keyspace, flags, format),
         None => print_list(&store, format),
     });
     printed.map_err(|error| match error {
@@ -115,14 +110,6 @@ fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> 
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 
-/// The entries to print. Both bounds are inclusive.
-struct Selection<'a> {
-    keyspace: &'a str,
-    from: Option<&'a str>,
-    to: Option<&'a str>,
-    limit: Option<u64>,
-}
-
 /// Changes no file. After a crash, the writes in the log are applied in memory.
 fn open_store(dir: &Path, wal_dir: Option<PathBuf>) -> graven::Result<Store> {
     let options = Options::new().read_only(true);
@@ -158,9 +145,10 @@ fn print_list(store: &Store, format: Format) -> graven::Result<()> {
     Ok(())
 }
 
-/// Prints a line for each entry.
-fn print_entries(store: &Store, selection: &Selection<'_>, format: Format) -> graven::Result<()> {
-    let Selection { keyspace, from, to, limit } = *selection;
+/// Prints a line for each entry. Both bounds are inclusive.
+fn print_entries(store: &Store, keyspace: &str, flags: &Flags, format: Format) -> graven::Result<()> {
+    let [from, to] = ["from", "to"].map(|name| flags.is_changed(name).then(|| flags.text(name)));
+    let limit = Some(flags.uint("limit")).filter(|limit| *limit > 0);
     let mut buffer = String::new();
     let mut count = 0;
     let result = store.inspect_entries(keyspace, from, to, |InspectedEntry { key, value, .. }| {

@@ -9,7 +9,7 @@ use api::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResp
 use features::diagnosis::{ClientUrlCheck, DataReading};
 use futures_util::future::join_all;
 use server_base::admin_api::gravenpb::MemberReport;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use super::super::learners::allow_learner;
 use super::probe::is_about_permission;
@@ -109,9 +109,9 @@ impl MemberConnection {
         Ok(opened)
     }
 
-    async fn call<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
+    async fn call<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, String> {
         match tokio::time::timeout(self.timeout, call).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => {
                 self.code.set(Some(status.code()));
                 Err(self.connection.rejection().unwrap_or_else(|| status.message().to_owned()))
@@ -121,8 +121,8 @@ impl MemberConnection {
     }
 
     async fn status(&self) -> Result<StatusResponse, String> {
-        let request = self.client.request(StatusRequest {}, None);
-        self.call(MaintenanceClient::new(self.connection.channel.clone()).status(request)).await
+        self.call(self.client.send(&self.connection.channel, MaintenanceClient::status, StatusRequest {}))
+            .await
     }
 
     /// `revision` 0 is the newest.
@@ -138,8 +138,8 @@ impl MemberConnection {
             return Err("it is behind the voters".to_owned());
         }
         let request = allow_learner(self.client.request(HashKvRequest { revision }, None), Mode::Native);
-        let hash =
-            self.call(MaintenanceClient::new(self.connection.channel.clone()).hash_kv(request)).await?;
+        let mut service = self.client.service::<MaintenanceClient<_>>(self.connection.channel.clone());
+        let hash = self.call(service.hash_kv(request)).await?.into_inner();
         let after = self.status().await?;
         // etcd 3.5 does not set `hash_revision`.
         let known = [revision, hash.hash_revision].into_iter().find(|revision| *revision > 0);

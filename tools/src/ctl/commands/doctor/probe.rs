@@ -26,7 +26,7 @@ use server_base::admin_api::gravenpb::{
 use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use crate::cli::Exit;
 use crate::ctl::client::{CallError, Client};
@@ -165,9 +165,9 @@ impl Probe {
     }
 
     async fn diagnose(&self, channel: &Channel) -> Result<Result<View, Status>, String> {
-        let request = self.client.request(DiagnoseRequest {}, None);
-        let response = self.within(DoctorClient::new(channel.clone()).examine(request)).await?;
-        Ok(response.map(Response::into_inner).map(|ExamineResponse { diagnosis, details }| {
+        let response =
+            self.within(self.client.send(channel, DoctorClient::examine, DiagnoseRequest {})).await?;
+        Ok(response.map(|ExamineResponse { diagnosis, details }| {
             let mut response = diagnosis.unwrap_or_default();
             response.members.iter_mut().for_each(diagnosis::read_previous_report);
             let header = response.header.unwrap_or_default();
@@ -177,9 +177,8 @@ impl Probe {
     }
 
     async fn receives_snapshot(&self, channel: &Channel) -> bool {
-        let request = self.client.request(ReplicaStatusRequest {}, None);
-        let response = self.within(ReplicaClient::new(channel.clone()).status(request)).await;
-        matches!(response, Ok(Ok(status)) if status.get_ref().receives_snapshot)
+        let status = self.client.send(channel, ReplicaClient::status, ReplicaStatusRequest {});
+        matches!(self.within(status).await, Ok(Ok(status)) if status.receives_snapshot)
     }
 
     /// A learner of etcd does not list the members.
@@ -187,13 +186,12 @@ impl Probe {
         &self,
         channel: &Channel,
     ) -> Result<Result<(StatusResponse, Vec<Member>), Status>, String> {
-        let request = self.client.request(StatusRequest {}, None);
-        let status = self.within(MaintenanceClient::new(channel.clone()).status(request)).await?;
-        let request = self.client.request(MemberListRequest { linearizable: false }, None);
-        let list = self.within(ClusterClient::new(channel.clone()).member_list(request)).await;
-        let members =
-            list.ok().and_then(Result::ok).map(|list| list.into_inner().members).unwrap_or_default();
-        Ok(status.map(|status| (status.into_inner(), members)))
+        let status =
+            self.within(self.client.send(channel, MaintenanceClient::status, StatusRequest {})).await?;
+        let list =
+            self.client.send(channel, ClusterClient::member_list, MemberListRequest { linearizable: false });
+        let members = self.within(list).await.ok().and_then(Result::ok).unwrap_or_default().members;
+        Ok(status.map(|status| (status, members)))
     }
 
     async fn view_of_metrics(&mut self) -> Result<View, String> {
@@ -259,11 +257,9 @@ impl Probe {
 
     pub(super) async fn records(&self, since: Duration) -> Result<Vec<RecordedMember>, String> {
         let connection = self.client.dial().await?;
-        let mut recorder =
-            RecorderClient::new(connection.channel.clone()).max_decoding_message_size(self.client.limits().1);
-        let request = self.client.request(diagnosis::record_request(since), None);
-        let response = self.within(recorder.read(request)).await?;
-        Ok(response.map_err(|status| status.message().to_owned())?.into_inner().members)
+        let read =
+            self.client.send(&connection.channel, RecorderClient::read, diagnosis::record_request(since));
+        Ok(self.within(read).await?.map_err(|status| status.message().to_owned())?.members)
     }
 
     /// Whether the metrics show that there have never been users.
@@ -276,9 +272,8 @@ impl Probe {
         let (key, range_end) = ("/registry/".into(), "/registry0".into());
         let count =
             RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
-        let request = self.client.request(count, None);
-        let response = self.within(KvClient::new(connection.channel.clone()).range(request)).await;
-        matches!(response, Ok(Ok(response)) if response.get_ref().count > 0)
+        let response = self.within(self.client.send(&connection.channel, KvClient::range, count)).await;
+        matches!(response, Ok(Ok(response)) if response.count > 0)
     }
 
     /// `None` unless the endpoint is etcd.
@@ -371,7 +366,7 @@ async fn closes_at_once(endpoint: &str) -> bool {
 }
 
 async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, Error> {
-    let (dialer, stream) = (client.dialer(), address.place.connect().await?);
+    let (dialer, stream) = (&client.dialer, address.place.connect().await?);
     let Some(config) = dialer.tls(address, address)? else { return Ok(stream) };
     let mut config = Arc::unwrap_or_clone(config);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];

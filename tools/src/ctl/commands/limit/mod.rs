@@ -15,7 +15,7 @@ use server_base::admin_api::gravenpb::{self as pb};
 
 use super::du;
 use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, note, printable, write_out};
-use crate::ctl::client::{CallError, Client, Deadline, Retry, Service as _};
+use crate::ctl::client::{CallError, Client, Deadline, Retry};
 use crate::ctl::session::Session;
 
 const ID_DIGITS: usize = 12;
@@ -97,16 +97,16 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     if is_dry_run {
         return dry_run::run(&session, request, is_json);
     }
-    let (client, deadline) = (&session.client, session.deadline());
-    let send = async |channel| {
-        let (mut limits, request) = (LimitsClient::open(channel, client.limits().1), request.clone());
-        let Some(seconds) = seconds else { return limits.set(client.request(request, deadline)).await };
-        let request = pb::SetExpiringLimitRequest { limit: Some(request), seconds };
-        limits.set_expiring(client.request(request, deadline)).await
+    let response = match seconds {
+        None => session.unary(Retry::Yes, LimitsClient::set, &request),
+        Some(seconds) => {
+            let request = pb::SetExpiringLimitRequest { limit: Some(request), seconds };
+            session.unary(Retry::Yes, LimitsClient::set_expiring, &request)
+        }
     };
-    let response = session.call(Retry::Yes, deadline, send).map_err(explain)?;
+    let response = response.map_err(explain)?;
     let request = pb::LimitExpiriesRequest { linearizable: true };
-    match session.run(fetch_expiries(client, request, session.deadline())) {
+    match session.run(fetch_expiries(&session.client, request, session.deadline())) {
         Ok(expiries) => print(&rows(response.limit.as_slice(), &expiries), is_json),
         Err(failure) => {
             print(&rows(response.limit.as_slice(), &[]), is_json);

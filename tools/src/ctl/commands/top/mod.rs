@@ -12,6 +12,7 @@ use report::{Query, Report};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
+use serde_json::json;
 use server_base::admin_api::gravenpb::clients_request::Order;
 use server_base::admin_api::gravenpb::{self as pb};
 use tokio::signal::unix::{SignalKind, signal};
@@ -96,7 +97,7 @@ fn top(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let mut report = first;
         for number in 1.. {
             let text =
-                if is_json { show::json(&report).to_string() } else { show::lines(&report, None).join("\n") };
+                if is_json { json!(report).to_string() } else { show::lines(&report, None).join("\n") };
             if report.has_data() {
                 write_out(format!("{text}\n").as_bytes());
             }

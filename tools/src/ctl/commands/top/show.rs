@@ -1,4 +1,4 @@
-//! A report as lines of text or as JSON.
+//! A report as lines of text.
 
 use base::text::byte_size;
 use chrono::{DateTime, Local};
@@ -8,10 +8,6 @@ use crate::cli::table::{align, count};
 use crate::ctl::commands::limit;
 
 const KEYS: &str = "q quit   sort clients: r requests  b bytes  t time  w watchers  l lag   c connections";
-
-pub(super) fn json(report: &Report) -> serde_json::Value {
-    serde_json::to_value(report).expect("a report has only names, text and numbers")
-}
 
 /// With a height, the lines are a live screen: they fit, and have the failures and the keys too.
 pub(super) fn lines(report: &Report, height: Option<usize>) -> Vec<String> {

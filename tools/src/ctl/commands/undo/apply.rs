@@ -15,6 +15,7 @@ use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use prost::Message as _;
+use tonic::transport::Channel;
 
 use super::super::history::{Events, Prefix, Replayed, retry_rate_limited};
 use super::pages::Pages;
@@ -258,10 +259,7 @@ fn operation(request: Request) -> pb::RequestOp {
 /// Tries each request once, concurrently. `None` is a failure, whose outcome may be unknown.
 pub(super) fn send_all(prefix: &Prefix<'_>, requests: Vec<pb::TxnRequest>) -> Vec<Option<pb::TxnResponse>> {
     let session = prefix.session;
-    let max_bytes = session.client.limits().1;
-    let txn = |channel, request| async move {
-        KvClient::new(channel).max_decoding_message_size(max_bytes).txn(request).await
-    };
+    let txn = |mut kv: KvClient<Channel>, request| async move { kv.txn(request).await };
     session.run(try_concurrently(&session.client, session.deadline(), requests, txn))
 }
 
