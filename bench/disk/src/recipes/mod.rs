@@ -235,8 +235,8 @@ mod tests {
         let mut sync = Latencies::new();
         sync.record_many(Duration::from_millis(1), 995);
         sync.record_many(Duration::from_millis(11), 5);
-        let passes = RECIPES.map(|Recipe { name, bound, .. }| {
-            let (name, bound_us, sync) = (name.to_owned(), bound.as_secs_f64() * 1e6, sync.clone());
+        let passes = RECIPES.map(|Recipe { name, .. }| {
+            let (name, bound_us, sync) = (name.to_owned(), BOUND_US, sync.clone());
             Row {
                 name,
                 by: String::new(),
