@@ -92,7 +92,7 @@ impl<'s> Prefix<'s> {
         let range = async |kv: &mut KvClient<Channel>, sent: tonic::Request<pb::RangeRequest>| {
             kv.clone().max_decoding_message_size(limit).range(sent).await
         };
-        retry_rate_limited(|| self.session.unary(Retry::Yes, &range, request))
+        retry_rate_limited(|| self.session.unary(Retry::Yes, range, request))
     }
 
     /// The current revision, by a linearizable read.
