@@ -4,9 +4,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::page::{MIB, share_text};
 use crate::measure::report::Fact;
-use crate::measure::units::{bytes, micros, number, rounded, seconds};
+use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
 use crate::measure::{
     Align, Format, Latencies, Setup, Table, printable, public_command, public_path, run_facts,
 };
@@ -310,6 +309,7 @@ impl Limit {
     }
 }
 
+pub(super) const MIB: f64 = (1 << 20) as f64;
 const PERCENTILES: [&str; 3] = ["p50", "p99", "p99.9"];
 
 /// Renders a report for the terminal: the tables, the results with their reasons, and the remarks.
@@ -391,4 +391,9 @@ fn row_table(rows: &[&Row], names: [&str; 2], counts: impl Fn(&Row) -> [usize; 2
         table.row(cells);
     }
     table
+}
+
+pub(super) fn share_text(row: &Row) -> String {
+    row.share_of_ceiling
+        .map_or_else(|| "unknown".to_owned(), |share| percent((share * 100.0).round() / 100.0))
 }

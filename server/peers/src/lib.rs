@@ -24,6 +24,7 @@
 //!
 //! This crate does not know the contents of entries or snapshots.
 
+mod admission;
 mod body;
 mod client;
 mod codec;
@@ -52,8 +53,7 @@ pub use dial::DialOptions;
 pub use error::Error;
 pub use handlers::{HttpFuture, HttpHandler, Raft};
 pub use metrics::{Metrics, SnapshotMetrics};
-pub use options::Options;
+pub use options::{Options, StreamCompression};
 pub use server::pages::{PageServer, serve_pages};
 pub use snapshot::{SnapshotForm, SnapshotSink};
-pub use stream_writer::StreamCompression;
 pub use transport::Peers;

@@ -2,10 +2,23 @@
 
 use std::time::Duration;
 
-use crate::stream_writer::StreamCompression;
+use prometheus::IntCounter;
 
 /// A message's allowance beyond one maximum-size request. Peers may be configured with a larger limit.
 const MESSAGE_ALLOWANCE_BYTES: usize = 64 << 20;
+
+/// How this member compresses the streams that it writes.
+#[derive(Clone)]
+pub struct StreamCompression {
+    /// Only entries whose data it accepts are compressed.
+    pub filter: wal::CompressionFilter,
+    /// Whether no core is free for compression.
+    pub cpu_shortage: wal::CpuShortage,
+    /// The bytes sent on compressed streams, before compression.
+    pub uncompressed_bytes: IntCounter,
+    /// The same bytes after compression.
+    pub sent_bytes: IntCounter,
+}
 
 /// This member's identity and limits.
 #[derive(Clone)]

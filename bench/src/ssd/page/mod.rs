@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use crate::measure::report::{
     Bar, Bars, Block, Fact, Figure, Line, Lines, Page, Section, Threshold, Verdict,
 };
-use crate::measure::units::{bytes, counted_plain, micros, number, percent, rounded, seconds};
+use crate::measure::units::{bytes, counted_plain, micros, number, rounded, seconds};
 use crate::measure::{BLOCK, Cell, Latencies, Table, Tone, printable};
-use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, Report, Row};
+use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, MIB, Report, Row, share_text};
 
-pub(super) const MIB: f64 = (1 << 20) as f64;
 const UNKNOWN: &str = "unknown";
 
 /// The page of a run, also of one that has not finished.
@@ -67,10 +66,6 @@ fn drive(report: &Report) -> String {
 
 fn byte_rate(bytes_per_second: f64) -> String {
     bytes(bytes_per_second as u64) + "/s"
-}
-
-pub(super) fn share_text(row: &Row) -> String {
-    row.share_of_ceiling.map_or_else(|| UNKNOWN.to_owned(), |share| percent((share * 100.0).round() / 100.0))
 }
 
 fn percentile_text(latency: &Latencies, share: f64) -> String {

@@ -8,11 +8,6 @@
 use std::io::{self, Write as _};
 use std::ops::Range;
 
-use engine::SystemBucket;
-
-use crate::backup::catalog::Name;
-use crate::backup::effects::{Effect, Entry};
-
 /// The fastest regular zstd level, to leave the CPU to requests.
 const LEVEL: i32 = 1;
 const ATTEMPTS: u64 = 4;
@@ -129,44 +124,6 @@ fn raw_block_header(length: usize, is_last: bool) -> [u8; BLOCK_HEADER_BYTES] {
     [low, middle, high]
 }
 
-/// The byte ranges of the secrets in the contents of the object at `path`, ascending and not adjacent.
-///
-/// The secrets are users with their passwords, and keys with one of the `prefixes`.
-pub(crate) fn find_secrets(path: &str, contents: &[u8], prefixes: &[Vec<u8>]) -> Vec<Range<usize>> {
-    let mut secrets: Vec<Range<usize>> = Vec::new();
-    // `end` is the offset of the end of `effects`.
-    let mut search = |mut effects: &[u8], end: usize| {
-        while !effects.is_empty() {
-            base::threads::pace_item(0);
-            let start = end - effects.len();
-            let is_secret = match Effect::decode(&mut effects) {
-                Some(Effect::Record(record)) => state::snapshot::is_secret_record(record.stored, prefixes),
-                Some(Effect::System(bucket, ..)) => bucket == SystemBucket::AuthUsers,
-                Some(Effect::Clear | Effect::Compact(_)) => false,
-                None => {
-                    effects = &[];
-                    true
-                }
-            };
-            if is_secret {
-                let start = secrets.pop_if(|last| last.end == start).map_or(start, |last| last.start);
-                secrets.push(start..end - effects.len());
-            }
-        }
-    };
-    match Name::parse(path) {
-        Some(Name::Part { .. }) => search(contents, contents.len()),
-        Some(Name::Log { .. }) => {
-            let mut rest = contents;
-            while let Some(entry) = Entry::decode(&mut rest) {
-                search(entry.effects, contents.len() - rest.len());
-            }
-        }
-        None => {}
-    }
-    secrets
-}
-
 #[cfg(test)]
 mod tests {
     use rand::{Rng as _, RngExt as _, SeedableRng as _};
@@ -224,9 +181,9 @@ mod tests {
     fn compression_and_the_search_for_secrets_yield_to_requests() {
         let path = Name::Part { at: Point::default(), number: 0, is_last: true }.path("history");
         let calls = base::threads::PaceCalls::during(|| {
-            find_secrets(&path, &[0], &[]);
+            crate::backup::secrets::find(&path, &[0], &[]);
             compress(&[0], &[]).unwrap();
         });
-        assert_eq!(calls.sites_in(file!()), 2);
+        assert_eq!([file!(), "secrets.rs"].map(|file| calls.sites_in(file)), [1, 1]);
     }
 }

@@ -9,14 +9,15 @@ use tracing::{info, warn};
 
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::clock::{Clock, micros};
-use crate::backup::descent::{Anchor, Digest};
+use crate::backup::descent::Anchor;
+use crate::backup::digest::Digest;
 use crate::backup::head::Head;
 use crate::backup::location::{Location, Risk};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::schedule::{MAX_HEAD_INTERVAL, MAX_ROUND_INTERVAL, UploadRequests};
 use crate::backup::timeline::Timeline;
-use crate::backup::{Error, compress};
+use crate::backup::{Error, secrets};
 
 /// A persistent failure is logged at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -179,7 +180,7 @@ impl BackupState {
     }
 
     pub(crate) fn put(&self, remote: &Remote, name: &str, contents: &[u8]) -> Result<(), Error> {
-        let secrets = compress::find_secrets(name, contents, &remote.secret_prefixes);
+        let secrets = secrets::find(name, contents, &remote.secret_prefixes);
         let bytes = remote.put(name, contents, &secrets)?;
         self.state().health.written_bytes += bytes;
         Ok(())

@@ -15,10 +15,12 @@ mod backup_risk;
 mod brief;
 mod cluster;
 mod counters;
+mod coverage;
 mod diagnostic_record;
 mod loads;
 mod log_code;
 mod migration;
+mod observations;
 mod overload;
 mod peer_probe;
 mod previous_release;
@@ -30,12 +32,14 @@ mod witness;
 mod words;
 
 pub use backup_risk::add_backup_risk;
-pub use cluster::{ClientUrlCheck, Cluster, Coverage, DataReading, Endpoint, FailureCounts, Observations};
+pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
+pub use coverage::Coverage;
 pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use log_code::LogCode;
 pub use migration::EtcdSettings;
+pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 pub use overload::Overload;
 pub use peer_probe::{PeerProbe, PeerState};
 pub use previous_release::{

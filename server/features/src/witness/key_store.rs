@@ -16,7 +16,7 @@ use server_base::grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::witness::location::Credentials;
+use crate::witness::credentials::Credentials;
 use crate::witness::problem::{Problem, printable};
 use crate::witness::{Store, Stored};
 

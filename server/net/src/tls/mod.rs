@@ -20,6 +20,7 @@ mod signature;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod trust;
+mod verify;
 mod x509;
 
 use std::path::PathBuf;
@@ -36,8 +37,8 @@ use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
-pub use signature::verify_handshake_signature;
 pub use trust::server_name;
+pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
 
 /// The TLS settings of a client, named like etcdctl's flags.

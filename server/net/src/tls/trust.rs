@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, ProtocolVersion, SignatureScheme};
 
 use crate::tls::chain::{PresentedChain, Side, TrustAnchors};
-use crate::tls::signature::verify_handshake_signature;
+use crate::tls::verify::verify_handshake_signature;
 
 /// Accepts certificates that these anchors have signed, or that are themselves anchors. With `None` it accepts any
 /// well-formed certificate, but the server must still prove that it has the private key.

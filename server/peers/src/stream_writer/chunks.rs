@@ -2,25 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use prometheus::IntCounter;
 use replication::Message;
 use wal::CompressionPolicy;
 
 use super::socket::Unsent;
 use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
-
-/// How this member compresses the streams that it writes.
-#[derive(Clone)]
-pub struct StreamCompression {
-    /// Only entries whose data it accepts are compressed.
-    pub filter: wal::CompressionFilter,
-    /// Whether no core is free for compression.
-    pub cpu_shortage: wal::CpuShortage,
-    /// The bytes sent on compressed streams, before compression.
-    pub uncompressed_bytes: IntCounter,
-    /// The same bytes after compression.
-    pub sent_bytes: IntCounter,
-}
+use crate::options::StreamCompression;
 
 pub(super) struct ChunkEncoder {
     encoder: Encoder,

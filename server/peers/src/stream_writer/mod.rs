@@ -25,7 +25,6 @@ use prometheus::IntCounter;
 use replication::Message;
 use tokio::time;
 
-pub use self::chunks::StreamCompression;
 use self::chunks::{ChunkEncoder, LinkSpeed, SentChunk};
 use self::socket::{Socket, Unsent};
 use crate::codec::{Output, StreamKind};
@@ -34,7 +33,7 @@ use crate::headers::{
     CLUSTER, PROCESS, STORED_FORM, STREAM_COMPRESSION, VERSION, WITNESS, WITNESS_VERSION, ZSTD,
 };
 use crate::lock;
-use crate::options::Options;
+use crate::options::{Options, StreamCompression};
 
 /// A third of the shortest read timeout.
 const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1600);

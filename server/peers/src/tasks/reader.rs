@@ -19,10 +19,10 @@ use crate::handlers::Raft;
 use crate::options::{AdaptiveTimeout, Transfer};
 use crate::peer::Peer;
 use crate::peer::log::{self, StreamEnd};
-use crate::rejection::{self, Rejection};
+use crate::rejection::Rejection;
 use crate::shared::{self, TransportState};
 use crate::stream_reader::StreamReader;
-use crate::{headers, lock};
+use crate::{admission, headers, lock};
 
 /// As in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -117,8 +117,8 @@ impl Reader<'_> {
             shared::stream_rejected(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
-        let admitted = rejection::check_cluster(&stream.headers, options)
-            .and_then(|()| rejection::check_witness(shared, peer, &stream.headers));
+        let admitted = admission::check_cluster(&stream.headers, options)
+            .and_then(|()| admission::check_witness(shared, peer, &stream.headers));
         if let Err(rejection) = admitted {
             shared.record_rejected_request(peer.id, &rejection, Some(&stream.headers));
             return Err(Error::Broken(rejection.to_string()));
@@ -214,7 +214,7 @@ impl Reader<'_> {
     fn decode(&self, decoder: &mut Decoder, messages: &mut Vec<Message>) -> Result<(), DecodeError> {
         while let Some(decoded) = decoder.decode().transpose() {
             let admitted = match decoded {
-                Ok(message) => rejection::check_message(self.shared, self.peer, message),
+                Ok(message) => admission::check_message(self.shared, self.peer, message),
                 Err(unknown @ DecodeError::MessageKind(_)) => Err(Rejection::Malformed(unknown)),
                 Err(malformed) => return Err(malformed),
             };
