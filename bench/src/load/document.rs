@@ -11,7 +11,6 @@ use super::plan::{End, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
 use super::schedule::Part;
 use super::search::Search;
-use super::snapshot::SnapshotPart;
 use super::stats::{EMPTY_READS, Stats};
 use crate::activity::{Activity, ActivityMeter, Stages};
 use crate::client::Target;
@@ -279,13 +278,12 @@ impl Document {
         process: Option<ProcessResults>,
     ) -> Document {
         let seconds = stats.duration.as_secs_f64();
-        // Snapshots may start later than the measurement.
-        let primary_seconds = match &plan.kind {
-            Kind::Snapshot(load) => {
-                load.part_seconds(SnapshotPart::Streams, seconds, plan.end).unwrap_or(seconds)
-            }
-            _ => seconds,
+        let part_seconds = |kind: &str| match &plan.kind {
+            Kind::Snapshot(load) => load.part_seconds(kind, seconds, plan.end),
+            _ => None,
         };
+        // Snapshots may start later than the measurement.
+        let primary_seconds = part_seconds(Kind::SNAPSHOT).unwrap_or(seconds);
         let requests = stats.successes();
         let completed = (requests + stats.failed()).max(1);
         let (rate, fixed) = match plan.pace {
@@ -341,12 +339,7 @@ impl Document {
                         name: name.to_owned(),
                         aside: stats.secondary.contains(&at),
                         seconds: stats.setup_duration(name).map(|duration| duration.as_secs_f64()),
-                        part_seconds: match &plan.kind {
-                            Kind::Snapshot(load) => {
-                                load.part_seconds(SnapshotPart::of(name), seconds, plan.end)
-                            }
-                            _ => None,
-                        },
+                        part_seconds: part_seconds(name),
                         timeline: timeline.clone(),
                     })
                     .collect(),

@@ -61,13 +61,8 @@ impl ProcessMonitor {
     /// Takes the first sample, just before the warm-up or the measurement. `None` if the process has exited.
     pub(super) fn new(process: Process, is_measuring: bool) -> Option<ProcessMonitor> {
         let before = process.usage()?;
-        Some(ProcessMonitor {
-            process,
-            is_measuring,
-            before,
-            last: before,
-            peak_rss_anon_bytes: before.rss_anon_bytes,
-        })
+        let peak_rss_anon_bytes = before.rss_anon_bytes;
+        Some(ProcessMonitor { process, is_measuring, before, last: before, peak_rss_anon_bytes })
     }
 
     /// Takes a sample. `is_measuring` is true after the warm-up.

@@ -137,13 +137,8 @@ impl Search {
         for Step { rate, p50_us, p99_us, kept_up } in &self.steps {
             let [kept_up, passed] = [*kept_up, *kept_up && *p99_us <= self.bound_us]
                 .map(|is| if is { "yes" } else { "no" }.to_owned());
-            table.row([
-                units::number(*rate),
-                units::micros(*p50_us),
-                units::micros(*p99_us),
-                kept_up,
-                passed,
-            ]);
+            let [p50, p99] = [*p50_us, *p99_us].map(units::micros);
+            table.row([units::number(*rate), p50, p99, kept_up, passed]);
         }
         table
     }

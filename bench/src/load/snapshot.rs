@@ -60,8 +60,8 @@ impl SnapshotLoad {
         text
     }
 
-    /// The share of the measured `seconds` that belongs to one phase. `None` if there is only one phase.
-    pub(super) fn part_seconds(&self, part: SnapshotPart, seconds: f64, end: End) -> Option<f64> {
+    /// The share of the measured `seconds` that belongs to the phase of `kind`. `None` if there is only one phase.
+    pub(super) fn part_seconds(&self, kind: &str, seconds: f64, end: End) -> Option<f64> {
         self.puts?;
         let alone = self.alone.as_secs_f64().min(seconds);
         // Streams are read to completion after the end of the load, but no more puts are due.
@@ -69,34 +69,15 @@ impl SnapshotLoad {
             End::After(duration) => duration.as_secs_f64().min(seconds),
             End::Total(_) => seconds,
         };
-        Some(match part {
-            SnapshotPart::Streams => seconds - alone,
-            SnapshotPart::PutsAlone => alone,
-            SnapshotPart::PutsDuring => (puts - alone).max(0.0),
+        Some(match KINDS.iter().position(|name| *name == kind) {
+            Some(PUT_ALONE) => alone,
+            Some(PUT_DURING) => (puts - alone).max(0.0),
+            _ => seconds - alone,
         })
     }
 
     fn kinds(&self) -> &'static [&'static str] {
         if self.puts.is_some() { &KINDS } else { &KINDS[..PUT_ALONE] }
-    }
-}
-
-/// The phase that a row of the results covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SnapshotPart {
-    Streams,
-    PutsAlone,
-    PutsDuring,
-}
-
-impl SnapshotPart {
-    /// The phase of the kind with this name.
-    pub(super) fn of(kind: &str) -> SnapshotPart {
-        match KINDS.iter().position(|name| *name == kind) {
-            Some(PUT_ALONE) => SnapshotPart::PutsAlone,
-            Some(PUT_DURING) => SnapshotPart::PutsDuring,
-            _ => SnapshotPart::Streams,
-        }
     }
 }
 
@@ -396,12 +377,12 @@ mod tests {
         let alone = Duration::from_secs(3);
         let load = SnapshotLoad { streams: 1, puts: Some(500.0), alone, running: Arc::default() };
         let end = End::After(Duration::from_secs(8));
-        let seconds = |name| load.part_seconds(SnapshotPart::of(name), 8.5, end).unwrap();
+        let seconds = |name: &str| load.part_seconds(name, 8.5, end).unwrap();
         assert_eq!(KINDS.map(seconds), [5.5, 5.5, 3.0, 5.0]);
-        let cut_short = |name| load.part_seconds(SnapshotPart::of(name), 2.0, end).unwrap();
+        let cut_short = |name: &str| load.part_seconds(name, 2.0, end).unwrap();
         assert_eq!(KINDS.map(cut_short), [0.0, 0.0, 2.0, 0.0]);
         let only = SnapshotLoad { puts: None, ..load };
-        assert_eq!(only.part_seconds(SnapshotPart::Streams, 8.5, end), None);
+        assert_eq!(only.part_seconds(KINDS[SNAPSHOT], 8.5, end), None);
     }
 
     /// Splits a snapshot into messages as etcd does.

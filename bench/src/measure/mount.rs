@@ -38,15 +38,8 @@ impl Mount {
             let start = format!("{id} ");
             return text.lines().find(|line| line.starts_with(&start)).and_then(parse);
         }
-        let mut best: Option<(usize, Mount)> = None;
-        for line in text.lines() {
-            let Some(mount) = parse(line) else { continue };
-            let depth = mount.point.components().count();
-            if path.starts_with(&mount.point) && best.as_ref().is_none_or(|(known, _)| *known <= depth) {
-                best = Some((depth, mount));
-            }
-        }
-        best.map(|(_, mount)| mount)
+        let above = text.lines().filter_map(parse).filter(|mount| path.starts_with(&mount.point));
+        above.max_by_key(|mount| mount.point.components().count())
     }
 
     /// Whether the mount has `option`.
@@ -144,16 +137,8 @@ fn unescape(text: &str) -> Vec<u8> {
     while let Some((before, after)) = rest.split_once('\\') {
         out.extend(before.bytes());
         let code = after.get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        match code {
-            Some(code) => {
-                out.push(code);
-                rest = &after[3..];
-            }
-            None => {
-                out.push(b'\\');
-                rest = after;
-            }
-        }
+        out.push(code.unwrap_or(b'\\'));
+        rest = if code.is_some() { &after[3..] } else { after };
     }
     out.extend(rest.bytes());
     out

@@ -8,8 +8,6 @@
 //!
 //! The command writes only to its own directory (`measure::WorkDir`), announces how much it will write, and cleans up
 //! even after Ctrl-C (`measure::Stop`).
-//!
-//! Runs the rounds of a row. The disk is probed between rounds, and a round is repeated if the baseline changed.
 
 mod child;
 mod drive;

@@ -52,6 +52,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let path = |name| Some(flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("export needs --{name}")));
     let (data_dir, wal_dir) = (needed("data-dir")?, path("wal-dir"));
+    let wal_dir = wal_dir.as_deref();
     let to = if flags.bool("in-place") { None } else { Some(needed("to")?) };
     let version = flags.text("etcd-version");
     let release = Release::parse(version).filter(|_| VERSIONS.contains(&version)).ok_or_else(|| {
@@ -61,21 +62,16 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         ))
     })?;
     let cluster = if flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
-    let mut export = Export::of(&Directories::new(&data_dir, wal_dir.as_deref()));
+    let mut export = Export::of(&Directories::new(&data_dir, wal_dir));
     export.max_learners = usize::try_from(flags.uint("max-learners")).unwrap_or(usize::MAX);
     export.on_progress = |report| write_err(&format!("exporting: {report}\n"));
     export.quota = flags.is_changed("quota-backend-bytes").then(|| flags.int("quota-backend-bytes"));
     let message = match to {
-        Some(to) => to_new_directory(&export, &data_dir, wal_dir.as_deref(), &to, release, cluster),
+        Some(to) => to_new_directory(&export, &data_dir, wal_dir, &to, release, cluster),
         None if path("to").is_some() || cluster == Cluster::Forced => {
             return Err(Exit::bad_args("--in-place can't be combined with --to or --force-new-cluster"));
         }
-        None => in_place(
-            &export,
-            &data_dir,
-            wal_dir.as_deref(),
-            flags.is_changed("etcd-version").then_some(release),
-        ),
+        None => in_place(&export, &data_dir, wal_dir, flags.is_changed("etcd-version").then_some(release)),
     };
     write_err(&message.map_err(Exit::error)?);
     Ok(())
