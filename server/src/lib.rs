@@ -42,6 +42,7 @@ mod systemd;
 mod tasks;
 mod transport;
 mod version;
+mod wal_method;
 mod watch;
 mod wire;
 mod witness_handle;

@@ -3,7 +3,7 @@
 //! [`RaftCore`] consists of parts that own their state. Its own methods are the decisions that need several parts. One
 //! step takes peer messages (`messages`), proposes (`propose`, `forward`), starts a ReadIndex request,
 //! handles the node's outputs (`persist`), and checks the `invariants`. It leaves jobs for the log (`persist`,
-//! `catch_up`) and the state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step.
+//! `catch_up`) and the state machine (`apply`, `snapshots`), whose results come back before a later step.
 //!
 //! The core assumes that one thread at a time calls it. A step waits for no disk, except to write or remove a marker
 //! file. A crash at any point is harmless, because what must be durable first waits for its job: votes and

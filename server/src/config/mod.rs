@@ -12,6 +12,7 @@ mod auth;
 mod backup;
 mod bootstrap;
 mod clients;
+mod bitnami;
 mod cluster;
 mod command_line;
 mod cores;

@@ -24,10 +24,10 @@ use super::peer_links::PeerLinks;
 use super::periodic_thread::{CpuMonitor, PeriodicThread};
 use super::repair::PeersFileWriter;
 use super::replica_file::ReplicaFile;
-use super::storage::{self, Opened, add_paths, prepare_replay};
+use super::storage::{Opened, add_paths, prepare_replay};
 use super::warm_up::WarmUpThread;
 use super::witness_host::ServerWitnessHost;
-use super::{force, readiness};
+use super::{force, quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles, Waiter};
 use crate::audit::{AuditHandle, AuditWriter};
@@ -144,7 +144,7 @@ pub(super) fn assemble(
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
     let quota_file = data_dir.locked(&data_dir.quota_file())?;
-    let (quota, decision) = storage::initial_quota(&config.storage, quota_file, Arc::clone(&sizes));
+    let (quota, decision) = quota::initial_quota(&config.storage, quota_file, Arc::clone(&sizes));
     let identity = opener.identity();
     // Another program may run several members, and lines must not name the wrong one.
     if !hosting.is_embedded() {

@@ -15,6 +15,7 @@ mod listener_tls;
 mod next_start;
 mod peer_links;
 mod periodic_thread;
+mod quota;
 mod readiness;
 mod removal;
 mod repair;

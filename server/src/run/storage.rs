@@ -1,33 +1,24 @@
 //! Opens the data directory, the log and the database, and checks that they belong together.
 
-use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
-use base::files;
-use base::text::{byte_size, since_epoch};
-use prometheus::GaugeVec;
+use base::text::since_epoch;
 use replication::{Identity, Limits, LogOpener, Position};
 use state::compression::Compression;
 use state::data_dir::DataDir;
-use state::kv::{Quota, StoreSizes};
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
-use state::wal_method::{automatic, cache_text, cached, explicit};
 use tracing::{info, warn};
-use wal::{Method, Probe};
 
 use super::bootstrap::{self, InitialPeers, Origin};
-use super::force::{self, Forced};
+use super::force::Forced;
 use super::hosting::Hosting;
-use super::{has_log, repair, start_log};
-use crate::config::{Config, MemberSource, Storage};
-use crate::limits::{ADVISED_QUOTA_BYTES, DEFAULT_QUOTA_BYTES, batch_bytes};
-use crate::memory;
+use super::{force, has_log, repair, start_log};
+use crate::config::{Config, MemberSource};
+use crate::limits::batch_bytes;
 use crate::metrics::Metrics;
+use crate::{memory, wal_method};
 
 /// A member's log and database. The log is not replayed yet.
 pub(super) struct Opened {
@@ -66,7 +57,7 @@ pub(super) fn open(
     }
     let mut stored = found?;
     stored.compression = config.storage.compression.clone();
-    replication.wal.method = choose_wal_method(
+    replication.wal.method = wal_method::choose(
         &config.storage.wal_method,
         data_dir.wal_dir(),
         &data_dir.locked(&data_dir.wal_method_file())?,
@@ -212,182 +203,9 @@ fn replication_config(
     replicated
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DefaultQuota {
-    Enforced,
-    /// The store exceeded the default before it was enforced.
-    Lifted,
-}
-
-impl DefaultQuota {
-    fn text(self) -> &'static str {
-        match self {
-            DefaultQuota::Enforced => "holds\n",
-            DefaultQuota::Lifted => "lifted\n",
-        }
-    }
-}
-
-/// The decision for this store, and whether the file already has it.
-pub(super) struct QuotaDecision {
-    path: PathBuf,
-    default: DefaultQuota,
-    is_stored: bool,
-    /// `--quota-backend-bytes`, if it is set. An export checks that the data fits it under etcd.
-    flag: Option<i64>,
-}
-
-impl QuotaDecision {
-    fn decide(path: PathBuf, is_larger: bool) -> QuotaDecision {
-        let stored_text = fs::read_to_string(&path).ok();
-        let was_enforced = stored_text.as_deref() == Some(DefaultQuota::Enforced.text());
-        let default = if is_larger && !was_enforced { DefaultQuota::Lifted } else { DefaultQuota::Enforced };
-        QuotaDecision { is_stored: stored_text.as_deref() == Some(default.text()), path, default, flag: None }
-    }
-
-    /// Writes to the data directory, so call it only after the directory has been validated.
-    pub(super) fn keep(&self) {
-        if !self.is_stored
-            && let Err(error) = files::write_atomic(&self.path, 0o600, self.default.text().as_bytes())
-        {
-            // A full disk must not prevent the start.
-            warn!(%error, path = %files::shown(&self.path), "can't remember whether the default quota holds");
-        }
-        if let Some(dir) = self.path.parent()
-            && let Err(error) = etcd_store::convert::record_quota(dir, self.flag)
-        {
-            warn!(%error, path = %files::shown(dir), "cannot record the quota");
-        }
-    }
-}
-
-/// Decides the quota at startup.
-///
-/// Older versions enforced no quota. A store that already exceeded the default when it was first opened by a version
-/// that does is allowed to keep growing, until it is below the default at some start. A file records this decision, to
-/// distinguish such a store from one that has reached its quota.
-///
-/// The quota from the flag, for a store of these sizes. `path` is the file with the decision about the default.
-pub(super) fn initial_quota(
-    storage: &Storage,
-    path: PathBuf,
-    sizes: Arc<StoreSizes>,
-) -> (Quota, QuotaDecision) {
-    let decision = QuotaDecision::decide(path, sizes.file_bytes() >= DEFAULT_QUOTA_BYTES.unsigned_abs());
-    let is_lifted = storage.quota_is_default && decision.default == DefaultQuota::Lifted;
-    let flag = (!storage.quota_is_default).then_some(storage.quota_bytes);
-    (quota(storage, is_lifted, sizes), QuotaDecision { flag, ..decision })
-}
-
-fn quota(storage: &Storage, is_lifted: bool, sizes: Arc<StoreSizes>) -> Quota {
-    let (stored, bytes) = (sizes.file_bytes(), storage.quota_bytes);
-    let quota = Quota::new(bytes, sizes);
-    if bytes < 0 {
-        info!("quota-size-bytes" = bytes, "disabled backend quota");
-        return quota;
-    }
-    let size = byte_size(bytes.unsigned_abs());
-    if is_lifted {
-        warn!(
-            "quota-size-bytes" = bytes,
-            "current-db-size-bytes" = stored,
-            "the database was larger than the default quota before that was enforced, and goes on growing; --quota-backend-bytes sets a limit"
-        );
-        return quota.unenforced();
-    }
-    if bytes > ADVISED_QUOTA_BYTES {
-        warn!(
-            "quota-size-bytes" = bytes,
-            "quota-size" = size,
-            "quota-maximum-size-bytes" = ADVISED_QUOTA_BYTES,
-            "quota-maximum-size" = byte_size(ADVISED_QUOTA_BYTES.unsigned_abs()),
-            "quota exceeds the maximum value"
-        );
-    }
-    match storage.quota_is_default {
-        true => {
-            info!(
-                "quota-size-bytes" = bytes,
-                "quota-size" = size,
-                "enabled backend quota with default value"
-            );
-        }
-        false => info!("quota-size-bytes" = bytes, "quota-size" = size, "enabled backend quota"),
-    }
-    quota
-}
-
-/// The method for the flag's value. For `auto` it is the cached result for this device and kernel, or else a new
-/// measurement in the log's directory. If direct writes are fastest this returns [`Method::Auto`], which uses direct
-/// writes and may submit them through io_uring to overlap other work.
-///
-/// A measurement takes a quarter of a second, which is long for a restart. So the result is cached for the device and
-/// kernel, in a file that may be deleted.
-fn choose_wal_method(
-    word: &str,
-    wal_dir: &Path,
-    cache_file: &Path,
-    io: &dyn wal::Io,
-    medians: &GaugeVec,
-    clock: fn() -> Instant,
-) -> Method {
-    if let Some(method) = explicit(word) {
-        return method;
-    }
-    if let Some(picked) = cached(cache_file, wal_dir) {
-        info!(
-            method = picked.name(),
-            path = %files::shown(cache_file),
-            "took the durable-write method of the log that was measured before"
-        );
-        return automatic(picked);
-    }
-    let Probe { rows, picked } = wal::probe(wal_dir, io, clock);
-    for row in &rows {
-        match &row.outcome {
-            Ok(timing) => {
-                medians.with_label_values(&[row.method.name()]).set(timing.median.as_secs_f64());
-                info!(
-                    method = row.method.name(),
-                    writes = timing.writes,
-                    median = ?timing.median,
-                    p99 = ?timing.p99,
-                    "measured a durable-write method of the log"
-                );
-            }
-            Err(reason) => {
-                warn!(
-                    name: "routine",
-                    method = row.method.name(),
-                    reason,
-                    "a durable-write method of the log can't be used"
-                );
-            }
-        }
-    }
-    info!(method = picked.name(), "chose the durable-write method of the log");
-    if let Some(text) = cache_text(picked, wal_dir).filter(|_| picked != Method::Auto)
-        && let Err(error) = write_cache(cache_file, &text)
-    {
-        warn!(%error, path = %files::shown(cache_file), "can't remember the durable-write method of the log");
-    }
-    automatic(picked)
-}
-
-/// The file is private, like the others in its directory.
-fn write_cache(cache_file: &Path, text: &str) -> io::Result<()> {
-    let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(cache_file)?;
-    file.write_all(text.as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::Path;
-    use std::sync::LazyLock;
-    use std::sync::atomic::{AtomicU64, Ordering};
-    use std::time::Duration;
 
     use replication::Bootstrap;
 
@@ -415,88 +233,5 @@ mod tests {
         prepare_replay(begin()?, &data_dir, &Compression::default(), || Ok(()))?;
         assert_ne!(fs::read_to_string(base::files::marker(dir.path()))?, OLD);
         Ok(())
-    }
-
-    fn start(path: &Path, is_larger: bool) -> DefaultQuota {
-        let decision = QuotaDecision::decide(path.to_owned(), is_larger);
-        decision.keep();
-        decision.default
-    }
-
-    #[test]
-    fn the_default_quota_is_lifted_until_the_store_shrinks() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("quota");
-        let found = [true, true, false, true].map(|is_larger| start(&path, is_larger));
-        assert_eq!(
-            found,
-            [DefaultQuota::Lifted, DefaultQuota::Lifted, DefaultQuota::Enforced, DefaultQuota::Enforced]
-        );
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
-    }
-
-    #[test]
-    fn an_enforced_quota_stays_enforced() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("quota");
-        assert_eq!([false, true].map(|is_larger| start(&path, is_larger)), [DefaultQuota::Enforced; 2]);
-        // With an unreadable file the quota is lifted.
-        fs::write(&path, b"\xff").unwrap();
-        assert_eq!(start(&path, true), DefaultQuota::Lifted);
-    }
-
-    /// Advances with each reading, so that the measurement gets its samples however slow the disk is.
-    fn clock() -> Instant {
-        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-        static READINGS: AtomicU64 = AtomicU64::new(0);
-        *START + Duration::from_millis(READINGS.fetch_add(1, Ordering::Relaxed))
-    }
-
-    #[test]
-    fn the_flag_wins_and_auto_measures() {
-        let dir = tempfile::tempdir().unwrap();
-        let cache_file = dir.path().join("memory");
-        let medians = GaugeVec::new(prometheus::Opts::new("m", "h"), &["method"]).unwrap();
-        let io = wal::OsIo::new();
-        for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
-            assert_eq!(choose_wal_method(word, dir.path(), &cache_file, &io, &medians, clock), method);
-            assert_eq!(method.name(), word);
-        }
-        assert!(
-            prometheus::core::Collector::collect(&medians)[0].get_metric().is_empty(),
-            "nothing was measured"
-        );
-        let picked = choose_wal_method("auto", dir.path(), &cache_file, &io, &medians, clock);
-        assert!(
-            medians.with_label_values(&["fdatasync"]).get() > 0.0,
-            "every file system supports fdatasync"
-        );
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "it leaves nothing behind but the memory");
-        assert_eq!(cached(&cache_file, dir.path()).map(automatic), Some(picked));
-    }
-
-    #[test]
-    fn reuses_the_measurement_on_the_same_device_and_kernel() {
-        let dir = tempfile::tempdir().unwrap();
-        let cache_file = dir.path().join("memory");
-        let medians = GaugeVec::new(prometheus::Opts::new("m", "h"), &["method"]).unwrap();
-        let measured = || medians.with_label_values(&["fdatasync"]).get() > 0.0;
-        let io = wal::OsIo::new();
-        let here = cache_text(Method::Auto, dir.path()).unwrap().replace("method auto\n", "");
-        for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
-            fs::write(&cache_file, format!("{here}method {word}\n")).unwrap();
-            assert_eq!(
-                choose_wal_method("auto", dir.path(), &cache_file, &io, &medians, clock),
-                automatic(method)
-            );
-        }
-        assert!(!measured());
-        for text in ["", "\0\0", &here, &format!("{here}method ring"), &format!("{here}method auto\n")] {
-            fs::write(&cache_file, text).unwrap();
-            assert_eq!(cached(&cache_file, dir.path()), None, "{text:?}");
-        }
-        fs::write(&cache_file, "device 0\nkernel 1\nmethod ring\n").unwrap();
-        choose_wal_method("auto", dir.path(), &cache_file, &io, &medians, clock);
-        assert!(measured(), "another device");
     }
 }

@@ -1,7 +1,7 @@
 //! Routes each RPC to its validation and its handler. `access_table.rs` says in which states and to whom it is served.
 //!
 //! A new RPC also needs its messages in `engine/api/proto/` and its name in `server/net/src/front/call/method.rs`.
-//! The RPCs that only Graven has are in `admin.rs`.
+//! The RPCs that only Graven has are in `dispatch_admin`.
 
 use std::num::NonZeroU64;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! A member's background tasks, on two threads.
 //!
 //! - `graven-leases` runs the tasks that never wait (`LocalTasks`): the expiry of `leases` with token cleanup,
-//!   `auto_compaction` and the NOSPACE alarm. In an idle member it has no timer.
+//!   the `AutoCompactor` and the NOSPACE alarm. In an idle member it has no timer.
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
 //!   lease checkpoints, `corruption_check` and `witness_requests`. It also runs leader-loss detection,

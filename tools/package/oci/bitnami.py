@@ -1,4 +1,4 @@
-"""The variant that replaces Bitnami's etcd image. server/src/config/environment.rs has its variables and defaults."""
+"""The variant that replaces Bitnami's etcd image. server/src/config/bitnami.rs has its variables and defaults."""
 
 import tarfile
 

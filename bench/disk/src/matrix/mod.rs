@@ -6,7 +6,7 @@
 //! * *Figures.* Each visit gives one median, and the figure of a cell is the median of those. Its confidence interval
 //!   comes from order statistics (`results.rs`), which assume no distribution.
 //! * *Space.* Unwritten or sparse space can be used only once. Such files are written with a stride of at least one
-//!   file system block, and reset outside the measurement (`files.rs`).
+//!   file system block, and reset outside the measurement (`rounds.rs`).
 //! * *Unsupported cells* record why the kernel or the file system rejected them.
 
 mod methods;

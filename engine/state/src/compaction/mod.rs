@@ -10,7 +10,7 @@
 //! ```
 //!
 //! This module has only the rules. The caller supplies the time and the revision, and proposes: `member/tasks.rs` in the
-//! library, and `server/src/tasks/auto_compaction.rs` in the server.
+//! library, and `server/src/tasks/mod.rs` in the server.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
