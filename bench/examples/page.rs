@@ -120,7 +120,6 @@ fn commit() -> Section {
     let knee = Knee {
         unit: "appends/s".to_owned(),
         series: vec![KneeSeries { name: "closed loop".to_owned(), loads: loads.clone(), knee: Some(3) }],
-        thresholds: threshold(),
     };
     let slower =
         loads.iter().map(|load| Load { per_second: load.per_second * 0.6, ..load.clone() }).collect();
@@ -130,7 +129,6 @@ fn commit() -> Section {
             KneeSeries { name: "alone".to_owned(), loads, knee: Some(3) },
             KneeSeries { name: "beside a neighbor that syncs".to_owned(), loads: slower, knee: Some(2) },
         ],
-        thresholds: Vec::new(),
     };
     let curves = Percentiles {
         curves: vec![
@@ -177,7 +175,7 @@ fn time() -> Section {
         span(110.0, 111.5, "stall of a second"),
         span(131.0, 240.0, "rate limit from second 131"),
     ];
-    let heat = HeatMap { timeline, spans: spans.clone(), thresholds: Vec::new() };
+    let heat = HeatMap { timeline, spans: spans.clone() };
     let lines = Lines {
         x: "seconds".to_owned(),
         unit: "syncs/s".to_owned(),

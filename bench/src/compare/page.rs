@@ -200,7 +200,7 @@ fn section(document: &Document, name: &str) -> Section {
         );
     let series: Vec<KneeSeries> = document.servers.iter().map(|server| knee_series(server, name)).collect();
     if series.iter().all(|series| series.loads.len() > 1) {
-        let knee = Knee { unit: "requests/s".to_owned(), series, ..Knee::default() };
+        let knee = Knee { unit: "requests/s".to_owned(), series };
         section = section.with(
             Figure::new("Throughput against latency", knee)
                 .caption("One point for each number of clients. Lower right is better."),

@@ -124,7 +124,7 @@ fn throughput(disks: &[Disk]) -> Option<Section> {
     }
     let figure = Figure::new(
         "Records per second against p99, 1 to 1,024 writers",
-        Knee { unit: "records/s".to_owned(), series, ..Knee::default() },
+        Knee { unit: "records/s".to_owned(), series },
     )
     .caption("Right is higher throughput, and down is lower latency.");
     Some(Section::new("throughput", "The effect of group commit").with(figure))

@@ -80,7 +80,7 @@ pub(crate) fn section(time: &OverTime) -> Section {
         .iter()
         .map(|span| PageSpan { from: span.from, to: span.to, label: span.name.clone() })
         .collect();
-    let whole = HeatMap { timeline: time.syncs.clone(), spans: spans.clone(), ..HeatMap::default() };
+    let whole = HeatMap { timeline: time.syncs.clone(), spans: spans.clone() };
     let steady = HeatMap { timeline: time.steady.clone(), ..HeatMap::default() };
     let line = |name: &str, value: fn(&Second) -> f64| Line {
         name: name.to_owned(),

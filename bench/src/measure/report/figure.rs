@@ -92,8 +92,6 @@ pub struct HeatMap {
     pub timeline: Timeline,
     /// The time spans to highlight.
     pub spans: Vec<Span>,
-    /// In microseconds.
-    pub thresholds: Vec<Threshold>,
 }
 
 /// Logarithmic latency against throughput, with the knee marked.
@@ -103,8 +101,6 @@ pub struct Knee {
     pub unit: String,
     /// A single series is drawn with p50, p99 and p99.9, several series with p99 only.
     pub series: Vec<KneeSeries>,
-    /// In microseconds.
-    pub thresholds: Vec<Threshold>,
 }
 
 /// A series of loads, from light to heavy.

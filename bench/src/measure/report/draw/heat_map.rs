@@ -46,7 +46,6 @@ pub(super) fn draw(picture: &HeatMap, viewport: Viewport) -> Svg {
         plot.svg.polyline(&format!("line {class}"), points);
         labels.push(EndLabel { name, class: class.to_owned(), y: end });
     }
-    plot.thresholds(&picture.thresholds);
     plot.end_labels(labels);
     plot.svg
 }

@@ -44,7 +44,6 @@ pub(super) fn draw(picture: &Knee, viewport: Viewport) -> Svg {
     if let [series] = &*picture.series {
         load_names(&mut plot, series);
     }
-    plot.thresholds(&picture.thresholds);
     plot.end_labels(labels);
     plot.svg
 }
