@@ -150,8 +150,8 @@ pub(crate) fn section(commit: &Commit) -> Section {
     });
     let open = KneeSeries { knee, ..knee_series("open loop", &commit.open) };
     let closed = knee_series("closed loop", &commit.closed);
-    let knee_chart = KneePicture { unit: "records/s".into(), series: vec![open], ..KneePicture::default() };
-    let group = KneePicture { unit: "records/s".into(), series: vec![closed], ..KneePicture::default() };
+    let knee_chart = KneePicture { unit: "records/s".into(), series: vec![open] };
+    let group = KneePicture { unit: "records/s".into(), series: vec![closed] };
     let curves =
         commit.closed.iter().map(|point| Curve { name: load_text(point), latencies: point.latency.clone() });
     let percentiles = Percentiles { curves: curves.collect(), ..Percentiles::default() };
