@@ -37,7 +37,7 @@ async fn etcd_keeps_limits_and_has_the_same_data() -> Result<()> {
     assert!(is_limited(&cluster[0], "k3").await);
     assert_eq!(ctl(&cluster[1], "role list"), "graven-limit:prefix=k,keys=1,version=2\n");
     assert_eq!(ctl(&cluster[0], "auth status"), ctl(&cluster[1], "auth status"));
-    assert!(ctl(&cluster[0], "limit set t --writes 0 --for 1h").contains("does not enforce"));
+    assert!(ctl(&cluster[0], "limit set t --writes 0 --for 1h").contains("may be etcd"));
     assert!(ctl(&cluster[0], "limit set t --writes 0 --dry-run").contains("are not included: it is etcd"));
     Ok(())
 }
@@ -138,7 +138,7 @@ mod long {
         cluster[leader].client().put("k/1", "").await?;
         assert!(ctl(&cluster[follower], "limit set k --writes 0 --dry-run").contains("k/"));
 
-        assert!(!ctl(&cluster[leader], "limit set long --writes 0 --for 10h").contains("does not enforce"));
+        assert!(!ctl(&cluster[leader], "limit set long --writes 0 --for 10h").contains("may be etcd"));
         ctl(&cluster[leader], "limit set short --writes 0 --for 1s");
         let stored = [ctl(&cluster[leader], "role list"), ctl(&cluster[leader], "auth status")];
         cluster.move_leader(follower).await?;
