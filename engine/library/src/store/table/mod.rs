@@ -302,7 +302,7 @@ impl<K: Key, V: Value> Table<K, V> {
         &self.keyspace
     }
 
-    /// The store's key for a key of this table, for a [`Condition`]. [`Value::encode`] gives the value for it.
+    /// The store's key for a key of this table, for a [`crate::Condition`]. [`Value::encode`] gives the value for it.
     pub fn key(&self, key: impl AsKey<K>) -> Vec<u8> {
         self.keyspace.key(self.codec.encode_key(key))
     }
