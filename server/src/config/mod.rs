@@ -10,9 +10,9 @@
 
 mod auth;
 mod backup;
+mod bitnami;
 mod bootstrap;
 mod clients;
-mod bitnami;
 mod cluster;
 mod command_line;
 mod cores;
