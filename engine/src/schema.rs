@@ -37,8 +37,14 @@ pub(crate) const DROPPED: Bucket = Bucket(12);
 pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);
 /// Dictionary id BE8 + part -> a dictionary of compressed values, or its reference count.
 pub(crate) const DICTIONARIES: Bucket = Bucket(14);
+/// The lowest key of a segment of the sorted base -> the segment.
+pub(crate) const SEGMENTS: Bucket = Bucket(15);
+/// Run id BE8 + number BE8 -> the index of a sorted run, or a part of its entries.
+pub(crate) const RUNS: Bucket = Bucket(16);
+/// Revision -> nothing: the records that stay in their extents for the sorted base.
+pub(crate) const KEPT_RECORDS: Bucket = Bucket(17);
 
-pub(crate) const ALL: [(Bucket, &str); 15] = [
+pub(crate) const ALL: [(Bucket, &str); 18] = [
     (KEYS, "keys"),
     (REVISIONS, "revisions"),
     (META, "meta"),
@@ -54,6 +60,9 @@ pub(crate) const ALL: [(Bucket, &str); 15] = [
     (DROPPED, "dropped"),
     (LONG_LEASE_KEYS, "long_lease_keys"),
     (DICTIONARIES, "dictionaries"),
+    (SEGMENTS, "segments"),
+    (RUNS, "runs"),
+    (KEPT_RECORDS, "kept_records"),
 ];
 
 const _: () = assert!(ALL.len() <= BUCKETS);

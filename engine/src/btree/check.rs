@@ -8,7 +8,6 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, FilePage, PageNumber, PageRange};
 use crate::schema::{self, Bucket};
 
-use super::Weight;
 use super::checkpoint::meta::{self, FileState, META_PAGES, Meta};
 use super::page::run::RUN_HEADER_BYTES;
 use super::page::{Page, PageRef, Root};
@@ -256,9 +255,7 @@ impl<'a> Walk<'a> {
     fn leaf(&mut self, number: FilePage, page: Page<'a>, keys: &[Vec<u8>], report: &mut BucketReport) {
         for (index, key) in keys.iter().enumerate() {
             report.entries += 1;
-            if page.weight(index) == Weight::Live {
-                report.live += 1;
-            }
+            report.live = report.live.wrapping_add_signed(page.weight(index).count());
             let value = match self.pager.value(page.value(index), Trust::Unexpired, self.pager.context()) {
                 Ok(value) => value,
                 Err(error) => {

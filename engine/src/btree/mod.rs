@@ -40,6 +40,7 @@ pub use checkpoint::page_writer::WriteSettings;
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use page::{FileRun, Page, RunRef, Value};
 pub(crate) use pager::Pager;
+pub(crate) use pager::paged::{PageChecksum, VALUE_OFFSET, page_checksums};
 pub use pinned_file::PinnedFile;
 pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use search::cached_positions::{CachedPositions, MissingLeaves};
@@ -50,6 +51,7 @@ pub(crate) use search::read::{BucketView, Floor, PREFETCHED_LEAVES, ReadTxn};
 pub(crate) use search::run_table::ValidRuns;
 pub use space::defragment::Defragment;
 pub(crate) use space::disk_state::DiskState;
+pub(crate) use space::lent_pages::{IoBuffer, NewValue, ValueWriter, pages_of};
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;
@@ -60,21 +62,37 @@ use crate::limits::USER_META_BYTES;
 /// Opaque bytes of the tree's user, which become durable together with the data.
 pub(crate) type UserMeta = [u8; USER_META_BYTES];
 
-/// Whether an entry counts in [`BucketView::count`].
+/// What an entry adds to [`BucketView::count`].
+///
+/// In the bucket `keys`, an entry may *shadow* a key of the sorted base. The high half of a count has those entries, and
+/// the low half the live ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Weight {
     /// Counts 1.
     Live,
     /// Counts 0.
     Dead,
+    /// Live, and it shadows a key.
+    Replacing,
+    /// Dead, and it shadows a key.
+    Hiding,
 }
 
 impl Weight {
+    const SHADOW_SHIFT: u32 = 32;
+
+    /// The live entries and the shadowing ones in a count.
+    pub(crate) fn split(count: u64) -> (u64, u64) {
+        (count % (1 << Weight::SHADOW_SHIFT), count >> Weight::SHADOW_SHIFT)
+    }
+
     #[inline]
     fn count(self) -> i64 {
         match self {
             Weight::Live => 1,
             Weight::Dead => 0,
+            Weight::Replacing => (1 << Weight::SHADOW_SHIFT) + 1,
+            Weight::Hiding => 1 << Weight::SHADOW_SHIFT,
         }
     }
 }

@@ -16,6 +16,7 @@ use super::search::read::BucketView;
 use super::space::defragment::Defragmentation;
 use super::space::epochs::Epochs;
 use super::space::free_map::{self, FreeMap};
+use super::space::lent_pages::LentPages;
 use super::space::reserve::Reserve;
 use super::tail::OpenValue;
 use super::working_state::WorkingState;
@@ -51,6 +52,7 @@ pub(crate) struct Tree {
     /// The work that remains from the last checkpoint.
     pub(super) swap: Option<Swap>,
     pub(super) early: EarlyValues,
+    pub(super) lent: Arc<LentPages>,
     pub(super) defragmentation: Defragmentation,
     pub(super) reserve: Reserve,
     pub(crate) write_settings: WriteSettings,
@@ -133,6 +135,7 @@ impl Tree {
             checkpoints: Checkpoints::new(durable, stored_in, other_meta),
             swap: None,
             early: EarlyValues::default(),
+            lent: Arc::default(),
             defragmentation: Defragmentation::default(),
             reserve: Reserve::default(),
             write_settings: WriteSettings::default(),

@@ -60,7 +60,12 @@ impl Tree {
     }
 
     /// Writes the leaf cell of a key. `value` is an inline value or the reference to a run, as `word` says.
-    fn put_cell(&mut self, descent: &Descent<'_>, word: ValueWord, value: &[u8]) -> Result<(), Error> {
+    pub(super) fn put_cell(
+        &mut self,
+        descent: &Descent<'_>,
+        word: ValueWord,
+        value: &[u8],
+    ) -> Result<(), Error> {
         let bucket = descent.bucket;
         let recorded = self.recorded_place(descent);
         self.working.count_change(bucket);
@@ -128,6 +133,16 @@ impl Tree {
 
     /// Removes `key`. Returns whether it existed.
     pub(crate) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<bool, Error> {
+        self.delete_with(bucket, key, Tree::retire_run)
+    }
+
+    /// Like [`Tree::delete`]. If the value is large, `retire` must retire its run.
+    pub(super) fn delete_with(
+        &mut self,
+        bucket: Bucket,
+        key: &[u8],
+        retire: impl FnOnce(&mut Tree, RunRef) -> Result<(), Error>,
+    ) -> Result<bool, Error> {
         self.check_usable()?;
         // The lookup copies nothing, so that no page is copied for a key that does not exist.
         let Some(descent) = self.find_existing(bucket, key)? else { return Ok(false) };
@@ -143,7 +158,7 @@ impl Tree {
         let count_change = -page.weight(index).count();
         fault!(EngineFault::CountDrifts, let count_change = 0);
         if let Some(run) = page.run(index) {
-            self.retire_run(run)?;
+            retire(self, run)?;
         }
         edit::remove(self.pages.leaf_mut(leaf), index);
 
@@ -188,22 +203,31 @@ impl Tree {
         }
 
         if !obsolete.is_empty() {
-            self.remove_dead_cells(bucket, first, &obsolete)?;
+            self.remove_cells(bucket, first, &obsolete)?;
         }
         Ok(visited)
     }
 
-    /// Removes the cells at the ascending `indexes` from the leaf for `key`. No count includes them.
-    fn remove_dead_cells(&mut self, bucket: Bucket, key: &[u8], indexes: &[usize]) -> Result<(), Error> {
+    /// Removes the cells at the ascending `indexes` from the leaf for `key`.
+    pub(crate) fn remove_cells(
+        &mut self,
+        bucket: Bucket,
+        key: &[u8],
+        indexes: &[usize],
+    ) -> Result<(), Error> {
+        self.check_usable()?;
         let leaf = self.descend(bucket, key)?;
         self.working.count_change(bucket);
         let bytes_before = self.arena_page(leaf).used_bytes();
+        let mut count_change = 0;
         for &index in indexes.iter().rev() {
+            count_change -= self.arena_page(leaf).weight(index).count();
             if let Some(run) = self.arena_page(leaf).run(index) {
                 self.retire_run(run)?;
             }
             edit::remove(self.pages.leaf_mut(leaf), index);
         }
+        self.add_to_counts(bucket, count_change);
         if needs_rebalancing(self.arena_page(leaf), bytes_before) {
             self.rebalance(bucket, leaf)?;
         }

@@ -117,7 +117,7 @@ impl CompactionLag {
         self.last_step = now;
 
         self.limits = self.limits(store);
-        if self.limits.is_none() && store.compaction_pending() {
+        if self.limits.is_none() && store.compaction_pending() && !store.has_base() {
             self.limits = Some(self.new_limits(store));
         }
         if let Some(limits) = &mut self.limits {

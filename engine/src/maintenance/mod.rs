@@ -11,6 +11,8 @@ mod disk_space;
 mod pacer;
 mod schedules;
 mod slices;
+mod sweep_schedule;
+mod sweepers;
 mod writer;
 
 pub use backpressure::Backpressure;
@@ -24,4 +26,5 @@ pub use defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter, Goal
 pub use pacer::Pacer;
 pub use schedules::{Schedules, Slices, TimedSlice, VERIFICATION_LIFETIME, WriteOutcome};
 pub use slices::SliceKind;
+pub use sweepers::Sweepers;
 pub use writer::{BackgroundWriter, WriterEvent};

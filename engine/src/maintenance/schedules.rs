@@ -5,8 +5,9 @@
 //! | function | file |
 //! |---|---|
 //! | [`Schedules::complete_read`], [`Schedules::complete_write`] | `background_work.rs` |
+//! | [`Schedules::complete_sweep`] | `background_work.rs` |
 //! | [`Schedules::run_slices`] | `run_slices.rs` |
-//! | [`Schedules::begin_read`], [`Schedules::begin_write`] | `background_work.rs` |
+//! | [`Schedules::begin_sweep`], [`Schedules::begin_read`], [`Schedules::begin_write`] | `background_work.rs` |
 //!
 //! A checkpoint and an automatic defragmentation become due at known times. Work that has begun may wait for something
 //! without a time or a notification, such as the end of a view or free space on the disk. So it is polled, with backoff.
@@ -30,6 +31,7 @@ use super::defragmenter::Defragmenter;
 use super::disk_space::GrowthSchedule;
 use super::pacer::{CHECKPOINT_RATE, Inflow};
 use super::slices::{IDLE_AFTER, SliceScheduler};
+use super::sweep_schedule::SweepSchedule;
 use crate::mvcc::{Slice, Store};
 
 /// The time between two calls of [`Store::expire_verifications`]: the longest that a read relies on an earlier
@@ -51,6 +53,9 @@ pub struct Schedules {
     pub backpressure: Backpressure,
     /// While this is set, maintenance prefers its own speed to the latency of requests.
     pub is_full_speed: bool,
+    /// A caller waits for the end of the compaction.
+    pub is_compaction_awaited: bool,
+    sweep: SweepSchedule,
     slices: SliceScheduler,
     growth: GrowthSchedule,
     inflow: Inflow,
@@ -110,6 +115,8 @@ impl Schedules {
             lag: CompactionLag::new(now),
             backpressure: Backpressure::new(now),
             is_full_speed: false,
+            is_compaction_awaited: false,
+            sweep: SweepSchedule::new(now),
             slices: SliceScheduler::new(now),
             growth: GrowthSchedule::new(now),
             inflow: Inflow::default(),
@@ -226,7 +233,8 @@ impl Schedules {
         if self.backpressure.pause().is_some() || self.backpressure.is_at_limit() {
             pressure = pressure.max(MemoryPressure::Full);
         }
-        self.lag.stops_writes = pressure < MemoryPressure::Full && self.lag.is_behind(store);
+        self.lag.stops_writes =
+            pressure < MemoryPressure::Full && (self.lag.is_behind(store) || self.sweep.is_behind(store));
         self.pressure = if self.lag.stops_writes { MemoryPressure::Full } else { pressure };
     }
 
@@ -273,6 +281,7 @@ impl Schedules {
         self.is_swapping
             || self.has_memory_to_release
             || store.compaction_pending()
+            || store.tree.has_lent_pages()
             || self.defragmenter.is_running()
             || self.is_erasing
             || self.checkpoints.is_out_of_space()

@@ -2,6 +2,7 @@
 
 use base::mutants::fault;
 
+use super::base::KEPT_RECORD_BYTES;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES, Length, Location};
 use super::layout::record::NewRecord;
@@ -23,6 +24,8 @@ pub(super) struct Appender {
     /// The open extent.
     tail: Option<Tail>,
     appended: Appended,
+    /// The open extent has one record of [`KEPT_RECORD_BYTES`], and takes no other.
+    has_kept_record: bool,
 }
 
 /// The records that were appended since the store was opened.
@@ -116,9 +119,12 @@ impl Store {
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
         let needs_single_page = record.is_tombstone() && self.tree.is_short_of_runs();
         let length = if needs_single_page { Length::Shortest } else { self.usual_extent_length() };
-        if !self.appender.accepts(revision, bytes, length) {
+        // A record that the base will keep gets an extent of its own.
+        let is_kept = self.has_base() && bytes >= KEPT_RECORD_BYTES;
+        if is_kept || !self.appender.accepts(revision, bytes, length) || self.appender.has_kept_record {
             self.close_tail()?;
-            self.appender.tail = Some(self.open_tail(revision, bytes, length)?);
+            self.appender.tail = Some(self.open_tail(revision, bytes, length, is_kept)?);
+            self.appender.has_kept_record = is_kept;
         }
 
         let location = self.appender.append(&mut self.tree, revision, record, bytes)?;
@@ -128,7 +134,17 @@ impl Store {
 
     #[inline]
     pub(super) fn usual_extent_length(&self) -> Length {
-        Length::for_file(self.tree.pager())
+        // With a base, the extents are young and stay cached.
+        if self.has_base() { Length::Normal } else { Length::for_file(self.tree.pager()) }
+    }
+
+    /// The checksum of the record that was just appended, if the sweep will copy it.
+    #[inline]
+    pub(super) fn checksum_for_sweep(&self, location: Location) -> Option<u32> {
+        if !self.has_base() || location.len as usize >= KEPT_RECORD_BYTES {
+            return None;
+        }
+        Some(crc32fast::hash(self.tree.open_value()?.front.get(location.in_records())?))
     }
 
     /// Adds a new record of `bytes` bytes to the store's totals.
@@ -151,10 +167,21 @@ impl Store {
         self.appender.appended.bytes
     }
 
+    /// Of the records since the store was opened.
+    pub(crate) fn average_record_bytes(&self) -> Option<u64> {
+        self.appender.appended.bytes.checked_div(self.appender.appended.records)
+    }
+
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
     #[inline(never)]
-    fn open_tail(&mut self, revision: Revision, bytes: usize, length: Length) -> Result<Tail, Error> {
-        if let Some(tail) = self.continue_last(revision, bytes, length)? {
+    fn open_tail(
+        &mut self,
+        revision: Revision,
+        bytes: usize,
+        length: Length,
+        is_kept: bool,
+    ) -> Result<Tail, Error> {
+        if !is_kept && let Some(tail) = self.continue_last(revision, bytes, length)? {
             return Ok(tail);
         }
         // A large record needs more than `TAIL_PAGES`: itself, two copies of its directory entry, and rounding.

@@ -120,6 +120,7 @@ impl Store {
         self.tree.abort_exclusive()?;
         self.exclusive = None;
         self.state = self.published;
+        self.sweep.forget_segments();
         self.appender.roll_back(self.durable.appended());
         self.publish();
         while self.release_memory() {}

@@ -2,6 +2,7 @@
 
 mod append;
 mod background_write;
+mod base;
 mod cached_positions;
 mod check;
 mod checkpoint;
@@ -18,6 +19,8 @@ mod store;
 mod system;
 mod write;
 
+pub(crate) use self::base::SweepPurpose;
+pub use self::base::{BaseShape, SweepStep, Swept};
 pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, ExtentWriteDone};
 pub use cached_positions::WriteHints;
 pub use check::inspect::{Inspection, MetaPage, applied, audit, inspect};

@@ -6,6 +6,7 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::append::{Appended, Appender};
+use super::base::Sweep;
 use super::checkpoint::WritePosition;
 use super::compaction::read_ahead::Compactor;
 use super::compression::{Compressor, Retained};
@@ -80,6 +81,7 @@ pub struct Store {
     pub(super) durable: WritePosition,
     pub(super) opened_revision: i64,
     pub(super) compactor: Compactor,
+    pub(crate) sweep: Sweep,
     pub(super) compressor: Compressor,
     pub(super) cores: CoreCount,
 
@@ -102,7 +104,7 @@ impl Store {
     fn of_tree(mut tree: Tree) -> Result<Store, Error> {
         let mut state = State::decode(tree.meta())?;
         // Older releases store zero here.
-        if state.history_bytes == 0 {
+        if state.history_bytes == 0 && state.base.is_none() {
             state.history_bytes = count_history_bytes(&tree, &state)?;
         }
 
@@ -135,6 +137,7 @@ impl Store {
             durable: WritePosition::new(state.applied, Appended::default()),
             opened_revision: state.revision,
             compactor: Compactor::default(),
+            sweep: Sweep::default(),
             compressor: Compressor::default(),
             cores: CoreCount::detected(),
             retained: Retained::default(),
@@ -165,6 +168,7 @@ impl Store {
         let replaced = std::mem::replace(self, other);
         self.ignore_read_ahead_of(&replaced);
         self.cores = replaced.cores;
+        self.sweep.shape = replaced.sweep.shape;
         self.inherit_compression(replaced.compressor);
         // The readers of the replaced store hold clones of its handle, so that handle stays.
         let own_reader = std::mem::replace(&mut self.reader, replaced.reader);
@@ -258,6 +262,7 @@ impl Store {
 
     /// Like [`Store::release_memory`], for a store without changes.
     pub(crate) fn release_idle_memory(&mut self) -> bool {
+        self.sweep.release_memory();
         self.compactor.release_idle_memory(self.tree.in_use_bytes());
         self.tree.release_idle_memory()
     }

@@ -22,11 +22,13 @@ use std::ops::RangeInclusive;
 use base::mutants::fault;
 use bytes::Bytes;
 
+use super::base::Numbers;
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
-use super::layout::head::StoredHead;
+use super::layout::head::{BaseLink, StoredHead};
 use super::layout::long_keys::is_long;
 use super::layout::record::{self, Links, NewRecord};
 use super::read::contents::{Contents, decode_head};
+use super::read::key_state::{KeyState, Stored};
 use super::reporter::ChangeSummary;
 use super::store::Store;
 use super::{Head, Revision};
@@ -139,18 +141,19 @@ impl<'s> Write<'s> {
     /// Sets a key, attaches it to `lease` (0 for none) and returns its new head. Fails without a change if key and
     /// value exceed [`MAX_PUT_BYTES`].
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<Head, Error> {
-        self.put_as(key, value, |prev, revision| next_head(prev, revision, lease))
+        let may_be_blind = self.store.sweep.puts_blindly && lease == 0;
+        self.put_numbered(key, value, may_be_blind, |prev, revision| next_head(prev, revision, lease))
     }
 
     /// Like [`Write::put`], without a second search if nothing has changed since the key was found.
     pub fn put_found(&mut self, found: FoundKey<'_>, value: &[u8], lease: i64) -> Result<Head, Error> {
-        let FoundKey { key, stored, descent } = found;
+        let FoundKey { key, previous, descent } = found;
         if !self.store.tree.is_current(&descent) || key.len() + value.len() > MAX_PUT_BYTES {
             // The ordinary put searches again, or returns the error for the size.
             return self.put(key, value, lease);
         }
-        let head = next_head(existing(&stored), self.next_revision(), lease);
-        self.put_with_head(key, &descent, &stored, head, value)
+        let head = next_head(previous.head, self.next_revision(), lease);
+        self.put_with_head(key, &descent, &previous, head, value)
     }
 
     /// Sets a key. `next` computes the new head from the previous head and the next revision.
@@ -158,6 +161,17 @@ impl<'s> Write<'s> {
         &mut self,
         key: &[u8],
         value: &[u8],
+        next: impl FnOnce(Option<Head>, Revision) -> Head,
+    ) -> Result<Head, Error> {
+        self.put_numbered(key, value, false, next)
+    }
+
+    #[inline(always)]
+    fn put_numbered(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        may_be_blind: bool,
         next: impl FnOnce(Option<Head>, Revision) -> Head,
     ) -> Result<Head, Error> {
         let bytes = key.len() + value.len();
@@ -170,24 +184,25 @@ impl<'s> Write<'s> {
         let tree_key = self.tree_key(key)?;
         let (encoded, descent) = self.store.tree.find_for_put(schema::KEYS, &tree_key)?;
         let stored = decode_found_head(&tree_key, encoded)?;
+        let previous = self.store.previous(key, stored, may_be_blind)?;
 
-        let head = next(existing(&stored), self.next_revision());
-        self.put_with_head(key, &descent, &stored, head, value)
+        let head = next(previous.head, self.next_revision());
+        self.put_with_head(key, &descent, &previous, head, value)
     }
 
-    /// The rest of a put, once its new `head` is known. `stored` is the head that it replaces.
+    /// The rest of a put, once its new `head` is known.
     #[inline(always)]
     fn put_with_head(
         &mut self,
         key: &[u8],
         descent: &Descent<'_>,
-        stored: &Option<StoredHead>,
+        previous: &Previous,
         head: Head,
         value: &[u8],
     ) -> Result<Head, Error> {
         self.begin_change()?;
 
-        let prev = existing(stored).unwrap_or_default();
+        let prev = previous.head.unwrap_or_default();
         // The lease entry of a long key names its newest record, so every put replaces it.
         let replaces_lease_entry = prev.lease != head.lease || (head.lease != 0 && is_long(key));
         fault!(EngineFault::StaleLongKeyLease, let replaces_lease_entry = prev.lease != head.lease);
@@ -196,29 +211,25 @@ impl<'s> Write<'s> {
             self.attach(key, &head)?;
         }
 
-        self.write_change(key, descent, stored, head, Some(value))?;
+        self.write_change(key, descent, previous, head, Some(value))?;
         Ok(head)
     }
 
     /// Deletes a key; false when it does not exist.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
-        // Unlike a put, a deletion assigns no label: a long key without one does not exist.
-        let labeled;
-        let tree_key = if is_long(key) {
-            let Some(found) = self.store.contents().tree_key_of(key)? else { return Ok(false) };
-            labeled = found;
-            &labeled
-        } else {
-            key
-        };
-        let (stored, descent) = self.find_head(tree_key)?;
-        let Some(prev) = existing(&stored) else { return Ok(false) };
+        // A long key that does not exist must not get a label.
+        if is_long(key) && self.store.contents().get_for_value(key, 0)?.is_none() {
+            return Ok(false);
+        }
+        let tree_key = self.tree_key(key)?;
+        let (previous, descent) = self.find_head(key, &tree_key)?;
+        let Some(prev) = previous.head else { return Ok(false) };
         let head = Head::of_tombstone(self.next_revision());
 
         self.begin_change()?;
         fault!(EngineFault::LeaseNotDetached, let prev = Head { lease: 0, ..prev });
         self.detach(key, &prev)?;
-        self.write_change(key, &descent, &stored, head, None)?;
+        self.write_change(key, &descent, &previous, head, None)?;
         Ok(true)
     }
 
@@ -269,15 +280,16 @@ impl<'s> Write<'s> {
         Ok(Cow::Borrowed(key))
     }
 
-    /// The stored head under a tree key that may be deleted, and its place.
+    /// The state of a key that may be deleted, and the place of its head.
     #[inline(always)]
     pub(super) fn find_head<'k>(
         &mut self,
+        key: &[u8],
         tree_key: &'k [u8],
-    ) -> Result<(Option<StoredHead>, Descent<'k>), Error> {
+    ) -> Result<(Previous, Descent<'k>), Error> {
         let (encoded, descent) = self.store.tree.find_for_delete(schema::KEYS, tree_key)?;
         let stored = decode_found_head(tree_key, encoded)?;
-        Ok((stored, descent))
+        Ok((self.store.previous(key, stored, false)?, descent))
     }
 
     fn next_revision(&self) -> Revision {
@@ -290,10 +302,11 @@ impl<'s> Write<'s> {
         &mut self,
         key: &[u8],
         descent: &Descent<'_>,
-        stored: &Option<StoredHead>,
+        previous: &Previous,
         head: Head,
         value: Option<&[u8]>,
     ) -> Result<(), Error> {
+        let stored = &previous.stored;
         let is_deletion = value.is_none();
         let (mut next, skips) = StoredHead::successor(stored.as_ref(), head, is_deletion);
         let revision = next.revision();
@@ -301,21 +314,24 @@ impl<'s> Write<'s> {
 
         // The record is first, because the head stores the record's location.
         let links = Links { previous: stored.as_ref().map(StoredHead::revision), skips: &skips };
-        let record = NewRecord::new(&links, &head, key, value);
+        let mut record = NewRecord::new(&links, &head, key, value);
+        if previous.link.is_blind {
+            record.mark_as_blind();
+            store.base_mut().last_blind_put = revision.main;
+        }
         next.location = store.append_record(revision, &record)?;
         store.compressor.note_record(revision, value);
 
-        // A deleted key keeps its head for reads at older revisions. Its weight excludes it from counts.
-        let weight = if is_deletion { Weight::Dead } else { Weight::Live };
+        next.link = BaseLink { checksum: store.checksum_for_sweep(next.location), ..previous.link };
         store.writes.scratch.clear();
         next.encode(&mut store.writes.scratch);
-        store.tree.put_at(descent, &store.writes.scratch, weight)?;
+        store.tree.put_at(descent, &store.writes.scratch, next.weight())?;
 
         // An exclusive write reports no changes.
         if store.exclusive.is_none() {
             let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::Put };
             let event_bytes = next.location.len as usize - record.event_offset();
-            let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), event_bytes };
+            let summary = ChangeSummary { revision, lease: head.lease, prev: previous.head, event_bytes };
             store.reporter.report(summary, kind, &record, &mut self.changes);
         }
 
@@ -359,10 +375,20 @@ impl Drop for Write<'_> {
     }
 }
 
+/// The state of a key before a change.
+pub(super) struct Previous {
+    /// Its head in the young layer.
+    pub(super) stored: Option<StoredHead>,
+    /// `None` if it does not exist, or seems not to for a blind put.
+    pub(super) head: Option<Head>,
+    /// For the next head.
+    link: BaseLink,
+}
+
 /// A key of the writer's state, for a decision and then [`Write::put_found`].
 pub struct FoundKey<'k> {
     key: &'k [u8],
-    stored: Option<StoredHead>,
+    previous: Previous,
     descent: Descent<'k>,
 }
 
@@ -370,7 +396,7 @@ impl FoundKey<'_> {
     /// `None` if the key does not exist.
     #[inline]
     pub fn head(&self) -> Option<Head> {
-        existing(&self.stored)
+        self.previous.head
     }
 }
 
@@ -382,7 +408,47 @@ impl Store {
         }
         let (encoded, descent) = self.tree.find(schema::KEYS, key)?;
         let stored = decode_found_head(key, encoded)?;
-        Ok(Some(FoundKey { key, stored, descent }))
+        Ok(Some(FoundKey { key, previous: self.previous(key, stored, false)?, descent }))
+    }
+
+    /// Completes what the young layer has for a key.
+    #[inline(always)]
+    fn previous(
+        &self,
+        key: &[u8],
+        stored: Option<StoredHead>,
+        may_be_blind: bool,
+    ) -> Result<Previous, Error> {
+        let link = stored.as_ref().map_or(BaseLink::default(), |stored| stored.link);
+        let mut previous = Previous { head: existing(&stored), stored, link };
+        let has_entries = self.state.base.as_ref().is_some_and(|base| base.data_bytes > 0);
+        if (link.is_blind && !may_be_blind) || (previous.stored.is_none() && has_entries) {
+            self.look_into_base(key, &mut previous, may_be_blind)?;
+        }
+        Ok(previous)
+    }
+
+    /// For a key without a head, or with a blind one.
+    fn look_into_base(&self, key: &[u8], previous: &mut Previous, may_be_blind: bool) -> Result<(), Error> {
+        if may_be_blind && self.allows_blind_put(key)? {
+            previous.link.is_blind = true;
+            return Ok(());
+        }
+        let contents = self.contents();
+        let (head, is_in_base) = match previous.head {
+            Some(head) => {
+                let blind = KeyState { head, stored: Stored::Kept, is_first: false };
+                let (exact, is_in_base) = contents.resolve_blind(key, blind)?;
+                (Some(exact.head), is_in_base)
+            }
+            None => {
+                let found = contents.base_state(key, Numbers::Exact)?;
+                (found.as_ref().map(|found| found.head), found.is_some())
+            }
+        };
+        previous.head = head;
+        previous.link = BaseLink { is_blind: false, is_in_base, checksum: None };
+        Ok(())
     }
 
     #[inline]
@@ -412,7 +478,7 @@ fn next_head(prev: Option<Head>, revision: Revision, lease: i64) -> Head {
 
 /// The head of a key, unless the key is deleted or unknown.
 #[inline]
-pub(super) fn existing(stored: &Option<StoredHead>) -> Option<Head> {
+fn existing(stored: &Option<StoredHead>) -> Option<Head> {
     match stored {
         Some(stored) if !stored.deleted => Some(stored.head),
         _ => None,

@@ -34,7 +34,7 @@ pub(crate) const FIXED_OFFSET: usize = 2;
 pub(crate) const LEAF_SUFFIX_OFFSET: usize = FIXED_OFFSET + ValueWord::BYTES;
 const BRANCH_SUFFIX_OFFSET: usize = FIXED_OFFSET + CHILD_BYTES;
 
-/// The fixed part of a leaf cell: the length of an inline value, and two flags.
+/// The fixed part of a leaf cell: the length of an inline value, and three flags.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ValueWord(u16);
 
@@ -42,9 +42,10 @@ impl ValueWord {
     pub(super) const BYTES: usize = 2;
     /// The cell has a [`RunRef`] in place of the value.
     const IN_RUN: u16 = 0x8000;
-    /// The entry has [`Weight::Dead`].
+    /// These two are the entry's [`Weight`].
     const DEAD: u16 = 0x4000;
-    const LENGTH: u16 = 0x3fff;
+    const SHADOWS: u16 = 0x2000;
+    const LENGTH: u16 = 0x1fff;
 
     #[inline]
     pub(crate) fn inline(len: usize, weight: Weight) -> ValueWord {
@@ -67,6 +68,8 @@ impl ValueWord {
         match weight {
             Weight::Live => self,
             Weight::Dead => ValueWord(self.0 | ValueWord::DEAD),
+            Weight::Replacing => ValueWord(self.0 | ValueWord::SHADOWS),
+            Weight::Hiding => ValueWord(self.0 | ValueWord::DEAD | ValueWord::SHADOWS),
         }
     }
 
@@ -77,7 +80,12 @@ impl ValueWord {
 
     #[inline(always)]
     pub(crate) fn weight(self) -> Weight {
-        if self.0 & ValueWord::DEAD == 0 { Weight::Live } else { Weight::Dead }
+        match self.0 & (ValueWord::DEAD | ValueWord::SHADOWS) {
+            0 => Weight::Live,
+            ValueWord::DEAD => Weight::Dead,
+            ValueWord::SHADOWS => Weight::Replacing,
+            _ => Weight::Hiding,
+        }
     }
 
     /// The bytes of the cell after its suffix.
@@ -309,7 +317,7 @@ impl<'a> Page<'a> {
     /// The number of live entries in or below the cells before `end`.
     pub(crate) fn count_before(self, end: usize) -> u64 {
         if self.is_leaf() {
-            (0..end).filter(|index| self.weight(*index) == Weight::Live).count() as u64
+            (0..end).map(|index| self.weight(index).count() as u64).sum()
         } else {
             // The counts of a forged page may overflow.
             (0..end).map(|index| self.child_count(index)).fold(0, u64::wrapping_add)

@@ -5,10 +5,12 @@
 //! |---|---|
 //! | this one | the map, the arena, the length of the file, and whether writing has stopped |
 //! | `read` | following a reference, and copying a page or run |
+//! | `paged` | reading a few pages of a large value |
 //! | `held` | the reads of the arena, and the rules on which their safety rests |
 //! | `verify` | checking bytes of the file against their checksum and their reference |
 
 mod held;
+pub(super) mod paged;
 mod read;
 mod verify;
 
@@ -59,6 +61,8 @@ pub(crate) struct Pager {
     /// When the meta pages were last read, in [`wall_seconds`].
     pub(super) compared_at: AtomicU64,
     pub(super) growth: Growth,
+    /// What readers have spent because the tree's user has scattered their data, in bytes. That user counts it.
+    pub(crate) scattered_read_bytes: Box<AtomicU64>,
 }
 
 struct Device(Arc<dyn File>);
@@ -90,6 +94,7 @@ impl Pager {
             meta_generations: MetaGenerations::default(),
             compared_at: AtomicU64::new(wall_seconds()),
             growth: Growth::default(),
+            scattered_read_bytes: Box::default(),
         }
     }
 

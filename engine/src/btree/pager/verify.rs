@@ -82,7 +82,7 @@ impl Pager {
         self.record_verification(run.first, || self.verify_run(bytes, run))
     }
 
-    fn record_verification(
+    pub(super) fn record_verification(
         &self,
         page: FilePage,
         verify: impl FnOnce() -> Result<(), Error>,
@@ -134,7 +134,7 @@ impl Pager {
         Ok(page)
     }
 
-    fn verify_run(&self, bytes: &[u8], run: FileRun) -> Result<(), Error> {
+    pub(in crate::btree) fn verify_run(&self, bytes: &[u8], run: FileRun) -> Result<(), Error> {
         self.compare_with_reference(run.first, bytes, run.checksum)?;
         // The checksum covers the whole run, so the corrupt page is unknown.
         self.verify_checksum(run.first, bytes).map_err(|error| match error {

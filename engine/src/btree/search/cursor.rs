@@ -44,6 +44,14 @@ pub(crate) enum Direction {
     Back,
 }
 
+impl Direction {
+    /// `Less` if a walk in this direction reaches `one` first.
+    #[inline]
+    pub(crate) fn order(self, one: &[u8], other: &[u8]) -> std::cmp::Ordering {
+        if self == Direction::Forward { one.cmp(other) } else { other.cmp(one) }
+    }
+}
+
 /// The entries that a step passes over.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Skip {
@@ -271,7 +279,7 @@ fn first_wanted(
 ) -> Option<usize> {
     let is_wanted = |index: &usize| match skip {
         Skip::Nothing => true,
-        Skip::Dead if page.is_leaf() => page.weight(*index) == Weight::Live,
+        Skip::Dead if page.is_leaf() => page.weight(*index) != Weight::Dead,
         Skip::Dead => page.child_count(*index) > 0,
     };
     match direction {

@@ -232,6 +232,23 @@ impl<'t> BucketView<'t> {
         self.last_in(branch, index).map(Some)
     }
 
+    /// Like [`BucketView::floor`], for keys of any length.
+    pub(crate) fn floor_key(&self, key: &[u8]) -> Result<Option<Floor<'t>>, Error> {
+        let Some(mut page) = self.root_page()? else { return Ok(None) };
+        let mut left_sibling = None;
+        while !page.is_leaf() {
+            let index = page.child_for(key);
+            if index > 0 {
+                left_sibling = Some((page, index - 1));
+            }
+            page = self.child(page, index)?;
+        }
+        match page.search(key).map_or_else(|after| after.checked_sub(1), Some) {
+            Some(index) => Ok(Some(Floor { page, index })),
+            None => left_sibling.map(|(branch, index)| self.last_in(branch, index)).transpose(),
+        }
+    }
+
     /// Binary search among the entries between `from` and `to`, in an order that only the caller knows. `is_below` is
     /// called for few entries, which include both neighbors of the point where it changes from true to false. It may be
     /// called for an entry after `to`, and must then return false.
@@ -288,7 +305,7 @@ impl<'t> BucketView<'t> {
         Ok(Floor { page, index: page.len() - 1 })
     }
 
-    /// Entries of weight [`Weight::Live`] in a key range, in O(log n).
+    /// The sum of the [`Weight`]s in a key range, in O(log n).
     pub(crate) fn count(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
         let below_end = match to {
             Bound::Unbounded => self.root.count,

@@ -9,6 +9,7 @@
 //! | `disk_state`, `reserve` | growing the file, and the free pages that are kept for a full disk |
 //! | `defragment` | shrinking the file |
 //! | `erasure` | removing the bytes of deleted entries from the file |
+//! | `lent_pages` | free pages to which other threads write large values |
 //! | `other_processes` | the pages that readers in other processes hold |
 
 pub(super) mod allocator;
@@ -18,6 +19,7 @@ pub(super) mod epochs;
 pub(super) mod erasure;
 pub(super) mod free_map;
 pub(super) mod freelist;
+pub(super) mod lent_pages;
 pub(super) mod other_processes;
 pub(super) mod previous_copies;
 pub(super) mod reserve;

@@ -10,7 +10,8 @@ use crate::maintenance::checkpoint_schedule::{
 };
 use crate::maintenance::{READ_AHEAD_BYTES, disk_space};
 use crate::mvcc::{
-    BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, ReadAhead, Store, Write,
+    BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, ReadAhead, Store, SweepStep, Swept,
+    Write,
 };
 
 /// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
@@ -67,6 +68,29 @@ impl Schedules {
     pub fn complete_read(&mut self, store: &mut Store, ahead: ReadAhead) {
         self.is_reading = false;
         store.finish_read_ahead(ahead);
+    }
+
+    /// The next step of the sweep, if one is due and fewer than `max_steps` are running. Call it until it has none.
+    pub fn begin_sweep(&mut self, store: &mut Store, max_steps: usize) -> Result<Option<SweepStep>, Error> {
+        if !store.has_base() {
+            return Ok(None);
+        }
+        let is_awaited = self.is_compaction_awaited || self.is_full_speed || self.defragmenter.is_running();
+        // A defragmentation needs the lent pages back.
+        self.sweep.lend_pages(store, self.defragmenter.is_running())?;
+        self.sweep.begin(store, is_awaited, max_steps)
+    }
+
+    /// Takes the result of a step of the sweep.
+    pub fn complete_sweep(&mut self, store: &mut Store, swept: Swept) -> Result<(), Error> {
+        self.record(Progress::Some);
+        let moved_bytes = match store.end_sweep(swept) {
+            Err(error) if error.is_lack_of_space() => 0,
+            result => result?,
+        };
+        self.sweep.complete(moved_bytes);
+        store.publish();
+        Ok(())
     }
 
     /// Ends a step, and returns the write that is due. `wants_checkpoint` requests a checkpoint at once.
@@ -313,6 +337,9 @@ impl Schedules {
         if let Some(ahead) = self.begin_read(store) {
             let ahead = ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?;
             self.complete_read(store, ahead);
+        }
+        if let Some(step) = self.begin_sweep(store, 1)? {
+            self.complete_sweep(store, step.run())?;
         }
         let write = self.begin_write(store, now, false)?;
         write.map(|write| self.complete_write(store, write.run(&mut |_| ()), now)).transpose()

@@ -10,6 +10,9 @@ use crate::maintenance::disk_space;
 use crate::maintenance::slices::SliceKind;
 use crate::mvcc::{Slice, Store};
 
+/// The most swept extents that one step deletes.
+const REMOVED_EXTENTS: usize = 64;
+
 /// What the slices of one step have done.
 #[derive(Default)]
 pub struct Slices {
@@ -63,6 +66,12 @@ impl Schedules {
             done.timed.push(timed);
         }
         store.tree.set_prefers_short_file(self.defragmenter.is_running());
+        if store.has_base() {
+            self.sweep.observe(store, now)?;
+            if !holds_compaction {
+                self.remove_swept_extents(store, now, &mut done)?;
+            }
+        }
         self.observe_load(store, now);
 
         let is_overdue = self.lag.is_overdue(store);
@@ -82,6 +91,26 @@ impl Schedules {
             self.record(Progress::Some);
         }
         Ok(done)
+    }
+
+    fn remove_swept_extents(
+        &mut self,
+        store: &mut Store,
+        now: Instant,
+        done: &mut Slices,
+    ) -> Result<(), Error> {
+        if !store.compaction_pending() {
+            return Ok(());
+        }
+        let before = store.state;
+        done.again |= store.remove_swept_extents(REMOVED_EXTENTS)?;
+        if store.state != before {
+            store.publish();
+            self.record(Progress::Some);
+            self.checkpoints.retry_now(now);
+            done.compacted = Some(Slice { removed: 0, done: !store.compaction_pending() });
+        }
+        Ok(())
     }
 
     /// Runs one slice of each kind that has work, until the time budget is used.
@@ -138,7 +167,7 @@ impl Schedules {
     }
 
     fn may_compact(&self, store: &Store) -> bool {
-        if !store.compaction_pending() || store.compaction_awaits_read_ahead() {
+        if !store.compaction_pending() || store.has_base() || store.compaction_awaits_read_ahead() {
             return false;
         }
         if store.compaction_is_repacking() && !self.may_repack(store) {

@@ -5,9 +5,10 @@ pub(super) mod inspect;
 use std::cell::Cell;
 
 use super::Revision;
-use crate::btree::{self, Report, Weight};
+use crate::btree::{self, Report};
 use crate::error::Error;
 use crate::file::File;
+use crate::mvcc::base::BaseState;
 use crate::mvcc::inconsistencies::display_key;
 use crate::mvcc::layout::extent::{Dropped, Extent, Location};
 use crate::mvcc::layout::head::StoredHead;
@@ -82,11 +83,12 @@ impl Contents<'_> {
     /// Checks every head, record and lease entry. Returns the inconsistencies found.
     pub fn audit(&self) -> Result<Vec<String>, Error> {
         let mut findings = Vec::new();
-        let leased = self.audit_heads(&mut findings)?;
+        let base = self.audit_base(&mut findings)?;
+        let leased = base.leased_keys + self.audit_heads(&mut findings)?;
         self.audit_records(&mut findings)?;
         self.audit_dropped(&mut findings)?;
         self.audit_leases(leased, &mut findings)?;
-        self.audit_compression(&mut findings)?;
+        self.audit_compression(base.dictionaries, &mut findings)?;
         findings.truncate(MAX_FINDINGS);
         Ok(findings)
     }
@@ -123,8 +125,10 @@ impl Contents<'_> {
             if !leads_to(&finder, stored.location, &record)? {
                 findings.push(format!("head of \"{name}\" has the wrong record location: {stored:?}"));
             }
-            let is_dead = cursor.weight() == Weight::Dead;
-            if is_dead != stored.deleted || head.modified > self.revision() {
+            if !self.fits_base(key, &stored)? {
+                findings.push(format!("head of \"{name}\" does not fit the sorted base: {stored:?}"));
+            }
+            if cursor.weight() != stored.weight() || head.modified > self.revision() {
                 findings.push(format!("head of \"{name}\" has the weight {:?}: {stored:?}", cursor.weight()));
             }
 
@@ -142,7 +146,7 @@ impl Contents<'_> {
 
     /// Checks that every record has a head that is not older, and that its previous record has the same key.
     fn audit_records(&self, findings: &mut Vec<String>) -> Result<(), Error> {
-        let mut records = self.records(Revision::new(0, 0));
+        let mut records = self.records(self.base().map_or(Revision::default(), BaseState::limit));
         while findings.len() < MAX_FINDINGS {
             let Some(record) = records.try_next()? else { break };
             let revision = record.revision;

@@ -78,7 +78,7 @@ impl Store {
 
     /// Whether the records that a compaction at `revision` has made obsolete are all dropped.
     pub(crate) fn has_dropped_records_up_to(&self, revision: i64) -> bool {
-        self.state.scan.main > revision
+        self.state.base.map_or(self.state.scan.main > revision, |base| base.floor.main >= revision)
     }
 
     /// Starts a defragmentation, or restarts the one in progress.

@@ -103,6 +103,13 @@ impl Store {
         if revision > self.state.revision {
             return Err(CompactError::Future);
         }
+        if let Some(base) = &mut self.state.base {
+            base.history_from = revision;
+            self.state.compact = revision;
+            self.state.scan = Revision::new(revision + 1, 0);
+            self.reporter.notify(StoreEvent::Compaction(revision));
+            return Ok(());
+        }
         if !self.state.compaction_pending() {
             self.compactor.sparse.start();
         }
@@ -124,6 +131,16 @@ impl Store {
         Ok(())
     }
 
+    /// Leaves the rest of a compaction to the sweep of the base.
+    pub(in crate::mvcc) fn abandon_dropping(&mut self) {
+        self.state.scan = Revision::new(self.state.compact + 1, 0);
+        self.state.sweep = Revision::END;
+        self.compactor.set_old_records(OldRecords::default());
+        self.compactor.scan.restart();
+        self.compactor.sweep.restart();
+        self.compactor.prepared.clear_groups();
+    }
+
     /// Call it for each extent that is removed, continued or gets dropped records.
     pub(in crate::mvcc) fn extent_changed(&mut self, first: Revision) {
         self.compressor.extent_changed(first);
@@ -132,7 +149,7 @@ impl Store {
 
     /// Whether the last compaction still has records to drop or extents to repack.
     pub fn compaction_pending(&self) -> bool {
-        self.state.compaction_pending()
+        self.state.compaction_pending() || self.state.base.is_some_and(|base| !base.is_swept())
     }
 
     /// The revisions that the scan has yet to pass.
@@ -159,6 +176,9 @@ impl Store {
     /// Scans up to `max_records` records and drops the obsolete ones. After the scan, repacks the extents that are more
     /// than half empty.
     pub fn compact_slice(&mut self, max_records: usize) -> Result<Slice, Error> {
+        if self.has_base() {
+            return self.sweep_slice(max_records);
+        }
         if self.compactor.old_records.next(self.state.scan).is_some() {
             return Ok(Slice { removed: self.drop_old_records(max_records)?, done: false });
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! id BE8, 0       the dictionary: sample values, or nothing
-//! id BE8, 1       u64, little endian: the records in all extents that name it, dropped ones included
+//! id BE8, 1       u64, little endian: the records and entries that name it, dropped ones included
 //! ```
 
 use std::collections::BTreeMap;
@@ -110,9 +110,19 @@ impl<'v> Contents<'v> {
         count.map_err(|_| inconsistent(format_args!("the reference count of dictionary {id} is malformed")))
     }
 
+    /// Whether all dictionaries still exist to which `usage` adds references.
+    pub(crate) fn has_dictionaries_of(&self, usage: &Usage) -> Result<bool, Error> {
+        for (&id, _) in usage.0.iter().filter(|(_, change)| **change > 0) {
+            if self.references(id)? == 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Checks that every compressed value decompresses, and that the reference counts and the byte counts are exact.
-    pub(crate) fn audit_compression(&self, findings: &mut Vec<String>) -> Result<(), Error> {
-        let usage = self.count_references()?;
+    pub(crate) fn audit_compression(&self, of_base: Usage, findings: &mut Vec<String>) -> Result<(), Error> {
+        let usage = self.count_references(of_base)?;
 
         let mut saved = 0;
         let mut buffer = Vec::new();
@@ -149,9 +159,8 @@ impl<'v> Contents<'v> {
         Ok(())
     }
 
-    /// Counts the references to dictionaries in all extents.
-    fn count_references(&self) -> Result<Usage, Error> {
-        let mut usage = Usage::default();
+    /// Adds the references to dictionaries in all extents.
+    fn count_references(&self, mut usage: Usage) -> Result<Usage, Error> {
         let open = self.open_extent();
         // The tree may hold an older version of the open extent under the same key.
         let is_before_open =

@@ -38,7 +38,7 @@ struct Records {
 
 impl Retained {
     /// The record of `revision`. If it is not yet kept, `decompress` writes its `len` bytes.
-    pub(super) fn get_or_insert(
+    pub(in crate::mvcc) fn get_or_insert(
         &self,
         revision: Revision,
         len: usize,

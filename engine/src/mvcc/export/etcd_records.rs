@@ -8,7 +8,6 @@ use crate::error::Error;
 use crate::mvcc::inconsistencies::{inconsistent, malformed_record};
 use crate::mvcc::layout::record::{KeyValue, Record, key_of};
 use crate::mvcc::read::contents::Contents;
-use crate::mvcc::write::existing;
 use crate::mvcc::{Head, Revision, Store, SystemBucket, View, Write};
 
 /// A record as etcd stores it.
@@ -144,16 +143,16 @@ impl Write<'_> {
     /// keeps.
     fn import_tombstone(&mut self, revision: Revision, key: &[u8]) -> Result<(), Error> {
         let tree_key = self.tree_key(key)?;
-        let (stored, descent) = self.find_head(&tree_key)?;
-        if stored.is_none() {
+        let (previous, descent) = self.find_head(key, &tree_key)?;
+        if previous.stored.is_none() {
             fault!(Mutant::FirstTombstoneLost, return Ok(()));
         }
 
         self.begin_change()?;
-        if let Some(prev) = existing(&stored) {
+        if let Some(prev) = previous.head {
             self.detach(key, &prev)?;
         }
-        self.write_change(key, &descent, &stored, Head::of_tombstone(revision), None)
+        self.write_change(key, &descent, &previous, Head::of_tombstone(revision), None)
     }
 }
 

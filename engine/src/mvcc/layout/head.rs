@@ -1,11 +1,13 @@
 //! Heads, the values of the bucket `keys`: the newest state of a key, without its value.
 //!
 //! ```text
-//! flags u8        bit 0 deleted, bit 1 has a lease, bits 2..5 number of skip pointers
+//! flags u8        bit 0 deleted, bit 1 has a lease, bits 2 to 4 number of skip pointers,
+//!                 bit 5 blind, bit 6 the base has the key, bit 7 has a checksum
 //! modified        varint main, varint sub: the newest record of the key
 //! age, version    varints, absent when deleted; create = modified main - age
 //! lease           8 bytes, little endian, if flagged
 //! location        offset 2 bytes, little endian, varint length: where in its extent the record was appended
+//! checksum        4 bytes, little endian, if flagged: of the newest record as it was appended
 //! ordinal         varint: how many records the key has had since its head was created
 //! skip pointers   for each level: varint (modified main - pointer main), varint pointer sub
 //! ```
@@ -16,6 +18,7 @@
 
 use super::extent::Location;
 use super::varint::{self, Fields};
+use crate::btree::Weight;
 use crate::mvcc::Revision;
 
 /// A record whose ordinal is a multiple of `SKIP_WIDTH ^ level` belongs to that level.
@@ -29,12 +32,17 @@ const OFFSET_BYTES: usize = size_of::<u16>();
 /// Main and sub revision, age, version, length and ordinal, and two for each skip pointer.
 const MAX_VARINTS: usize = 6 + 2 * SKIP_LEVELS;
 /// The maximum size of a head.
-const MAX_BYTES: usize = FLAGS_BYTES + LEASE_BYTES + OFFSET_BYTES + MAX_VARINTS * varint::MAX_BYTES;
+const MAX_BYTES: usize =
+    FLAGS_BYTES + LEASE_BYTES + OFFSET_BYTES + size_of::<u32>() + MAX_VARINTS * varint::MAX_BYTES;
 
 // The bits of the flags.
 const DELETED: u8 = 1;
 const LEASED: u8 = 2;
 const LEVELS_SHIFT: u8 = 2;
+const LEVELS: u8 = 7 << LEVELS_SHIFT;
+const BLIND: u8 = 32;
+const IN_BASE: u8 = 64;
+const HAS_CHECKSUM: u8 = 128;
 
 /// A key's state at one revision: its `KeyValue` without key and value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,6 +105,17 @@ pub(crate) fn level_of(ordinal: u64) -> usize {
     (level as usize).min(SKIP_LEVELS)
 }
 
+/// What a head has for the sorted base (`base/`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BaseLink {
+    /// The create revision and the version ignore the base.
+    pub(crate) is_blind: bool,
+    /// The base has the key. A blind head may not know that.
+    pub(crate) is_in_base: bool,
+    /// With it, the sweep need not verify the whole extent of the newest record.
+    pub(crate) checksum: Option<u32>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoredHead {
     pub(crate) head: Head,
@@ -107,6 +126,7 @@ pub(crate) struct StoredHead {
     /// How many records the key has had since its head was created.
     pub(crate) ordinal: u64,
     pub(crate) skips: Skips,
+    pub(crate) link: BaseLink,
 }
 
 impl StoredHead {
@@ -121,11 +141,32 @@ impl StoredHead {
         let mut carried = skips;
         carried.count = carried.count.min(level as u8);
         skips.raise(level, head.revision());
-        (StoredHead { head, deleted, location: Location::default(), ordinal, skips }, carried)
+        (
+            StoredHead {
+                head,
+                deleted,
+                location: Location::default(),
+                ordinal,
+                skips,
+                link: BaseLink::default(),
+            },
+            carried,
+        )
     }
 
     pub(crate) fn revision(&self) -> Revision {
         self.head.revision()
+    }
+
+    /// A deleted key keeps its head for reads at older revisions. Its weight excludes it from counts.
+    #[inline]
+    pub(crate) fn weight(&self) -> Weight {
+        match (self.deleted, self.link.is_in_base) {
+            (false, false) => Weight::Live,
+            (true, false) => Weight::Dead,
+            (false, true) => Weight::Replacing,
+            (true, true) => Weight::Hiding,
+        }
     }
 
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
@@ -137,6 +178,10 @@ impl StoredHead {
         }
         if leased {
             flags |= LEASED;
+        }
+        let BaseLink { is_blind, is_in_base, checksum } = self.link;
+        for (flag, is_set) in [(BLIND, is_blind), (IN_BASE, is_in_base), (HAS_CHECKSUM, checksum.is_some())] {
+            flags |= if is_set { flag } else { 0 };
         }
 
         let mut out = Fields::<MAX_BYTES>::new();
@@ -152,6 +197,9 @@ impl StoredHead {
         }
         out.array(self.location.offset.to_le_bytes());
         out.varint(self.location.len.into());
+        if let Some(checksum) = checksum {
+            out.array(checksum.to_le_bytes());
+        }
         out.varint(self.ordinal);
         for pointer in self.skips.as_slice() {
             out.varint((head.modified - pointer.main) as u64);
@@ -163,16 +211,13 @@ impl StoredHead {
     /// `None` if the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<StoredHead> {
         let (newest, mut rest) = Newest::decode(bytes)?;
-        let Newest { head, deleted, location } = newest;
+        let Newest { head, deleted, location, link } = newest;
         let ordinal = varint::take(&mut rest)?;
 
         let flags = bytes[0];
-        let levels = flags >> LEVELS_SHIFT;
+        let levels = (flags & LEVELS) >> LEVELS_SHIFT;
         let mut skips = Skips::default();
         for _ in 0..levels {
-            if usize::from(skips.count) == SKIP_LEVELS {
-                return None;
-            }
             let distance = varint::take_i64(&mut rest)?;
             let main = head.modified.checked_sub(distance)?;
             let sub = varint::take_i64(&mut rest)?;
@@ -182,15 +227,17 @@ impl StoredHead {
         if !rest.is_empty() || ordinal == 0 {
             return None;
         }
-        Some(StoredHead { head, deleted, location, ordinal, skips })
+        Some(StoredHead { head, deleted, location, ordinal, skips, link })
     }
 }
 
 /// The part of a stored head that a read at the current revision needs.
+#[derive(Clone, Copy)]
 pub(crate) struct Newest {
     pub(crate) head: Head,
     pub(crate) deleted: bool,
     pub(crate) location: Location,
+    pub(crate) link: BaseLink,
 }
 
 impl Newest {
@@ -221,8 +268,22 @@ impl Newest {
         let len = u32::try_from(varint::take(&mut rest)?).ok()?;
         let location = Location { offset: u16::from_le_bytes(*offset), len };
 
+        let mut link =
+            BaseLink { is_blind: flags & BLIND != 0, is_in_base: flags & IN_BASE != 0, checksum: None };
+        if flags & HAS_CHECKSUM != 0 {
+            let (checksum, after) = rest.split_first_chunk()?;
+            link.checksum = Some(u32::from_le_bytes(*checksum));
+            rest = after;
+        }
+
         let head = Head { create, modified, sub, version, lease };
-        Some((Newest { head, deleted, location }, rest))
+        Some((Newest { head, deleted, location, link }, rest))
+    }
+
+    /// Whether the head has had only one record. `rest` is from [`Newest::decode`], and then has only the ordinal 1.
+    #[inline]
+    pub(crate) fn is_only_record(rest: &[u8]) -> bool {
+        matches!(rest, [1])
     }
 
     /// Whether the key existed at revision `at`. `None` if only its history tells, which is when the key was deleted
@@ -240,7 +301,7 @@ impl Newest {
         }
         // The current generation began after `at`. If it has all records of the key, there was no earlier one.
         let ordinal = varint::take_i64(&mut rest);
-        let is_first_generation = ordinal == Some(self.head.version);
+        let is_first_generation = ordinal == Some(self.head.version) && !self.link.is_blind;
         if is_first_generation { Some(false) } else { None }
     }
 }

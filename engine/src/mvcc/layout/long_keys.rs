@@ -186,9 +186,10 @@ impl<'v> Contents<'v> {
                 let event = self.newest_event(&head, location)?;
                 event.map(|event| (Stored::of(event.bytes, event.is_compressed), event.key))
             }
-            Stored::Event(event) | Stored::Compressed(event) => {
+            Stored::Event(event) | Stored::Compressed(event) | Stored::Renumbered(event) => {
                 super::record::key_of(event).map(|key| (stored, key))
             }
+            Stored::Kept => self.record(head.revision())?.key().map(|key| (stored, key)),
         };
         let (stored, key) = found.ok_or_else(|| misplaced_record(&head))?;
         if !is_long(key) || key[..MAX_SHORT_KEY_BYTES] != tree_key[..MAX_SHORT_KEY_BYTES] {
@@ -203,7 +204,7 @@ impl<'v> Contents<'v> {
 }
 
 /// The length of the common prefix.
-fn common_bytes(one: &[u8], other: &[u8]) -> usize {
+pub(in crate::mvcc) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     let chunks = one.chunks(CHUNK_BYTES).zip(other.chunks(CHUNK_BYTES));
     let equal_chunks = chunks.take_while(|(one, other)| one == other).count();
     // The last of them may be shorter.

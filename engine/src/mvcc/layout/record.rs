@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! flags u8        bit 0 tombstone, bit 1 begins a generation, bit 2 has a previous record,
-//!                 bits 3..6 number of skip pointers
+//!                 bits 3 to 5 number of skip pointers, bit 6 blind (`base/`)
 //! previous        varint (own main - its main), varint its sub, if flagged
 //! skip pointers   the same, level 1 first: the previous record of the same key on that level
 //! event           the event's mvccpb.KeyValue: key, create, mod, version, value, lease for a put,
@@ -25,6 +25,8 @@ const TOMBSTONE: u8 = 1;
 const CREATES: u8 = 2;
 const HAS_PREVIOUS: u8 = 4;
 const LEVELS_SHIFT: u8 = 3;
+const LEVELS: u8 = 7 << LEVELS_SHIFT;
+const BLIND: u8 = 64;
 
 // Field tags of mvccpb.KeyValue.
 const KEY: u8 = 0x0a;
@@ -47,6 +49,9 @@ const LINKS_BYTES: usize = FLAGS_BYTES + (1 + SKIP_LEVELS) * VARINTS_PER_LINK * 
 const FIELD_BYTES: usize = TAG_BYTES + varint::MAX_BYTES;
 /// The maximum size of a record without key and value. An event has up to six fields.
 pub(crate) const OVERHEAD_BYTES: usize = LINKS_BYTES + 6 * FIELD_BYTES;
+
+/// The maximum size of the create revision, the mod revision and the version.
+pub(crate) const NUMBERS_BYTES: usize = 3 * FIELD_BYTES;
 
 /// The links from a new record to the earlier records of its key.
 pub(crate) struct Links<'a> {
@@ -106,6 +111,12 @@ impl<'r> NewRecord<'r> {
         record
     }
 
+    /// Notes that the create revision and the version ignore the base.
+    #[inline]
+    pub(crate) fn mark_as_blind(&mut self) {
+        self.before_key.set_first_bits(BLIND);
+    }
+
     #[inline(always)]
     pub(crate) fn parts(&self) -> [&[u8]; 5] {
         let NewRecord { before_key, key, before_value, value, after_value, .. } = self;
@@ -131,6 +142,37 @@ impl<'r> NewRecord<'r> {
         let flags = self.before_key.as_slice()[0];
         flags & TOMBSTONE != 0
     }
+}
+
+/// Appends the event of a put with this head, or of a deletion if its version is 0.
+pub(crate) fn put_event(key: &[u8], head: &Head, value: &[u8], out: &mut Vec<u8>) {
+    let links = Links { previous: None, skips: &Skips::default() };
+    let record = NewRecord::new(&links, head, key, Some(value).filter(|_| head.version != 0));
+    let [before_key, rest @ ..] = record.parts();
+    out.extend_from_slice(&before_key[record.event_offset..]);
+    rest.iter().for_each(|part| out.extend_from_slice(part));
+}
+
+/// Encodes the numbers of `head` for the event of a put. Returns the bytes of the event before and after its numbers.
+#[inline]
+pub(crate) fn renumber<'e>(
+    event: &'e [u8],
+    head: &Head,
+    numbers: &mut Fields<NUMBERS_BYTES>,
+) -> Option<(&'e [u8], &'e [u8])> {
+    let mut after_key = event;
+    take_bytes(&mut after_key, KEY)?;
+    put_number(numbers, CREATE, head.create);
+    put_number(numbers, MOD, head.modified);
+    put_number(numbers, VERSION, head.version);
+    Some((&event[..event.len() - after_key.len()], split_at_value(event)?.1))
+}
+
+/// A copy of the event of a put, with the numbers of `head`.
+pub(crate) fn renumbered(event: &[u8], head: &Head) -> Option<Vec<u8>> {
+    let mut numbers = Fields::new();
+    let (before, after) = renumber(event, head, &mut numbers)?;
+    Some([before, numbers.as_slice(), after].concat())
 }
 
 /// A number, or the length of the bytes that follow. Zero and empty fields are omitted, as in proto3.
@@ -187,7 +229,12 @@ impl<'v> Record<'v> {
         self.flags & TOMBSTONE != 0
     }
 
-    /// True for a put that began a generation.
+    /// Whether the create revision and the version ignore the base.
+    pub(crate) fn is_blind(&self) -> bool {
+        self.flags & BLIND != 0
+    }
+
+    /// True for a put that began a generation. A blind one may only seem to.
     pub(crate) fn creates(&self) -> bool {
         self.flags & CREATES != 0
     }
@@ -256,7 +303,7 @@ impl<'v> Record<'v> {
         if level == 0 {
             return self.previous();
         }
-        let levels = usize::from(self.flags >> LEVELS_SHIFT);
+        let levels = usize::from((self.flags & LEVELS) >> LEVELS_SHIFT);
         if level > levels {
             return None;
         }
@@ -282,7 +329,7 @@ impl<'v> Record<'v> {
 /// The event of a record, from its flags and the bytes after them. `None` if the links are malformed.
 #[inline(always)]
 fn skip_links(flags: u8, mut rest: &[u8]) -> Option<&[u8]> {
-    let skip_pointers = usize::from(flags >> LEVELS_SHIFT);
+    let skip_pointers = usize::from((flags & LEVELS) >> LEVELS_SHIFT);
     let links = if flags & HAS_PREVIOUS != 0 { skip_pointers + 1 } else { skip_pointers };
     for _ in 0..links * VARINTS_PER_LINK {
         varint::take(&mut rest)?;

@@ -11,9 +11,10 @@
 //! | 68 | 8 | dropped bytes |
 //! | 76 | 8 | history bytes |
 //! | 84 | 8 | saved bytes |
-//! | 92 | 8 | flags: 1 for long keys, 2 for users |
+//! | 92 | 8 | flags: 1 for long keys, 2 for users, 4 for compressed values |
 //! | 100 | 8 + 8 + 8 | recent records: main and sub revision of the first, and their bytes |
 //! | 124 | 4 x 8 | progress of compression: main and sub revision, pass, minimum dictionary |
+//! | 156 | 6 x 8 | sorted base: start of the history, main and sub revision of the floor, last blind put, next run, bytes |
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero.
 //!
@@ -23,6 +24,7 @@
 //! - It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys.
 //! - It is 5 after the first user or role, because older releases would not enforce authentication.
 //! - It is 6 while any value is compressed. Only then are the saved bytes, the flags and the recent records used.
+//! - It is 7 in a store with a sorted base.
 //!
 //! Older releases write zero for the history bytes, which are then counted when the store is opened. They also ignore
 //! the progress and write zeros, which start compression from the beginning.
@@ -30,6 +32,7 @@
 use crate::btree::UserMeta;
 use crate::error::Error;
 use crate::mvcc::Revision;
+use crate::mvcc::base::BaseState;
 use crate::mvcc::compression::Progress;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::read::data_bytes::Recent;
@@ -54,6 +57,8 @@ const VERSION_WITH_LONG_KEYS: u32 = 4;
 const VERSION_WITH_USERS: u32 = 5;
 /// Version 5, and the store has compressed values.
 const VERSION_WITH_COMPRESSION: u32 = 6;
+/// The store has a sorted base, and the flags tell the rest.
+const VERSION_WITH_BASE: u32 = 7;
 
 /// Every field after the version consists of words of this size.
 const WORD_BYTES: usize = size_of::<u64>();
@@ -73,10 +78,16 @@ const FLAGS_AT: usize = 92;
 const RECENT_FROM_AT: usize = 100;
 const RECENT_BYTES_AT: usize = 116;
 const PROGRESS_AT: usize = 124;
+const HISTORY_FROM_AT: usize = 156;
+const FLOOR_AT: usize = 164;
+const LAST_BLIND_PUT_AT: usize = 180;
+const NEXT_RUN_AT: usize = 188;
+const BASE_BYTES_AT: usize = 196;
 
 // The bits of the flags.
 const HAS_LONG_KEYS: u64 = 1;
 const HAS_USERS: u64 = 2;
+const HAS_COMPRESSED_VALUES: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
@@ -104,6 +115,8 @@ pub(crate) struct State {
     pub(crate) long_keys: bool,
     /// Whether a user or a role was ever stored.
     pub(crate) users: bool,
+    /// With a base, compaction neither scans nor repacks.
+    pub(crate) base: Option<BaseState>,
 }
 
 impl State {
@@ -121,6 +134,7 @@ impl State {
         progress: Progress::NONE,
         long_keys: false,
         users: false,
+        base: None,
     };
 
     pub(crate) fn compaction_pending(&self) -> bool {
@@ -168,11 +182,20 @@ impl State {
         for (index, word) in self.progress.encode().into_iter().enumerate() {
             put_word(&mut meta, PROGRESS_AT + index * WORD_BYTES, word);
         }
+        if let Some(base) = &self.base {
+            put_word(&mut meta, HISTORY_FROM_AT, base.history_from as u64);
+            put_revision(&mut meta, FLOOR_AT, base.floor);
+            put_word(&mut meta, LAST_BLIND_PUT_AT, base.last_blind_put as u64);
+            put_word(&mut meta, NEXT_RUN_AT, base.next_run);
+            put_word(&mut meta, BASE_BYTES_AT, base.data_bytes);
+        }
         meta
     }
 
     fn version(&self) -> u32 {
-        if self.compressed {
+        if self.base.is_some() {
+            VERSION_WITH_BASE
+        } else if self.compressed {
             VERSION_WITH_COMPRESSION
         } else if self.users {
             VERSION_WITH_USERS
@@ -183,13 +206,17 @@ impl State {
         }
     }
 
-    /// Version 6 does not tell whether the store has long keys or users, so the flags do.
+    /// Versions 6 and 7 do not tell whether the store has long keys or users, so the flags do.
     fn flags(&self) -> u64 {
+        let has_flags = self.version() >= VERSION_WITH_COMPRESSION;
         let mut flags = 0;
-        if self.compressed && self.long_keys {
+        if self.base.is_some() && self.compressed {
+            flags |= HAS_COMPRESSED_VALUES;
+        }
+        if has_flags && self.long_keys {
             flags |= HAS_LONG_KEYS;
         }
-        if self.compressed && self.users {
+        if has_flags && self.users {
             flags |= HAS_USERS;
         }
         flags
@@ -200,8 +227,8 @@ impl State {
             return Ok(State::NEW);
         }
         let version = u32::from_le_bytes(field_at(meta, VERSION_AT));
-        if version > VERSION_WITH_COMPRESSION {
-            return Err(Error::NewerFormat { found: version, supported: VERSION_WITH_COMPRESSION });
+        if version > VERSION_WITH_BASE {
+            return Err(Error::NewerFormat { found: version, supported: VERSION_WITH_BASE });
         }
         if version < VERSION {
             return Err(Error::OlderFormat { found: version, supported: VERSION });
@@ -211,8 +238,16 @@ impl State {
         let Some(progress) = Progress::decode(progress_words) else {
             return Err(inconsistent(format_args!("the progress of compression is malformed")));
         };
-        let compressed = version == VERSION_WITH_COMPRESSION;
         let flags = word_at(meta, FLAGS_AT);
+        let has_flags = version >= VERSION_WITH_COMPRESSION;
+        let base = (version == VERSION_WITH_BASE).then(|| BaseState {
+            history_from: word_at(meta, HISTORY_FROM_AT) as i64,
+            floor: revision_at(meta, FLOOR_AT),
+            last_blind_put: word_at(meta, LAST_BLIND_PUT_AT) as i64,
+            next_run: word_at(meta, NEXT_RUN_AT),
+            data_bytes: word_at(meta, BASE_BYTES_AT),
+        });
+        let compressed = if base.is_some() { flags & HAS_COMPRESSED_VALUES != 0 } else { has_flags };
         let state = State {
             revision: word_at(meta, REVISION_AT) as i64,
             compact: word_at(meta, COMPACT_AT) as i64,
@@ -225,12 +260,9 @@ impl State {
             compressed,
             recent: Recent { from: revision_at(meta, RECENT_FROM_AT), bytes: word_at(meta, RECENT_BYTES_AT) },
             progress,
-            long_keys: if compressed {
-                flags & HAS_LONG_KEYS != 0
-            } else {
-                version >= VERSION_WITH_LONG_KEYS
-            },
-            users: if compressed { flags & HAS_USERS != 0 } else { version == VERSION_WITH_USERS },
+            long_keys: if has_flags { flags & HAS_LONG_KEYS != 0 } else { version >= VERSION_WITH_LONG_KEYS },
+            users: if has_flags { flags & HAS_USERS != 0 } else { version == VERSION_WITH_USERS },
+            base,
         };
 
         if !state.has_valid_revisions() {
@@ -247,6 +279,13 @@ impl State {
             && self.recent.from >= lowest
             && self.sweep >= lowest
             && self.scan.main <= self.compact.saturating_add(1)
+            && self.base.is_none_or(|base| {
+                let starts = self.compact.max(0)..=self.compact.saturating_add(1);
+                starts.contains(&base.history_from)
+                    && base.floor.main >= 0
+                    && base.floor.sub >= 0
+                    && base.floor <= base.limit()
+            })
     }
 }
 

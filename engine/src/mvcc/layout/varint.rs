@@ -36,6 +36,11 @@ impl<const N: usize> Fields<N> {
         self.len += 1;
     }
 
+    #[inline]
+    pub(crate) fn set_first_bits(&mut self, bits: u8) {
+        self.bytes[0] |= bits;
+    }
+
     #[inline(always)]
     pub(crate) fn array<const M: usize>(&mut self, bytes: [u8; M]) {
         self.bytes[self.len..self.len + M].copy_from_slice(&bytes);

@@ -1,12 +1,14 @@
 //! Stored changes in revision order, for a watcher that catches up.
 
 use super::contents::Contents;
+use super::key_state::{KeyState, Stored};
 use super::records::{Records, record_in};
 use crate::error::Error;
+use crate::mvcc::base::Numbers;
 use crate::mvcc::inconsistencies::{inconsistent, invalid_link, malformed_record};
 use crate::mvcc::layout::extent::Extent;
-use crate::mvcc::layout::record::{Event, Record};
-use crate::mvcc::{ChangeKind, Revision, StoredRecord};
+use crate::mvcc::layout::record::{Event, KeyValue, Record};
+use crate::mvcc::{ChangeKind, Head, Revision, StoredRecord};
 
 /// A change read from the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub struct ChangeRef<'v> {
     pub kind: ChangeKind,
     /// The changed key.
     pub key: &'v [u8],
-    /// For [`Contents::read_record`].
+    /// For its length. After a blind put, only [`Contents::read_change`] has the right numbers.
     pub record: StoredRecord<'v>,
     with_links: Record<'v>,
 }
@@ -54,6 +56,30 @@ impl<'v> Contents<'v> {
     pub fn changes_from(&self, from: Revision) -> Changes<'v> {
         Changes { contents: *self, records: self.records(from), linked_extent: None, done: false }
     }
+
+    /// The encoded `mvccpb.KeyValue` of a change. It may be written to `buffer`.
+    pub fn read_change<'b>(
+        &self,
+        change: &ChangeRef<'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<&'b [u8], Error> {
+        match self.head_of_blind(change)? {
+            Some(head) => self.read_renumbered(change.record, &head, buffer),
+            None => self.read_record(change.record, buffer),
+        }
+    }
+
+    /// The exact head of a blind put. `None` for any other change.
+    fn head_of_blind(&self, change: &ChangeRef<'_>) -> Result<Option<Head>, Error> {
+        if !change.with_links.is_blind() {
+            return Ok(None);
+        }
+        let KeyValue { create, modified, version, lease, .. } =
+            KeyValue::parse(change.record.event).ok_or_else(|| malformed_record(change.revision))?;
+        let head = Head { create, modified, sub: change.revision.sub, version, lease };
+        let blind = KeyState { head, stored: Stored::Kept, is_first: false };
+        Ok(Some(self.resolve_blind(change.key, blind)?.0.head))
+    }
 }
 
 impl<'v> Changes<'v> {
@@ -69,10 +95,15 @@ impl<'v> Changes<'v> {
     /// The length of the value that a change after the compact revision has replaced or deleted, if the key had one. It
     /// follows the change's link, and so needs no search for the key.
     pub fn previous_value_len(&mut self, change: &ChangeRef<'v>) -> Result<Option<usize>, Error> {
-        let Some(link) = change.with_links.previous() else { return Ok(None) };
-        let revision = link.map_err(|_| invalid_link(change.revision))?;
-        let previous = self.linked_record(revision)?;
-        let Some(previous) = previous.filter(|record| !record.is_tombstone()) else { return Ok(None) };
+        let link = change.with_links.previous().transpose().map_err(|_| invalid_link(change.revision))?;
+        let Some(previous) = link.map(|revision| self.linked_record(revision)).transpose()?.flatten() else {
+            let in_base = self.contents.base_state(change.key, Numbers::Unused)?;
+            return in_base.map(|found| found.item(change.key, self.contents).value_len()).transpose();
+        };
+        let revision = previous.revision;
+        if previous.is_tombstone() {
+            return Ok(None);
+        }
 
         let event =
             Event::parse(previous.event(), revision.main).ok_or_else(|| malformed_record(revision))?;
@@ -97,7 +128,11 @@ impl<'v> Changes<'v> {
     }
 
     fn next_decompressed(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
-        let Some(ChangeRef { revision, kind, key, record, .. }) = self.try_next()? else { return Ok(None) };
+        let Some(change) = self.try_next()? else { return Ok(None) };
+        let ChangeRef { revision, kind, key, mut record, .. } = change;
+        if let Some(head) = self.contents.head_of_blind(&change)? {
+            record.event = self.contents.retain_renumbered(record, &head)?;
+        }
         Ok(Some(StoredChange { revision, kind, key, record: self.contents.retain_record(record)? }))
     }
 }

@@ -16,6 +16,7 @@ use crate::btree::{
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mmap::prefetch;
+use crate::mvcc::base::{BaseState, Numbers};
 use crate::mvcc::compression::Retained;
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::extent::{Extent, Location};
@@ -116,9 +117,13 @@ impl<'v> Contents<'v> {
 
     /// The key at a revision; `None` when it does not exist there.
     pub fn get<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
-        let Some(encoded_head) = self.head(key)? else { return Ok(None) };
-        let Some(found) = self.resolve(key, encoded_head, at)? else { return Ok(None) };
-        Ok(Some(found.item(key, *self)))
+        Ok(self.state_of(key, at, Numbers::Exact)?.map(|found| found.item(key, *self)))
+    }
+
+    /// Like [`Contents::get`], for a caller that uses neither the create revision, the version nor the record. After a
+    /// [blind put](crate::Store::set_blind_puts), that saves a read.
+    pub fn get_for_value<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
+        Ok(self.state_of(key, at, Numbers::Unused)?.map(|found| found.item(key, *self)))
     }
 
     /// The key and its value at a revision; `None` when the key does not exist there.
@@ -179,6 +184,17 @@ impl<'v> Contents<'v> {
         Ok(())
     }
 
+    /// `None` in a store without a sorted base.
+    #[inline]
+    pub(crate) fn base(&self) -> Option<&'v BaseState> {
+        self.state.base.as_ref()
+    }
+
+    /// The oldest revision whose changes can be read. It is above the compact revision after a direct load.
+    pub fn oldest_change(&self) -> i64 {
+        self.base().map_or(self.state.compact, |base| base.history_from)
+    }
+
     /// Bytes of dropped records that still occupy their extents.
     pub(crate) fn dropped_bytes(&self) -> u64 {
         self.state.dropped_bytes
@@ -190,7 +206,8 @@ impl<'v> Contents<'v> {
 
     /// An upper bound for the total length of any `keys` different keys.
     pub fn max_key_bytes(&self, keys: u64) -> u64 {
-        let stored = self.state.history_bytes.saturating_sub(self.state.saved_bytes);
+        let young = self.state.history_bytes.saturating_sub(self.state.saved_bytes);
+        let stored = young.saturating_add(self.base().map_or(0, |base| base.data_bytes));
         if self.state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
     }
 
@@ -296,7 +313,12 @@ impl<'v> Contents<'v> {
     }
 
     /// The event of a key's newest record, found through its head.
-    pub(super) fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<Event<'v>, Error> {
+    pub(in crate::mvcc) fn event(
+        &self,
+        key: &[u8],
+        head: &Head,
+        location: Location,
+    ) -> Result<Event<'v>, Error> {
         match self.newest_event(head, location)? {
             Some(event) if is_equal(event.key, key) => Ok(event),
             _ => Err(misplaced_record(head)),

@@ -11,9 +11,10 @@
 //! and switches as soon as the later history is no larger than the leaves that it has read or is sure to read.
 
 use super::contents::{Contents, decode_head};
-use crate::btree::{Cursor, Direction, Skip};
+use crate::btree::{Cursor, Direction, Skip, Weight};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mvcc::base::{BaseCount, Numbers};
 use crate::mvcc::inconsistencies::malformed_head;
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::record::{KeyValue, Record};
@@ -49,22 +50,48 @@ impl<'v> Contents<'v> {
         };
 
         let (from, to) = entries.bounds();
-        let now = self.bucket(schema::KEYS).count(from, to)?;
+        let heads = self.bucket(schema::KEYS).count(from, to)?;
+        let (mut now, mut live_heads, mut in_base) = (heads, heads, 0);
+        if self.base().is_some() {
+            let BaseCount { weight, inexact } = self.count_base(range)?;
+            let (live, shadowing) = Weight::split(heads);
+            (now, live_heads, in_base) =
+                (live.wrapping_sub(shadowing).wrapping_add_signed(weight), live, weight);
+            if !inexact.is_empty() && !self.is_latest(at) {
+                return self.count_one_by_one(range, at);
+            }
+            for part in &inexact {
+                now = now
+                    .wrapping_add_signed(-self.max_count(part)?)
+                    .wrapping_add(self.count_one_by_one(part, 0)?);
+            }
+        }
         if self.is_latest(at) {
             return Ok(now);
         }
 
         let mut later = LaterHistory::new(self, at)?;
-        let min_leaf_bytes = now.saturating_mul(LEAF_BYTES_PER_KEY);
+        let min_leaf_bytes = live_heads.saturating_mul(LEAF_BYTES_PER_KEY);
         if !later.is_within(min_leaf_bytes)?
             && let Some(count) = self.for_scan().count_by_heads(entries, at, &mut later)?
         {
-            return Ok(count);
+            return Ok(count.wrapping_add_signed(in_base));
         }
         self.count_by_changes(range, at, now)
     }
 
+    /// At least the number of keys in a range at the current revision. Unlike [`Contents::count`], it never reads them.
+    pub fn count_at_most(&self, range: &KeyRange) -> Result<u64, Error> {
+        if self.base().is_none() || range.is_empty() || range.end == End::Single {
+            return self.count(range, 0);
+        }
+        Ok(self.max_count(range)?.max(0).cast_unsigned())
+    }
+
     fn count_key(&self, key: &[u8], at: i64) -> Result<u64, Error> {
+        if self.base().is_some() {
+            return Ok(self.state_of(key, at, Numbers::Unused)?.is_some().into());
+        }
         let Some(head) = self.head(key)? else { return Ok(0) };
         let (newest, rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
         let existed = match newest.existed_at(rest, at) {
@@ -88,14 +115,15 @@ impl<'v> Contents<'v> {
         Ok(count)
     }
 
-    /// `entries` is a range of tree keys. `None` if counting by changes turns out to be cheaper.
+    /// What the heads in a range of tree keys add to the count of the base. `None` if counting by changes turns out to be cheaper.
     fn count_by_heads(
         &self,
         entries: &KeyRange,
         at: i64,
         later: &mut LaterHistory<'v>,
     ) -> Result<Option<u64>, Error> {
-        let mut count = 0;
+        let mut count: u64 = 0;
+        let mut shadowing = 0;
         let mut leaf_bytes = 0;
         let mut undecided = Vec::new();
         let mut cursor = self.cursor(schema::KEYS);
@@ -112,6 +140,7 @@ impl<'v> Contents<'v> {
                     leaf.key(index, &mut key);
                     return Err(malformed_head(&key));
                 };
+                shadowing += u64::from(newest.link.is_in_base);
                 match newest.existed_at(rest, at) {
                     Some(true) => count += 1,
                     Some(false) => {}
@@ -131,7 +160,7 @@ impl<'v> Contents<'v> {
             }
             cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
         }
-        Ok(Some(count + self.count_undecided(undecided, at)?))
+        Ok(Some((count + self.count_undecided(undecided, at)?).wrapping_sub(shadowing)))
     }
 
     fn count_undecided(&self, mut heads: Vec<Undecided<'v>>, at: i64) -> Result<u64, Error> {
@@ -163,8 +192,9 @@ impl<'v> Contents<'v> {
         let is_of_older_generation = |record: &Record<'_>| {
             !record.is_tombstone() && KeyValue::parse(record.event()).is_some_and(|kv| kv.create <= at)
         };
-        let record = self.walk_back(&decode_head(&[], head)?, at, is_of_older_generation)?;
-        Ok(record.is_some_and(|record| !record.creates()))
+        let stored = decode_head(&[], head)?;
+        let record = self.walk_back(&stored, at, is_of_older_generation)?;
+        Ok(record.map_or(stored.link.is_in_base, |record| !record.creates()))
     }
 }
 

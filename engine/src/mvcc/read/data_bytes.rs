@@ -195,7 +195,8 @@ pub(in crate::mvcc) fn count_history_bytes(tree: &Tree, state: &State) -> Result
 }
 
 pub(in crate::mvcc) fn data_bytes(state: &State, leases: u64) -> u64 {
-    state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
+    let base_bytes = state.base.map_or(0, |base| base.data_bytes);
+    state.history_bytes.saturating_add(base_bytes).saturating_add(leases.saturating_mul(LEASE_BYTES))
 }
 
 #[cfg(test)]

@@ -45,6 +45,10 @@ impl<'k, 'v> Item<'k, 'v> {
     {
         match self.stored {
             Stored::Event(event) => Ok(event),
+            Stored::Renumbered(_) | Stored::Kept => {
+                let event = self.event()?.bytes;
+                self.contents.read_renumbered(self.as_stored(event), &self.head, buffer)
+            }
             _ => self.contents.read_record(self.stored_record()?, buffer),
         }
     }
@@ -63,12 +67,15 @@ impl<'k, 'v> Item<'k, 'v> {
         Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
     }
 
-    /// The record, without decompressing it.
+    /// The record, without decompressing it. That of a blind put is a copy, which the view keeps.
     #[inline]
     pub fn stored_record(&self) -> Result<StoredRecord<'v>, Error> {
         let event = match self.stored {
             Stored::Event(event) | Stored::Compressed(event) => event,
             Stored::At(location) => self.contents.event(self.key, &self.head, location)?.bytes,
+            Stored::Renumbered(_) | Stored::Kept => {
+                self.contents.retain_renumbered(self.as_stored(self.event()?.bytes), &self.head)?
+            }
         };
         Ok(self.as_stored(event))
     }
@@ -89,7 +96,8 @@ impl<'k, 'v> Item<'k, 'v> {
     fn event(&self) -> Result<Event<'v>, Error> {
         match self.stored {
             Stored::At(location) => self.contents.event(self.key, &self.head, location),
-            Stored::Event(event) | Stored::Compressed(event) => self.parse(event),
+            Stored::Event(event) | Stored::Compressed(event) | Stored::Renumbered(event) => self.parse(event),
+            Stored::Kept => self.parse(self.contents.record(self.head.revision())?.event()),
         }
     }
 
@@ -124,7 +132,7 @@ impl<'k, 'v> Item<'k, 'v> {
         let mut buffer = Vec::new();
         let copy = self.read_key_value(&mut buffer)?.value.to_vec();
         let revision = self.head.modified;
-        match self.contents.verifying().get(self.key, revision)? {
+        match self.contents.verifying().get_for_value(self.key, revision)? {
             Some(stored) if stored.read_key_value(&mut buffer)?.value == copy => Ok(copy),
             _ => Err(inconsistent(format_args!(
                 "the record of revision {revision} changed while it was copied"

@@ -128,7 +128,7 @@ impl Contents<'_> {
     }
 
     fn sizes_from_records(&self, newest: &Newest) -> Result<KeySizes, Error> {
-        let Newest { head, deleted, location } = newest;
+        let Newest { head, deleted, location, .. } = newest;
         let revision = head.revision();
 
         // A key without a change after the compact revision has no history.

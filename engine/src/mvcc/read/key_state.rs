@@ -5,6 +5,7 @@ use base::mutants::fault;
 use super::contents::{Contents, decode_head};
 use super::item::Item;
 use crate::error::Error;
+use crate::mvcc::base::Numbers;
 use crate::mvcc::inconsistencies::{invalid_link, malformed_record};
 use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::head::{Newest, StoredHead};
@@ -23,7 +24,18 @@ pub(crate) struct KeyState<'v> {
 pub(crate) enum FromHead<'v> {
     Exists(KeyState<'v>),
     Absent,
+    /// Also for a blind put.
     NeedsHistory,
+}
+
+/// What the young layer tells about a key at a revision.
+pub(crate) enum YoungState<'v> {
+    Exists(KeyState<'v>),
+    /// It exists, but its create revision and its version ignore the base.
+    Blind(KeyState<'v>),
+    Absent,
+    /// The base decides, if there is one.
+    NoRecord,
 }
 
 /// How to get the record of a key.
@@ -35,6 +47,10 @@ pub(crate) enum Stored<'v> {
     Event(&'v [u8]),
     /// The same, with a compressed value.
     Compressed(&'v [u8]),
+    /// The event of a blind put, with the wrong create revision and version. Its value may be compressed.
+    Renumbered(&'v [u8]),
+    /// The record is found by its revision. It may be that of a blind put.
+    Kept,
 }
 
 impl<'v> Stored<'v> {
@@ -50,7 +66,7 @@ impl<'v> KeyState<'v> {
     pub(crate) fn from_head(bytes: &[u8], at: i64) -> FromHead<'v> {
         // The walk through the history reports a malformed head.
         let Some((newest, rest)) = Newest::decode(bytes) else { return FromHead::NeedsHistory };
-        let Newest { head, deleted, location } = newest;
+        let Newest { head, deleted, location, link } = newest;
         if at > 0 && head.modified > at {
             return match newest.existed_at(rest, at) {
                 Some(false) => FromHead::Absent,
@@ -60,9 +76,14 @@ impl<'v> KeyState<'v> {
         if deleted {
             return FromHead::Absent;
         }
-        // After a key's first record, the rest of its head is the ordinal 1 and no skip pointers.
-        let is_first = matches!(rest, [1]);
-        FromHead::Exists(KeyState { head, stored: Stored::At(location), is_first })
+        if link.is_blind {
+            return FromHead::NeedsHistory;
+        }
+        FromHead::Exists(KeyState {
+            head,
+            stored: Stored::At(location),
+            is_first: Newest::is_only_record(rest),
+        })
     }
 
     pub(crate) fn item<'k>(self, key: &'k [u8], contents: Contents<'v>) -> Item<'k, 'v> {
@@ -71,21 +92,47 @@ impl<'v> KeyState<'v> {
 }
 
 impl<'v> Contents<'v> {
-    /// The state of a key at revision `at`, starting from its encoded head.
+    /// The state of a key at revision `at`.
     #[inline]
-    pub(crate) fn resolve(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
-        match KeyState::from_head(bytes, at) {
-            FromHead::Exists(found) => Ok(Some(found)),
-            FromHead::Absent => Ok(None),
-            FromHead::NeedsHistory => self.resolve_older(key, bytes, at),
+    pub(crate) fn state_of(
+        &self,
+        key: &[u8],
+        at: i64,
+        numbers: Numbers,
+    ) -> Result<Option<KeyState<'v>>, Error> {
+        let young = match self.head(key)? {
+            Some(bytes) => self.young_state(key, bytes, at)?,
+            None => YoungState::NoRecord,
+        };
+        match young {
+            YoungState::Blind(found) if numbers == Numbers::Exact => {
+                Ok(Some(self.resolve_blind(key, found)?.0))
+            }
+            YoungState::Exists(found) | YoungState::Blind(found) => Ok(Some(found)),
+            YoungState::Absent => Ok(None),
+            YoungState::NoRecord => self.base_state(key, numbers),
         }
     }
 
-    fn resolve_older(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
+    /// What a key's encoded head and its records tell about its state at revision `at`.
+    #[inline]
+    pub(crate) fn young_state(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<YoungState<'v>, Error> {
+        match KeyState::from_head(bytes, at) {
+            FromHead::Exists(found) => Ok(YoungState::Exists(found)),
+            FromHead::Absent => Ok(YoungState::Absent),
+            FromHead::NeedsHistory => self.state_from_history(key, bytes, at),
+        }
+    }
+
+    fn state_from_history(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<YoungState<'v>, Error> {
         let stored = decode_head(key, bytes)?;
-        let Some(record) = self.record_at(&stored, at)? else { return Ok(None) };
+        if at <= 0 || stored.head.modified <= at {
+            let found = KeyState { head: stored.head, stored: Stored::At(stored.location), is_first: false };
+            return Ok(YoungState::Blind(found));
+        }
+        let Some(record) = self.record_at(&stored, at)? else { return Ok(YoungState::NoRecord) };
         if record.is_tombstone() {
-            return Ok(None);
+            return Ok(YoungState::Absent);
         }
         let revision = record.revision;
         let kv = match KeyValue::parse(record.event()) {
@@ -99,11 +146,12 @@ impl<'v> Contents<'v> {
             version: kv.version,
             lease: kv.lease,
         };
-        Ok(Some(KeyState { head, stored: Stored::of(record.event(), kv.is_compressed), is_first: false }))
+        let found = KeyState { head, stored: Stored::of(record.event(), kv.is_compressed), is_first: false };
+        Ok(if record.is_blind() { YoungState::Blind(found) } else { YoungState::Exists(found) })
     }
 
     /// The key's newest record at or below `at`, for a head that is newer than `at`. `None` if there is none, or if it
-    /// was a tombstone that compaction has dropped.
+    /// has left the young layer.
     pub(crate) fn record_at(&self, stored: &StoredHead, at: i64) -> Result<Option<Record<'v>>, Error> {
         fault!(EngineFault::WalkTooFar, let at = at - 1);
         let Some(next) = self.walk_back(stored, at, |_| false)? else { return Ok(None) };

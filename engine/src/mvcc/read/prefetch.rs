@@ -109,10 +109,19 @@ pub(crate) struct Prefetch<'v> {
     dictionary: LastDictionary<'v>,
 }
 
-/// An existing key in the batch, identified by its leaf and index.
+/// Where the bytes of a key are.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyPlace<'v> {
+    /// A leaf of the bucket `keys`, and the index in it.
+    Leaf(Page<'v>, usize),
+    Base(&'v [u8]),
+    /// The range has only this key: see [`Prefetch::push_single`].
+    Single,
+}
+
+/// An existing key in the batch.
 struct BatchKey<'v> {
-    leaf: Page<'v>,
-    index: usize,
+    place: KeyPlace<'v>,
     head: Head,
     stored: Stored<'v>,
     is_first: bool,
@@ -125,9 +134,10 @@ impl<'v> BatchKey<'v> {
     /// The event of the record, if that is found and contains this key.
     #[inline(always)]
     fn event(&self) -> Option<Event<'v>> {
+        let KeyPlace::Leaf(leaf, index) = self.place else { return None };
         let event = Record::event_of(self.record?, self.head.modified)?;
-        let suffix = strip_prefix(event.key, self.leaf.common_prefix())?;
-        is_equal(suffix, self.leaf.suffix(self.index)).then_some(event)
+        let suffix = strip_prefix(event.key, leaf.common_prefix())?;
+        is_equal(suffix, leaf.suffix(index)).then_some(event)
     }
 
     /// The revision and location of the record, if it is needed and not yet found.
@@ -169,10 +179,16 @@ impl<'v> Prefetch<'v> {
     }
 
     #[inline]
-    pub(crate) fn push(&mut self, leaf: Page<'v>, index: usize, found: KeyState<'v>) {
+    pub(crate) fn push(&mut self, place: KeyPlace<'v>, found: KeyState<'v>) {
         let KeyState { head, stored, is_first } = found;
         let is_wanted = self.wanted.take(&head);
-        self.keys.push(BatchKey { leaf, index, head, stored, is_first, is_wanted, record: None });
+        self.keys.push(BatchKey { place, head, stored, is_first, is_wanted, record: None });
+    }
+
+    /// Adds the only key of a range.
+    pub(crate) fn push_single(&mut self, key: &[u8], found: KeyState<'v>) {
+        key.clone_into(&mut self.key);
+        self.push(KeyPlace::Single, found);
     }
 
     /// Prefetches the records up to [`DISTANCE`] keys ahead. That is usually one record.
@@ -219,16 +235,22 @@ impl<'v> Prefetch<'v> {
     pub(crate) fn take(&mut self, contents: Contents<'v>) -> Result<Option<Item<'_, 'v>>, Error> {
         self.prefetch_records();
         let Some(key) = self.keys.get(self.next) else { return Ok(None) };
-        let BatchKey { leaf, index, head, stored, .. } = key;
+        let BatchKey { place, head, stored, .. } = key;
         self.next += 1;
         if let Some(event) = key.event() {
             let stored = Stored::of(event.bytes, event.is_compressed);
             return Ok(Some(Item::new(event.key, *head, contents, stored)));
         }
 
-        leaf.key(*index, &mut self.key);
-        if is_long(&self.key) {
-            return contents.long_item(&self.key, *head, *stored).map(Some);
+        match *place {
+            KeyPlace::Base(key) => return Ok(Some(Item::new(key, *head, contents, *stored))),
+            KeyPlace::Single => {}
+            KeyPlace::Leaf(leaf, index) => {
+                leaf.key(index, &mut self.key);
+                if is_long(&self.key) {
+                    return contents.long_item(&self.key, *head, *stored).map(Some);
+                }
+            }
         }
         Ok(Some(Item::new(&self.key, *head, contents, *stored)))
     }

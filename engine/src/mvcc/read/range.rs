@@ -1,13 +1,17 @@
 //! Range reads.
 
+use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use super::contents::{Contents, decode_head};
 use super::item::{Item, KeyValueRef};
-use super::key_state::{FromHead, KeyState};
-use super::prefetch::{DISTANCE, Prefetch, Reading, WantedRevisions};
+use super::key_state::{FromHead, KeyState, YoungState};
+use super::prefetch::{DISTANCE, KeyPlace, Prefetch, Reading, WantedRevisions};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
+use crate::mvcc::base::Numbers;
+use crate::mvcc::base::cursor::BaseCursor;
+use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::{End, Head, KeyRange};
 use crate::schema;
 
@@ -40,7 +44,21 @@ pub struct Range<'v> {
     key: Vec<u8>,
     /// An error that is returned after the keys before it.
     failed: Option<Error>,
+    /// Set by the first step in a store with a base.
+    merge: Option<Box<Merge<'v>>>,
 }
+
+/// Joins the heads of a range with the entries of the base.
+struct Merge<'v> {
+    base: BaseCursor<'v>,
+    /// The next head. The range's buffer has its full key.
+    head: Option<(Page<'v>, usize)>,
+    /// The keys since the last one that existed.
+    deleted_in_a_row: usize,
+}
+
+/// After this many deleted keys, a range searches for the next existing one by counts.
+const MAX_DELETED_IN_A_ROW: usize = if cfg!(debug_assertions) { 2 } else { 128 };
 
 /// Batches begin with this size and grow by this factor, if the caller has a limit or the device is needed.
 const FAST_GROWTH: usize = 4;
@@ -85,6 +103,7 @@ impl<'v> Contents<'v> {
             refill_at: 0,
             key: Vec::new(),
             failed: None,
+            merge: None,
         }
     }
 
@@ -94,7 +113,10 @@ impl<'v> Contents<'v> {
         self.fetch_each(indexes, |contents, index| {
             let head = contents.value(leaf.value(*index))?;
             if matches!(KeyState::from_head(head, at), FromHead::NeedsHistory) {
-                contents.record_at(&decode_head(&[], head)?, at)?;
+                let stored = decode_head(&[], head)?;
+                if stored.head.modified > at {
+                    contents.record_at(&stored, at)?;
+                }
             }
             Ok(())
         });
@@ -176,8 +198,11 @@ impl<'v> Range<'v> {
         }
 
         let target = old + batch;
+        let has_base =
+            self.contents.base().is_some_and(|base| base.data_bytes > 0 || base.last_blind_put > 0);
         while self.failed.is_none() && self.ahead.remaining() < target {
-            match self.gather(target, batch) {
+            let gathered = if has_base { self.gather_merged(target) } else { self.gather(target, batch) };
+            match gathered {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
@@ -265,17 +290,133 @@ impl<'v> Range<'v> {
                 FromHead::NeedsHistory => {
                     leaf.key(index, &mut self.key);
                     let key = self.lookups.full_key(&self.key, bytes)?;
-                    self.lookups.resolve(key, bytes, self.at)?
+                    match self.lookups.young_state(key, bytes, self.at)? {
+                        YoungState::Exists(found) | YoungState::Blind(found) => Some(found),
+                        YoungState::Absent | YoungState::NoRecord => None,
+                    }
                 }
             };
             if let Some(found) = found {
-                self.ahead.push(*leaf, index, found);
+                self.ahead.push(KeyPlace::Leaf(*leaf, index), found);
             }
         }
         if indexes.start == indexes.end {
             self.leaf = None;
         }
         Ok(true)
+    }
+
+    /// Like [`Range::gather`], through both layers. It ends a batch rather than read a page of the base for it.
+    fn gather_merged(&mut self, target: usize) -> Result<bool, Error> {
+        let mut merge = match self.merge.take() {
+            Some(merge) => merge,
+            None if self.position == Position::After => return Ok(false),
+            None if self.range.end == End::Single => {
+                self.position = Position::After;
+                if let Some(found) = self.lookups.state_of(&self.range.start, self.at, Numbers::Exact)? {
+                    self.ahead.push_single(&self.range.start, found);
+                }
+                return Ok(false);
+            }
+            None => {
+                let base = BaseCursor::new(self.range.clone(), self.direction);
+                Box::new(Merge { base, head: None, deleted_in_a_row: 0 })
+            }
+        };
+        let mut has_more = true;
+        while has_more && self.ahead.remaining() < target {
+            let would_read_early = self.ahead.remaining() > 0 && merge.base.needs_page();
+            has_more = !would_read_early && self.merge_next_key(&mut merge)?;
+        }
+        self.merge = Some(merge);
+        Ok(has_more)
+    }
+
+    /// Passes the next key of either layer, and adds it to the batch if it exists. Returns false at the end.
+    #[inline]
+    fn merge_next_key(&mut self, merge: &mut Merge<'v>) -> Result<bool, Error> {
+        if merge.head.is_none() && (self.leaf.is_some() || self.position != Position::After) {
+            merge.head = self.next_head()?;
+        }
+        let entry = merge.base.peek(&self.lookups)?;
+        let order = match (merge.head, &entry) {
+            (None, None) => return Ok(false),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some(_), Some(entry)) => self.direction.order(&self.key, entry.key),
+        };
+        let entry = entry.filter(|_| order.is_ge());
+        if entry.is_some() {
+            merge.base.advance();
+        }
+
+        let from_base = || match entry {
+            Some(entry) => Ok::<_, Error>(entry.state()?.map(|found| (KeyPlace::Base(entry.key), found))),
+            None => Ok(None),
+        };
+        let found = match merge.head.take_if(|_| order.is_le()) {
+            None => from_base()?,
+            Some((leaf, index)) => {
+                let place = KeyPlace::Leaf(leaf, index);
+                match self.lookups.young_state(&self.key, self.lookups.value(leaf.value(index))?, self.at)? {
+                    YoungState::Exists(found) => Some((place, found)),
+                    YoungState::Blind(found) => {
+                        Some((place, self.lookups.blind_over(&self.key, found, entry)?))
+                    }
+                    YoungState::Absent => None,
+                    YoungState::NoRecord => from_base()?,
+                }
+            }
+        };
+
+        if let Some((place, found)) = found {
+            self.ahead.push(place, found);
+            merge.deleted_in_a_row = 0;
+        } else if let Some(entry) = entry.filter(|_| self.lookups.is_latest(self.at)) {
+            merge.deleted_in_a_row += 1;
+            if merge.deleted_in_a_row >= MAX_DELETED_IN_A_ROW {
+                self.skip_deleted(merge, entry.key)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Starts both layers again after the deleted keys that follow `key`.
+    #[cold]
+    fn skip_deleted(&mut self, merge: &mut Merge<'v>, key: &[u8]) -> Result<(), Error> {
+        merge.deleted_in_a_row = 0;
+        let Some(rest) = self.lookups.skip_deleted(merge.base.range(), key, self.direction)? else {
+            return Ok(());
+        };
+        *merge =
+            Merge { base: BaseCursor::new(rest.clone(), self.direction), head: None, deleted_in_a_row: 0 };
+        self.position = if rest.is_empty() { Position::After } else { Position::Before };
+        self.range = rest;
+        self.leaf = None;
+        Ok(())
+    }
+
+    /// The next head that can matter. Its full key is then in the buffer.
+    fn next_head(&mut self) -> Result<Option<(Page<'v>, usize)>, Error> {
+        let latest = self.lookups.is_latest(self.at);
+        while self.leaf.is_some() || self.next_leaf(latest)? {
+            let Some((leaf, indexes)) = &mut self.leaf else { break };
+            let is_wanted = |index: &usize| !latest || leaf.weight(*index) != Weight::Dead;
+            let next = match self.direction {
+                Direction::Forward => indexes.find(is_wanted),
+                Direction::Back => indexes.rfind(is_wanted),
+            };
+            let Some(index) = next else {
+                self.leaf = None;
+                continue;
+            };
+            leaf.key(index, &mut self.key);
+            if is_long(&self.key) {
+                self.key = self.lookups.long_key(&self.key, self.lookups.value(leaf.value(index))?)?.to_vec();
+            }
+            return Ok(Some((*leaf, index)));
+        }
+        Ok(None)
     }
 
     /// Moves to the next leaf. At the current revision it skips leaves without live keys.

@@ -211,7 +211,7 @@ pub(crate) fn record_in<'v>(extent: &Extent<'v>, index: usize) -> Result<Record<
 }
 
 #[inline]
-pub(super) fn encoded_record_in<'v>(
+pub(crate) fn encoded_record_in<'v>(
     extent: &Extent<'v>,
     index: usize,
 ) -> Result<(Revision, &'v [u8]), Error> {

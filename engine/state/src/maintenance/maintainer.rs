@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use engine::{
-    BackgroundWriter, CheckpointPolicy, DefragmentFinished, Goal, Reader, Schedules, Store, WriteOutcome,
-    WriterEvent,
+    BackgroundWriter, CheckpointPolicy, DefragmentFinished, Goal, Reader, Schedules, Store, Sweepers,
+    WriteOutcome, WriterEvent,
 };
 
 use super::background::{Background, Worker};
@@ -46,6 +46,7 @@ pub struct Options {
 pub struct Maintainer {
     schedules: Schedules,
     writer: BackgroundWriter,
+    sweepers: Sweepers,
     background: Background,
     /// Requests a step.
     wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
@@ -111,6 +112,9 @@ impl Maintainer {
     ) -> (Maintainer, Worker) {
         let (background, mut worker) = Background::without_thread();
         let maintainer = Maintainer::with_background(options, clock, Arc::default(), background);
+        let wake = Arc::new(wake);
+        let wake = move || wake();
+        maintainer.sweepers.on_done(wake.clone());
         maintainer.writer.on_done(wake);
         worker.fallback_write = Some(maintainer.writer.fallback());
         (maintainer, worker)
@@ -139,6 +143,7 @@ impl Maintainer {
         Maintainer {
             schedules,
             writer,
+            sweepers: Sweepers::default(),
             background,
             wake: OnceLock::new(),
             scrubber,
@@ -174,6 +179,7 @@ impl Maintainer {
     pub fn on_done(&self, wake: impl Fn() + Clone + Send + Sync + 'static) {
         self.background.on_done.get_or_init(|| Box::new(wake.clone()));
         self.wake.get_or_init(|| Arc::new(wake.clone()));
+        self.sweepers.on_done(wake.clone());
         self.writer.on_done(wake);
     }
 
@@ -256,7 +262,7 @@ impl Maintainer {
 
     /// See [`Schedules::time_to_next_step`]. A held checkpoint needs a write of the log at once.
     pub fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
-        if self.holds_checkpoint() {
+        if self.holds_checkpoint() || self.sweepers.has_finished() {
             Some(Duration::ZERO)
         } else {
             [self.schedules.time_to_next_step(max_backoff), self.full_speed_in].into_iter().flatten().min()

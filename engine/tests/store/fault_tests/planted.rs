@@ -41,6 +41,7 @@ fn every_planted_fault_is_found() {
         (EngineFault::LeaseNotDetached, "the model", MODEL),
         (EngineFault::LabelTooHigh, "the model", MODEL),
         (EngineFault::StaleLongKeyLease, "the model", MODEL),
+        (EngineFault::StayingHeadUnchanged, "the model", MODEL),
         (EngineFault::TailNotInCheckpoint, "the model", MODEL),
         (EngineFault::BitmapLost, "the model", MODEL),
         (EngineFault::RepackLosesRecord, "the model", MODEL),

@@ -69,6 +69,8 @@ pub enum EngineFault {
     LabelTooHigh,
     /// The lease entry of a long key keeps naming an older record.
     StaleLongKeyLease,
+    /// A head that the sweep leaves does not learn that the base has its key.
+    StayingHeadUnchanged,
     /// A put reuses the path of its lookup although the bucket has changed.
     StaleDescent,
     /// The meta page is written before the other pages are synced.

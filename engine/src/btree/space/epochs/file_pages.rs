@@ -1,11 +1,13 @@
 //! The pages of the file: which are free, and which are retired and await a checkpoint.
 //!
-//! Only a background write allocates file pages. It borrows the freelist for that, and pages that become free in the
-//! meantime are *deferred* until the freelist is back.
+//! A background write borrows the freelist to allocate pages, and pages that become free in the meantime are *deferred*
+//! until the freelist is back. Single holes are lent to other threads (`space::lent_pages`).
+
+use std::ops::RangeInclusive;
 
 use super::{Garbage, Location};
 use crate::btree::space::erasure::Unerased;
-use crate::btree::space::freelist::Freelist;
+use crate::btree::space::freelist::{Freelist, Search};
 use crate::btree::space::other_processes::OtherProcesses;
 use crate::mmap::{FilePage, PageRange};
 
@@ -36,6 +38,9 @@ pub(in crate::btree) struct FilePages {
     awaiting_pages: u64,
     /// Retired pages that the checkpoint in progress does not contain.
     superseded: Vec<Garbage>,
+
+    /// The pages in `pending_free` that are lent.
+    lent_pages: u64,
 
     /// The generations that are newer than some view, oldest first.
     generations: Vec<Generation>,
@@ -98,6 +103,7 @@ impl FilePages {
             awaiting: Vec::new(),
             awaiting_pages: 0,
             superseded: Vec::new(),
+            lent_pages: 0,
             generations: Vec::new(),
             corrupt_page: None,
             unerased: Box::default(),
@@ -223,6 +229,46 @@ impl FilePages {
             freelist.truncate(end);
         }
         Some(is_shorter)
+    }
+}
+
+/// Lending single holes. A lent page is pending, so each checkpoint stores it as free.
+impl FilePages {
+    /// Lends the first hole from `from` on whose length is in `pages`, or the start of a longer one. At least `kept_free`
+    /// pages stay free.
+    pub(in crate::btree) fn lend_hole(
+        &mut self,
+        from: FilePage,
+        pages: RangeInclusive<u32>,
+        kept_free: u64,
+    ) -> Option<PageRange> {
+        let freelist = self.freelist.as_mut()?;
+        let spare = u32::try_from(freelist.free_pages().saturating_sub(kept_free)).unwrap_or(u32::MAX);
+        let mut budget = if spare < *pages.start() { 0 } else { usize::MAX };
+        let Search::Found(first) = freelist.search_run(*pages.start(), from, &mut budget) else {
+            return None;
+        };
+        let hole = freelist.first_run(first, spare.min(*pages.end()))?;
+        freelist.take(hole);
+        self.allocated = freelist.taken_pages();
+        self.add_pending_free(hole);
+        self.lent_pages += u64::from(hole.pages);
+        Some(hole)
+    }
+
+    pub(in crate::btree) fn take_back_lent(&mut self, range: PageRange) {
+        self.lent_pages -= u64::from(range.pages);
+        self.free(range);
+    }
+
+    /// The working state now refers to these lent pages.
+    pub(super) fn adopt_lent(&mut self, range: PageRange) {
+        self.lent_pages -= u64::from(range.pages);
+        self.pending_free.take(range);
+    }
+
+    pub(in crate::btree) fn lent_pages(&self) -> u64 {
+        self.lent_pages
     }
 }
 

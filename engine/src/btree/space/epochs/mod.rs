@@ -220,6 +220,14 @@ impl Epochs {
         self.file.retire(range, garbage);
     }
 
+    /// The working state now refers to these lent pages.
+    pub(in crate::btree) fn adopt_lent(&mut self, range: PageRange) {
+        self.file.adopt_lent(range);
+        if self.is_exclusive() {
+            self.add_spilled(std::iter::once(range));
+        }
+    }
+
     /// Parks pages with the newest view that contains them, or frees them if there is none.
     #[inline]
     fn park(&mut self, garbage: Garbage) {

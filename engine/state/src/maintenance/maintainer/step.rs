@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use engine::{BackgroundWrite, BackgroundWriteDone, Error, ReadAhead, Store};
+use engine::{BackgroundWrite, BackgroundWriteDone, Error, ReadAhead, Store, Sweepers};
 
 use super::{Maintainer, Report};
 use crate::kv::StoreSizes;
@@ -63,11 +63,19 @@ impl Maintainer {
             self.written = Some(self.schedules.complete_write(store, written, now)?);
         }
 
+        // The hash of a compaction reads the records that the sweep removes.
+        if !self.is_hashing()
+            && let Some(swept) = self.sweepers.finished()
+        {
+            self.schedules.complete_sweep(store, swept)?;
+        }
+
         // 2. Work on this thread.
         let slices =
             self.schedules.run_slices(store, now, self.background.is_hashing(), &mut || (self.clock)())?;
 
         // 3. Give the threads new work, which includes the changes of the slices.
+        self.begin_sweeps(store)?;
         let read = self.schedules.begin_read(store);
         let write = self.schedules.begin_write(store, now, wants_checkpoint)?;
         let began_checkpoint = matches!(write, Some(BackgroundWrite::Checkpoint(_)));
@@ -141,6 +149,19 @@ impl Maintainer {
     /// Whether the log must be replaced or erased, which needs a checkpoint with all its entries.
     pub(super) fn log_waits_for_checkpoint(&self) -> bool {
         self.log_corruption.is_some() || self.erasure.needs_checkpoints()
+    }
+
+    fn begin_sweeps(&mut self, store: &mut Store) -> Result<(), Error> {
+        self.schedules.is_compaction_awaited = self.is_compaction_awaited || self.has_waiting_caller;
+        while let Some(step) = self.schedules.begin_sweep(store, Sweepers::MAX_STEPS)? {
+            #[cfg(feature = "testing")]
+            if self.inline.is_some() {
+                self.sweepers.run_here(step);
+                continue;
+            }
+            self.sweepers.begin(step);
+        }
+        Ok(())
     }
 
     fn begin_read(&mut self, ahead: ReadAhead, store: &Store) {

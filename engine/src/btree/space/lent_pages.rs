@@ -1,0 +1,354 @@
+//! Free pages that the tree lends to other threads, which write large values to them.
+//!
+//! A background write borrows the whole freelist, so only one runs at a time, and its values pass through the arena. A
+//! [`ValueWriter`] needs neither: any number of them write beside a checkpoint. The writer of the tree then stores only
+//! the references ([`Tree::put_new`]).
+//!
+//! # Crash safety
+//!
+//! Every checkpoint lists a lent page as free until the tree refers to it, so a crash leaks none. The first durable
+//! reference is in a later checkpoint, whose sync covers the value. A value is read back before the tree gets it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::btree::cache::page_cache::merge;
+use crate::btree::locked_file::LockedFile;
+use crate::btree::page::run::{self, RUN_HEADER_BYTES};
+use crate::btree::page::{Checksum, FileRun, RunRef, Value, ValueWord};
+use crate::btree::pager::{Pager, new_buffer};
+use crate::btree::search::descent::Descent;
+use crate::btree::{Tree, Weight};
+use crate::error::Error;
+use crate::limits::{PAGE_BYTES, WRITE_BYTES};
+use crate::mmap::{FilePage, PageBuffer, PageRange};
+use crate::schema::Bucket;
+
+/// The longest value that a [`ValueWriter`] asks for. A write of the log may have to wait for one.
+const MAX_VALUE_PAGES: u32 = (WRITE_BYTES / PAGE_BYTES) as u32;
+/// The shortest hole that is lent, and the same in a file of which more than an eighth is free.
+const MIN_HOLE_PAGES: u32 = 32;
+const MIN_HOLE_PAGES_IF_FRAGMENTED: u32 = 8;
+const FRAGMENTED_DIVISOR: u64 = 8;
+/// A shorter value is cheaper in the arena, because it shares its write with others there.
+const MIN_WRITTEN_BYTES: usize = 4 * PAGE_BYTES;
+
+/// What the tree shares with its [`ValueWriter`]s.
+#[derive(Default)]
+pub(crate) struct LentPages(Mutex<Lent>);
+
+#[derive(Default)]
+struct Lent {
+    holes: VecDeque<PageRange>,
+    /// The pages in `holes`.
+    pages: u64,
+    /// Pages that the tree takes back.
+    returned: Vec<PageRange>,
+    /// Retired pages, which only take up the page cache.
+    unwanted: Vec<PageRange>,
+    /// The search for holes continues here.
+    position: FilePage,
+}
+
+impl LentPages {
+    fn lock(&self) -> MutexGuard<'_, Lent> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// At least `pages` consecutive pages.
+    fn take(&self, pages: u32) -> Option<PageRange> {
+        let mut lent = self.lock();
+        let index = lent.holes.iter().position(|hole| hole.pages >= pages)?;
+        let hole = lent.holes.remove(index)?;
+        lent.pages -= u64::from(hole.pages);
+        Some(hole)
+    }
+
+    /// Takes back pages that were not written.
+    fn put_back(&self, hole: PageRange) {
+        let mut lent = self.lock();
+        if hole.pages >= MIN_HOLE_PAGES_IF_FRAGMENTED {
+            lent.pages += u64::from(hole.pages);
+            lent.holes.push_front(hole);
+        } else if hole.pages > 0 {
+            lent.returned.push(hole);
+        }
+    }
+}
+
+/// A value for [`Tree::put_new`].
+pub(crate) enum NewValue {
+    Written(WrittenValue),
+    InMemory(Vec<u8>),
+}
+
+/// A value in lent pages. They return to the tree if it is dropped.
+pub(crate) struct WrittenValue {
+    run: Option<FileRun>,
+    lent: Arc<LentPages>,
+}
+
+impl Drop for WrittenValue {
+    fn drop(&mut self) {
+        if let Some(run) = self.run {
+            self.lent.lock().returned.push(run.range());
+        }
+    }
+}
+
+/// Writes values to lent pages, on any thread. A value for which it has none stays in memory.
+pub(crate) struct ValueWriter {
+    pager: Arc<Pager>,
+    lent: Arc<LentPages>,
+    /// The pages for the next values.
+    hole: Option<PageRange>,
+    generation: u64,
+    reads_back: bool,
+    /// Whether values are written and read without the page cache.
+    pub(crate) bypasses_cache: bool,
+}
+
+impl ValueWriter {
+    /// The generation that [`Tree::delete_unread`] needs for these values.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The length that the next value should not exceed, which is at least `min_bytes`.
+    pub(crate) fn next_capacity(&mut self, min_bytes: usize) -> usize {
+        let min_pages = run::pages_for(min_bytes);
+        if self.hole.is_none_or(|hole| hole.pages < min_pages.max(MIN_HOLE_PAGES_IF_FRAGMENTED)) {
+            self.put_back();
+            self.hole = self.lent.take(min_pages);
+        }
+        let pages = self.hole.map_or(MAX_VALUE_PAGES, |hole| hole.pages.min(MAX_VALUE_PAGES));
+        pages.max(min_pages) as usize * PAGE_BYTES - RUN_HEADER_BYTES
+    }
+
+    fn put_back(&mut self) {
+        if let Some(hole) = self.hole.take() {
+            self.lent.put_back(hole);
+        }
+    }
+
+    /// Any error other than a lack of space poisons the tree. `buffer` is kept between calls.
+    pub(crate) fn write(&mut self, value: &[u8], buffer: &mut IoBuffer) -> Result<NewValue, Error> {
+        let pages = run::pages_for(value.len());
+        let Some(hole) = self.hole.filter(|hole| hole.pages >= pages && value.len() >= MIN_WRITTEN_BYTES)
+        else {
+            return Ok(NewValue::InMemory(value.to_vec()));
+        };
+        self.hole = Some(PageRange::new(hole.first + pages, hole.pages - pages));
+
+        let bytes = buffer.pages(pages as usize)?;
+        let len = u32::try_from(value.len()).expect("values are below 64 MiB");
+        let (header, body) = bytes.split_at_mut(RUN_HEADER_BYTES);
+        header.copy_from_slice(&run::new_header(len));
+        run::set_generation(header, self.generation);
+        body[..value.len()].copy_from_slice(value);
+        body[value.len()..].fill(0);
+        let run = FileRun { first: hole.first, len, checksum: Checksum::of(bytes, hole.first) };
+        run.checksum.store_in(bytes);
+
+        let written = WrittenValue { run: Some(run), lent: Arc::clone(&self.lent) };
+        self.pager.run_write(|| self.write_and_read_back(run, bytes))?;
+        Ok(NewValue::Written(written))
+    }
+
+    fn write_and_read_back(&self, run: FileRun, bytes: &mut [u8]) -> Result<(), Error> {
+        let (pager, range) = (&*self.pager, run.range());
+        let file = pager.file().expect("an open tree has a file");
+        pager.compare_meta_pages_if_due()?;
+        // The verifications of the old contents must not count for the new ones.
+        range.iter().for_each(|page| pager.verified.forget(page));
+
+        let written = if self.bypasses_cache {
+            file.write_directly_at(range.offset(), bytes)
+        } else {
+            file.write_at(range.offset(), bytes)
+        };
+        written.map_err(|error| Error::writing(pager.name(), range.offset(), bytes.len() as u64, error))?;
+
+        // As in `checkpoint::read_back`, the pages end up in the page cache unless they bypass it.
+        if file.writes_directly() && !self.bypasses_cache {
+            pager.populate(range);
+            pager.verify_run(pager.mapped(range)?, run)
+        } else if self.reads_back {
+            pager.read_device(range.first, bytes)?;
+            pager.verify_run(bytes, run)
+        } else {
+            let started = file.start_write_back(range.offset(), range.bytes() as u64);
+            started.map_err(|error| Error::io("write", range.offset(), error))
+        }
+    }
+
+    /// Copies a value to `pages`, which must be [`pages_of`] it, and returns the verified copy.
+    pub(crate) fn read<'b>(&self, value: Value<'_>, pages: &'b mut [u8]) -> Result<&'b [u8], Error> {
+        let body = RUN_HEADER_BYTES..RUN_HEADER_BYTES + value.len();
+        match value {
+            Value::Inline(bytes) => pages[body.clone()].copy_from_slice(bytes),
+            Value::Run(RunRef::File(run)) if self.bypasses_cache => {
+                self.pager.read_device(run.first, pages)?;
+                self.pager.verify_run(pages, run)?;
+            }
+            Value::Run(run) => self.pager.copy_run(run, pages, self.pager.context())?,
+        }
+        Ok(&pages[body])
+    }
+
+    /// Removes the pages of [`Tree::delete_unread`] from the page cache, where they would push out others.
+    pub(crate) fn evict_unwanted(&self) {
+        let mut unwanted = std::mem::take(&mut self.lent.lock().unwanted);
+        let Some(file) = self.pager.file().filter(|_| self.bypasses_cache) else { return };
+        merge(&mut unwanted, u32::MAX / 2);
+        for range in unwanted {
+            self.pager.map.unmap(range.offset(), range.bytes());
+            file.evict(range.offset(), range.bytes() as u64);
+        }
+    }
+}
+
+impl Drop for ValueWriter {
+    fn drop(&mut self) {
+        self.put_back();
+    }
+}
+
+/// The pages that [`ValueWriter::read`] needs for a value of `len` bytes.
+pub(crate) fn pages_of(len: usize) -> usize {
+    run::pages_for(len) as usize
+}
+
+/// Memory for direct I/O that grows as needed.
+#[derive(Default)]
+pub(crate) struct IoBuffer(Option<PageBuffer>);
+
+impl IoBuffer {
+    /// Their contents are undefined.
+    pub(crate) fn pages(&mut self, pages: usize) -> Result<&mut [u8], Error> {
+        let bytes = pages * PAGE_BYTES;
+        let buffer = match self.0.take() {
+            Some(buffer) if buffer.capacity() >= bytes => buffer,
+            _ => new_buffer(bytes.next_power_of_two().max(WRITE_BYTES))?,
+        };
+        Ok(self.0.insert(buffer).fill(bytes))
+    }
+}
+
+impl Tree {
+    pub(crate) fn value_writer(&self, bypasses_cache: bool) -> ValueWriter {
+        ValueWriter {
+            pager: Arc::clone(&self.pager),
+            lent: Arc::clone(&self.lent),
+            hole: None,
+            // The last checkpoint's generation suffices, because no older view refers to these pages.
+            generation: self.generation(),
+            reads_back: self.write_settings.reads_back,
+            bypasses_cache,
+        }
+    }
+
+    /// Whether `writer` is from [`Tree::value_writer`] of this tree.
+    pub(crate) fn is_owner_of(&self, writer: &ValueWriter) -> bool {
+        Arc::ptr_eq(&self.lent, &writer.lent)
+    }
+
+    /// Lends pages until `bytes` are unused, or takes all unused ones back if that is zero. The reserve stays free, and
+    /// the file grows if it must. Nothing is lent while a background write has the freelist, or on a full disk.
+    pub(crate) fn lend_pages(&mut self, bytes: u64) -> Result<(), Error> {
+        let wanted = if self.disk_state().can_grow() { bytes / PAGE_BYTES as u64 } else { 0 };
+        let shared = Arc::clone(&self.lent);
+        let mut lent = shared.lock();
+        if wanted == 0 {
+            let Lent { holes, returned, pages, unwanted, .. } = &mut *lent;
+            returned.extend(std::mem::take(holes));
+            *pages = 0;
+            *unwanted = Vec::new();
+        }
+        for range in std::mem::take(&mut lent.returned) {
+            self.pages.file.take_back_lent(range);
+        }
+        // Each refill searches the freelist, so it waits until an eighth is missing.
+        if lent.pages >= wanted - wanted / 8 || self.pages.file.freelist().is_none() {
+            return Ok(());
+        }
+
+        self.check_usable()?;
+        self.lend_holes(&mut lent, wanted, MIN_HOLE_PAGES);
+        let free_and_all = self.pages.file.freelist().map(|list| (list.free_pages(), list.pages()));
+        let (free, all) = free_and_all.expect("the freelist is not borrowed");
+        if free > all / FRAGMENTED_DIVISOR {
+            self.lend_holes(&mut lent, wanted, MIN_HOLE_PAGES_IF_FRAGMENTED);
+        }
+        if lent.pages < wanted / 2 {
+            let missing = wanted - lent.pages;
+            let grown = LockedFile::new(&*self.file, &self.pager).lengthen(all, missing, self.grow_pages);
+            match grown {
+                Ok(end) => self.pages.file.lengthen(end),
+                // The values then stay in memory, and the next background write finds the disk full.
+                Err(error) if error.is_lack_of_space() => return Ok(()),
+                Err(error) => return Err(error),
+            }
+            self.lend_holes(&mut lent, wanted, MIN_HOLE_PAGES);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_lent_pages(&self) -> bool {
+        self.pages.file.lent_pages() > 0
+    }
+
+    /// Searches the freelist once for holes of at least `min_pages`.
+    fn lend_holes(&mut self, lent: &mut Lent, wanted: u64, min_pages: u32) {
+        let kept_free = self.reserve_pages() + self.pages.dirty();
+        let mut has_wrapped = false;
+        while lent.pages < wanted {
+            let max_pages = u32::try_from(wanted - lent.pages).unwrap_or(u32::MAX).max(min_pages);
+            match self.pages.file.lend_hole(lent.position, min_pages..=max_pages, kept_free) {
+                Some(hole) => {
+                    lent.position = hole.first + hole.pages;
+                    lent.pages += u64::from(hole.pages);
+                    lent.holes.push_back(hole);
+                }
+                None if has_wrapped => return,
+                None => {
+                    lent.position = FilePage(0);
+                    has_wrapped = true;
+                }
+            }
+        }
+    }
+
+    /// Like [`Tree::put`], for a value from a [`ValueWriter`] of this tree.
+    pub(crate) fn put_new(&mut self, bucket: Bucket, key: &[u8], value: NewValue) -> Result<(), Error> {
+        let mut written = match value {
+            NewValue::InMemory(bytes) => return self.put(bucket, key, &bytes, Weight::Live),
+            NewValue::Written(written) => written,
+        };
+        self.check_usable()?;
+        let run = written.run.take().expect("a value is put once");
+        self.pages.adopt_lent(run.range());
+        let word = ValueWord::in_run(Weight::Live);
+        self.put_cell(&Descent::unknown(bucket, key), word, &RunRef::File(run).encode())
+    }
+
+    /// Like [`Tree::delete`], but does not read a large value to learn its generation. It was written in `generation`
+    /// or later.
+    pub(crate) fn delete_unread(&mut self, bucket: Bucket, key: &[u8], generation: u64) -> Result<(), Error> {
+        self.delete_with(bucket, key, |tree, run| match run {
+            RunRef::File(run) => {
+                tree.pages.retire_file_pages(run.range(), generation);
+                Ok(())
+            }
+            RunRef::Arena(_) => tree.retire_run(run),
+        })?;
+        Ok(())
+    }
+
+    /// Notes that a value is about to be deleted, so that it need not stay in the page cache.
+    pub(crate) fn evict_later(&self, value: Value<'_>) {
+        if let Value::Run(RunRef::File(run)) = value {
+            self.lent.lock().unwanted.push(run.range());
+        }
+    }
+}

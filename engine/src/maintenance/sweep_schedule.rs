@@ -1,0 +1,161 @@
+//! When the steps of the sweep run, and when writes wait for them.
+//!
+//! A long rotation writes less, but its young layer must stay in memory. So a rotation lasts for writes that take a
+//! quarter of the memory. In a small store it is shorter, so that the file stays in proportion to the data.
+//!
+//! - Each byte that a compaction releases is a *debt*, and each step pays its share of a rotation. So the steps are spread
+//!   over the writes.
+//! - Writes wait while they have added a quarter of a rotation more than the steps have paid. They continue after each
+//!   step, however large the debt is. With a debt of more than a rotation they count twice, so that it shrinks.
+//! - Without writes, the rotation is finished.
+//! - A segment is folded early once deltas have cost the readers as much as the fold will.
+
+use std::time::{Duration, Instant};
+
+use crate::error::Error;
+use crate::mvcc::{Store, SweepPurpose, SweepStep};
+
+const MEMORY_DIVISOR: u64 = 4;
+const DATA_DIVISOR: u64 = 3;
+const MIN_ROTATION_BYTES: u64 = 2 << 20;
+const MAX_ROTATION_BYTES: u64 = 512 << 20;
+/// The memory of a head, with its copies around a checkpoint.
+const HEAD_BYTES: u64 = 100;
+/// Writes may be ahead by this fraction of a rotation, and by at least [`MIN_LEAD_BYTES`].
+const LEAD_DIVISOR: u64 = 4;
+const MIN_LEAD_BYTES: u64 = 8 << 20;
+/// The pages that are lent to the steps have this fraction of a rotation. They must last for a checkpoint.
+const LENT_DIVISOR: u64 = 2;
+const MIN_LENT_BYTES: u64 = 8 << 20;
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// Without writes, a fold may cost this many times what it saves the readers so far.
+const IDLE_FOLD_FACTOR: u64 = 8;
+
+pub(super) struct SweepSchedule {
+    /// The records of one rotation, and the memory that they take with their heads.
+    rotation_bytes: u64,
+    rotation_memory: u64,
+    /// The part of `Sweep::compacted_bytes` for which steps have begun.
+    paid_bytes: u64,
+    debt_bytes: u64,
+    /// The writes since the debt began, less what the steps have paid.
+    lead_bytes: u64,
+    /// What folds for the readers may write.
+    fold_bytes: u64,
+    running: usize,
+    /// As of the last step.
+    appended_bytes: u64,
+    last_write: Instant,
+    is_idle: bool,
+}
+
+impl SweepSchedule {
+    pub(super) fn new(now: Instant) -> SweepSchedule {
+        SweepSchedule {
+            rotation_bytes: MIN_ROTATION_BYTES,
+            rotation_memory: MIN_ROTATION_BYTES,
+            paid_bytes: 0,
+            debt_bytes: 0,
+            lead_bytes: 0,
+            fold_bytes: 0,
+            running: 0,
+            appended_bytes: 0,
+            last_write: now,
+            is_idle: false,
+        }
+    }
+
+    /// Call it in each step of maintenance.
+    pub(super) fn observe(&mut self, store: &mut Store, now: Instant) -> Result<(), Error> {
+        store.measure_unswept()?;
+        let new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
+        self.appended_bytes = store.appended_bytes();
+        if new_bytes > 0 {
+            self.last_write = now;
+        }
+        self.is_idle = now.saturating_duration_since(self.last_write) >= IDLE_AFTER;
+
+        let by_memory = store.tree.pager().process_memory() / MEMORY_DIVISOR;
+        let by_data = store.tree.in_use_bytes() / DATA_DIVISOR;
+        self.rotation_memory = by_memory.min(by_data).clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES);
+        let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
+        self.rotation_bytes = self.rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
+
+        // Whatever was paid, the oldest segment must not be more than a rotation behind.
+        let compacted = store.sweep.compacted_bytes();
+        self.paid_bytes =
+            self.paid_bytes.clamp(store.sweep.swept_bytes(), compacted + self.rotation_bytes / LEAD_DIVISOR);
+        let paid = self.paid_bytes.min(store.sweep.swept_bytes() + self.rotation_bytes);
+        self.debt_bytes = compacted.saturating_sub(paid);
+        let factor = if self.debt_bytes > self.rotation_bytes { 2 } else { 1 };
+        self.lead_bytes = (self.lead_bytes + factor * new_bytes).min(self.debt_bytes);
+
+        let read_bytes = store.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
+        self.fold_bytes = if store.has_deltas()? { self.fold_bytes.saturating_add(read_bytes) } else { 0 };
+        Ok(())
+    }
+
+    /// Whether writes that add data must wait.
+    pub(super) fn is_behind(&self, store: &Store) -> bool {
+        // A full disk has its own rules for writes.
+        self.lead_bytes > (self.rotation_bytes / LEAD_DIVISOR).max(MIN_LEAD_BYTES)
+            && store.tree.disk_state().can_grow()
+    }
+
+    /// Gives the steps pages to write to, or takes those back if there is nothing to write.
+    pub(super) fn lend_pages(&self, store: &mut Store, needs_all_pages: bool) -> Result<(), Error> {
+        let has_work =
+            store.compaction_pending() || !self.is_idle || self.running > 0 || self.wants_fold(store);
+        let bytes = self.rotation_memory / LENT_DIVISOR;
+        let is_lending =
+            has_work && !needs_all_pages && bytes >= MIN_LENT_BYTES && store.compact_revision() > 0;
+        if is_lending || store.tree.has_lent_pages() {
+            store.tree.lend_pages(if is_lending { bytes } else { 0 })?;
+        }
+        Ok(())
+    }
+
+    fn wants_fold(&self, store: &Store) -> bool {
+        self.fold_bytes >= fold_cost(store)
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        store: &mut Store,
+        is_awaited: bool,
+        max_steps: usize,
+    ) -> Result<Option<SweepStep>, Error> {
+        if self.running >= max_steps {
+            return Ok(None);
+        }
+        let mut step = None;
+        if store.compaction_pending() && (self.debt_bytes > 0 || self.is_idle || is_awaited) {
+            step = store.begin_sweep_for(SweepPurpose::Rotation)?;
+        }
+        if step.is_some() {
+            // A step pays half for its share of the segments, and half for the records that it moves.
+            self.pay(self.rotation_bytes / 2 / store.count_segments().max(1));
+        } else if self.wants_fold(store) {
+            step = store.begin_sweep_for(SweepPurpose::Fold)?;
+            self.fold_bytes -= if step.is_some() { fold_cost(store) } else { 0 };
+        }
+        self.running += usize::from(step.is_some());
+        Ok(step)
+    }
+
+    pub(super) fn complete(&mut self, moved_bytes: u64) {
+        self.running -= 1;
+        self.pay(moved_bytes / 2);
+    }
+
+    fn pay(&mut self, bytes: u64) {
+        self.paid_bytes += bytes;
+        self.debt_bytes = self.debt_bytes.saturating_sub(bytes);
+        self.lead_bytes = self.lead_bytes.saturating_sub(bytes);
+    }
+}
+
+/// The bytes that the fold of an average segment reads and writes.
+fn fold_cost(store: &Store) -> u64 {
+    (2 * store.state.base.map_or(0, |base| base.data_bytes) / store.count_segments().max(1)).max(1)
+}

@@ -1,0 +1,78 @@
+//! The threads that run the steps of the sweep. They start with the first step, and end when they are idle.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use base::threads::{Kind, Pool};
+
+use crate::mvcc::{SweepStep, Swept};
+
+/// A step waits for the device half of the time.
+const THREADS: usize = 3;
+
+/// On drop it finishes the steps that have begun, because the file must not be reopened while they write to it.
+pub struct Sweepers {
+    threads: Pool,
+    results: Arc<Results>,
+}
+
+#[derive(Default)]
+struct Results {
+    finished: Mutex<VecDeque<Swept>>,
+    on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Results {
+    fn finished(&self) -> MutexGuard<'_, VecDeque<Swept>> {
+        self.finished.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Sweepers {
+    fn default() -> Sweepers {
+        Sweepers { threads: Pool::new(Kind::Writer, THREADS), results: Arc::default() }
+    }
+}
+
+impl Sweepers {
+    /// The steps that keep the threads busy while results wait for the writer.
+    pub const MAX_STEPS: usize = 2 * THREADS;
+
+    /// `wake` is called whenever [`Sweepers::finished`] has a new result. Only the first call counts.
+    pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.results.on_done.get_or_init(|| Box::new(wake));
+    }
+
+    /// If no thread can start, the caller runs the step.
+    pub fn begin(&self, step: SweepStep) {
+        let results = Arc::clone(&self.results);
+        self.threads.run(move || {
+            let swept = step.run();
+            results.finished().push_back(swept);
+            if let Some(wake) = results.on_done.get() {
+                wake();
+            }
+        });
+    }
+
+    /// For a simulation.
+    pub fn run_here(&self, step: SweepStep) {
+        self.results.finished().push_back(step.run());
+    }
+
+    /// Whether [`Sweepers::finished`] has a result.
+    pub fn has_finished(&self) -> bool {
+        !self.results.finished().is_empty()
+    }
+
+    /// The oldest result that was not yet returned.
+    pub fn finished(&self) -> Option<Swept> {
+        self.results.finished().pop_front()
+    }
+}
+
+impl Drop for Sweepers {
+    fn drop(&mut self) {
+        self.threads.join();
+    }
+}

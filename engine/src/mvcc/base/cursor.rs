@@ -1,0 +1,267 @@
+//! The entries of the base in a range of keys, in either order.
+//!
+//! A cursor reads a page only when its caller needs the next entry, so a short range reads no more than its own pages.
+
+use std::cmp::Ordering;
+
+use super::entry::Entry;
+use super::run::{Place, Run};
+use super::segment::Segment;
+use crate::btree::{BucketView, Direction};
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::{Contents, End, KeyRange};
+use crate::schema;
+
+/// A scan reads ahead after this many pages of a run, and then twice as far each time.
+const READ_AHEAD_AFTER_PAGES: usize = 4;
+
+/// The merged entries of the runs, one segment after another. They include tombstones.
+pub(in crate::mvcc) struct BaseCursor<'v> {
+    /// It is not [`End::Single`].
+    range: KeyRange,
+    direction: Direction,
+    /// `None` before the first step.
+    segment: Option<Segment<'v>>,
+    /// The runs of the segment that have entries left, newest first.
+    runs: Vec<RunCursor<'v>>,
+    next: Option<Entry<'v>>,
+    is_finished: bool,
+}
+
+impl<'v> BaseCursor<'v> {
+    pub(in crate::mvcc) fn new(range: KeyRange, direction: Direction) -> BaseCursor<'v> {
+        let is_finished = range.is_empty();
+        BaseCursor { range, direction, segment: None, runs: Vec::new(), next: None, is_finished }
+    }
+
+    /// The range, whose keys are not those of the tree.
+    pub(in crate::mvcc) fn range(&self) -> &KeyRange {
+        &self.range
+    }
+
+    fn end(&self) -> Option<&[u8]> {
+        match &self.range.end {
+            End::Before(end) => Some(end),
+            End::Single | End::Unbounded => None,
+        }
+    }
+
+    /// Whether [`BaseCursor::peek`] would go on to another page.
+    #[inline]
+    pub(in crate::mvcc) fn needs_page(&self) -> bool {
+        self.next.is_none() && self.runs.iter().any(|run| run.needs_page(self.direction))
+    }
+
+    /// Passes the entry that [`BaseCursor::peek`] has returned.
+    #[inline]
+    pub(in crate::mvcc) fn advance(&mut self) {
+        self.next = None;
+    }
+
+    #[inline]
+    pub(in crate::mvcc) fn peek(&mut self, contents: &Contents<'v>) -> Result<Option<Entry<'v>>, Error> {
+        while self.next.is_none() && !self.is_finished {
+            match self.take_from_runs(contents)? {
+                Some(entry) => {
+                    self.is_finished = match self.direction {
+                        Direction::Forward => self.end().is_some_and(|end| entry.key >= end),
+                        Direction::Back => entry.key < &self.range.start[..],
+                    };
+                    self.next = Some(entry).filter(|_| !self.is_finished);
+                }
+                None => self.enter_next_segment(contents)?,
+            }
+        }
+        if self.is_finished {
+            self.runs.clear();
+        }
+        Ok(self.next)
+    }
+
+    /// The first key of the runs, with the entries of all that have it joined.
+    #[inline]
+    fn take_from_runs(&mut self, contents: &Contents<'v>) -> Result<Option<Entry<'v>>, Error> {
+        let direction = self.direction;
+        if let [run] = &mut self.runs[..] {
+            run.load(contents, direction)?;
+            return Ok(run.entry.take());
+        }
+
+        let mut first: Option<&[u8]> = None;
+        for run in &mut self.runs {
+            run.load(contents, direction)?;
+            if let Some(entry) = &run.entry
+                && first.is_none_or(|first| direction.order(entry.key, first) == Ordering::Less)
+            {
+                first = Some(entry.key);
+            }
+        }
+        let mut joined: Option<Entry<'v>> = None;
+        for run in &mut self.runs {
+            if let Some(entry) = run.entry.take_if(|entry| Some(entry.key) == first) {
+                joined = Some(joined.map_or(Ok(entry), |newer| newer.over(&entry))?);
+            }
+        }
+        Ok(joined)
+    }
+
+    fn enter_next_segment(&mut self, contents: &Contents<'v>) -> Result<(), Error> {
+        let (start, end) = (&self.range.start[..], self.end());
+        let segment = match (self.direction, self.segment) {
+            (Direction::Forward, None) => Some(contents.segment_of(start)?),
+            (Direction::Forward, Some(last)) => match last.end {
+                Some(next) if end.is_none_or(|end| next < end) => Some(contents.segment_of(next)?),
+                _ => None,
+            },
+            (Direction::Back, None) => contents.segment_before(end)?,
+            (Direction::Back, Some(last)) if last.start > start => {
+                contents.segment_before(Some(last.start))?
+            }
+            (Direction::Back, Some(_)) => None,
+        };
+        let Some(segment) = segment else {
+            self.is_finished = true;
+            return Ok(());
+        };
+
+        let bound = if self.direction == Direction::Forward { Some(start) } else { end };
+        let seek = |contents: Contents<'v>, id: u64| RunCursor::at(&contents, id, bound, self.direction);
+        if segment.has_deltas() {
+            contents.note_delta_pages(bound.unwrap_or_default(), segment.runs().len() - 1);
+            if contents.is_cold() {
+                // The first reads of all runs are in flight together.
+                contents
+                    .fetch_each(segment.runs().collect(), |contents, run| seek(contents, run.id).map(drop));
+            }
+        }
+        self.runs = segment.runs().rev().map(|run| seek(*contents, run.id)).collect::<Result<_, _>>()?;
+        self.segment = Some(segment);
+        Ok(())
+    }
+}
+
+struct RunCursor<'v> {
+    run: Run<'v>,
+    /// Forward: the next entry. Back: the start of the row.
+    place: Place,
+    /// The rest of the page from `place` on.
+    rest: &'v [u8],
+    /// Only back: the offsets in `rest` of the entries that are not yet loaded.
+    offsets: Vec<usize>,
+    /// Loaded, and not yet taken.
+    entry: Option<Entry<'v>>,
+    visited_rows: usize,
+}
+
+impl<'v> RunCursor<'v> {
+    /// Forward at the first entry from `bound` on, or back at the last one below it.
+    fn at(
+        contents: &Contents<'v>,
+        id: u64,
+        bound: Option<&[u8]>,
+        direction: Direction,
+    ) -> Result<Self, Error> {
+        let bucket = contents.bucket(schema::RUNS);
+        let mut run = contents.run(id)?;
+        let found = bound.map(|bound| run.seek(&bucket, bound)).transpose()?;
+        let after_last = Place { row: run.rows() - 1, position: usize::MAX };
+        let (place, rest) = found.map_or((after_last, &[][..]), |found| (found.place, found.rest));
+        let mut cursor = RunCursor { run, place, rest, offsets: Vec::new(), entry: None, visited_rows: 0 };
+        if direction == Direction::Back {
+            cursor.enter_row(&bucket, place.row)?;
+            cursor.list_offsets(place.position);
+        }
+        Ok(cursor)
+    }
+
+    #[inline]
+    fn needs_page(&self, direction: Direction) -> bool {
+        self.entry.is_none()
+            && match direction {
+                Direction::Forward => Entry::stored_len(self.rest).is_none_or(|len| len > self.rest.len()),
+                Direction::Back => self.offsets.is_empty(),
+            }
+    }
+
+    /// Sets `entry`, unless the run has ended.
+    #[inline]
+    fn load(&mut self, contents: &Contents<'v>, direction: Direction) -> Result<(), Error> {
+        if self.entry.is_some() {
+            return Ok(());
+        }
+        let bucket = contents.bucket(schema::RUNS);
+        match direction {
+            Direction::Forward => self.load_next(&bucket),
+            Direction::Back => self.load_previous(&bucket),
+        }
+    }
+
+    #[inline]
+    fn load_next(&mut self, bucket: &BucketView<'v>) -> Result<(), Error> {
+        loop {
+            if let Some((entry, len)) = self.run.entry(bucket, self.place, self.rest)? {
+                self.entry = Some(entry);
+                self.place.position += len;
+                self.rest = self.rest.get(len..).unwrap_or_default();
+                return Ok(());
+            }
+            if self.place.row + 1 == self.run.rows() {
+                return Ok(());
+            }
+            self.read_ahead(bucket, self.place.row + 1, Direction::Forward)?;
+            self.enter_row(bucket, self.place.row + 1)?;
+        }
+    }
+
+    fn load_previous(&mut self, bucket: &BucketView<'v>) -> Result<(), Error> {
+        while self.offsets.is_empty() {
+            let Some(row) = self.place.row.checked_sub(1) else { return Ok(()) };
+            self.read_ahead(bucket, row, Direction::Back)?;
+            self.enter_row(bucket, row)?;
+            self.list_offsets(usize::MAX);
+        }
+        let offset = self.offsets.pop().expect("the row has another entry");
+        let place = Place { position: self.place.position + offset, ..self.place };
+        self.entry = self.run.entry(bucket, place, &self.rest[offset..])?.map(|(entry, _)| entry);
+        Ok(())
+    }
+
+    fn enter_row(&mut self, bucket: &BucketView<'v>, row: usize) -> Result<(), Error> {
+        self.place = self.run.start_of(row);
+        self.rest = self.run.rest_of_page(bucket, self.place)?;
+        Ok(())
+    }
+
+    /// Lists the entries of the row that begin before the position `end`.
+    fn list_offsets(&mut self, end: usize) {
+        let mut offset = 0;
+        while self.place.position + offset < end
+            && let Some(len) = self.rest.get(offset..).and_then(Entry::stored_len)
+        {
+            self.offsets.push(offset);
+            offset += len;
+        }
+    }
+
+    /// Call it before `row` is entered. A long scan reads each part at once.
+    fn read_ahead(&mut self, bucket: &BucketView<'v>, row: usize, direction: Direction) -> Result<(), Error> {
+        self.visited_rows += 1;
+        if self.visited_rows < READ_AHEAD_AFTER_PAGES || !bucket.pager.is_cold() {
+            return Ok(());
+        }
+        let position = self.run.start_of(row).position;
+        let part = self.run.part(bucket, position)?;
+        let is_in_new_part = !part.positions().contains(&self.run.start_of(self.place.row).position);
+        if is_in_new_part || self.visited_rows.is_power_of_two() {
+            let offset = position - part.positions().start;
+            let bytes = self.visited_rows.next_power_of_two() * PAGE_BYTES;
+            let ahead = match direction {
+                Direction::Forward => offset..offset + bytes,
+                Direction::Back => offset.saturating_sub(bytes)..offset + 1,
+            };
+            bucket.pager.read_part_ahead(part.value, ahead, bucket.context);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Storing the result of a step, on the writer's thread. No view and no checkpoint sees a part of it.
+
+use base::mutants::fault;
+
+use super::run::{index_key, part_key};
+use super::segment::RunInfo;
+use super::step::{ChangedKeys, Output, Plan, Swept};
+use crate::btree::{Cursor, Weight};
+use crate::error::Error;
+use crate::mvcc::inconsistencies::malformed_head;
+use crate::mvcc::layout::head::Newest;
+use crate::mvcc::read::contents::decode_head;
+use crate::mvcc::{Revision, Store};
+use crate::schema;
+
+impl Store {
+    /// Stores the result of a step, unless its segments have changed since it began. Returns the bytes of the records
+    /// that it has moved. Publish afterwards. After a lack of space nothing has changed.
+    pub fn end_sweep(&mut self, swept: Swept) -> Result<u64, Error> {
+        self.assert_no_partial_write();
+        let Swept { plan, result } = swept;
+        if !self.tree.is_owner_of(&plan.writer) {
+            return Ok(0);
+        }
+        self.sweep.end_step(&plan);
+        let output = result?;
+        let contents = self.contents();
+        for bytes in &plan.segments {
+            if contents.segment_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
+                return Ok(0);
+            }
+        }
+        if !contents.has_dictionaries_of(&output.dictionaries)? {
+            return Ok(0);
+        }
+        self.install_step(&plan, output)
+    }
+
+    /// The segments of `plan` are those of the working state.
+    pub(super) fn install_step(&mut self, plan: &Plan, output: Output) -> Result<u64, Error> {
+        self.tree.check_usable()?;
+        let moved_bytes = output.moved_bytes;
+        // The layers would not fit each other after a failure in between.
+        self.change_layers(plan, output).inspect_err(|_| self.tree.poison())?;
+        Ok(moved_bytes)
+    }
+
+    fn change_layers(&mut self, plan: &Plan, mut output: Output) -> Result<(), Error> {
+        let (start, end) = plan.span();
+        if plan.segments.iter().any(|bytes| Plan::decode(bytes).swept < plan.swept) {
+            self.remove_swept_heads(start, output.cut.as_deref().or(end), plan.swept, &output.changed_keys)?;
+        }
+        for run in &output.replaced_runs {
+            self.remove_run(run)?;
+        }
+        for (index, bytes) in plan.segments.iter().enumerate() {
+            let old = Plan::decode(bytes);
+            self.sweep.forget_segment(&old);
+            // The first new segment replaces the first old one.
+            if index > 0 {
+                self.tree.delete(schema::SEGMENTS, old.start)?;
+            }
+        }
+
+        for (mut segment, run) in output.segments {
+            if let Some(run) = run {
+                let base = self.base_mut();
+                let id = base.next_run;
+                base.next_run += 1;
+                base.data_bytes += run.info.data_bytes;
+                self.tree.put(schema::RUNS, &index_key(id).to_be_bytes(), &run.index, Weight::Live)?;
+                for (page, part) in run.parts {
+                    self.tree.put_new(schema::RUNS, &part_key(id, page).to_be_bytes(), part)?;
+                }
+                segment.runs.push(RunInfo { id, ..run.info });
+            }
+            let encoded = segment.encode();
+            self.tree.put(schema::SEGMENTS, &segment.start, &encoded, Weight::Live)?;
+            self.sweep.note_segment(&Plan::decode(&encoded));
+        }
+
+        self.update_references(&output.dictionaries)?;
+        self.update_kept_records(&mut output.kept_before, &mut output.kept_after)
+    }
+
+    fn remove_run(&mut self, run: &RunInfo) -> Result<(), Error> {
+        let contents = self.contents();
+        let parts = contents.run(run.id)?.parts(&contents.bucket(schema::RUNS))?;
+        parts.iter().for_each(|part| self.tree.evict_later(part.value));
+        let keys: Vec<_> = parts.iter().map(|part| part_key(run.id, part.first_page)).collect();
+        for key in keys.into_iter().chain([index_key(run.id)]) {
+            self.tree.delete_unread(schema::RUNS, &key.to_be_bytes(), run.generation)?;
+        }
+        let base = self.base_mut();
+        base.data_bytes = base.data_bytes.saturating_sub(run.data_bytes);
+        Ok(())
+    }
+
+    /// Removes the heads below `swept`, a leaf at a time. A newer head stays, and learns whether the base has its key.
+    fn remove_swept_heads(
+        &mut self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        swept: Revision,
+        changed_keys: &ChangedKeys,
+    ) -> Result<(), Error> {
+        let mut from = start.to_vec();
+        let (mut first_key, mut key, mut encoded) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut removed, mut changed) = (Vec::new(), Vec::new());
+        loop {
+            let contents = self.contents();
+            let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));
+            cursor.seek(&from)?;
+            let Some((leaf, first)) = cursor.leaf() else { return Ok(()) };
+            let indexes = first..end.map_or(leaf.len(), |end| leaf.lower_bound(end));
+            let is_last_leaf = indexes.end < leaf.len();
+
+            removed.clear();
+            for index in indexes {
+                let bytes = contents.value(leaf.value(index))?;
+                let (newest, rest) =
+                    Newest::decode(bytes).ok_or_else(|| malformed_head(leaf.suffix(index)))?;
+                if newest.head.revision() < swept {
+                    removed.push(index);
+                } else if !Newest::is_only_record(rest) {
+                    leaf.key(index, &mut key);
+                    if let Some(is_in_base) = changed_keys.get(contents.full_key(&key, bytes)?) {
+                        let mut stored = decode_head(&key, bytes)?;
+                        stored.link.is_in_base = is_in_base;
+                        changed.push((key.clone(), stored));
+                    }
+                }
+            }
+            leaf.key(first, &mut first_key);
+            leaf.key(leaf.len() - 1, &mut from);
+            from.push(0);
+            drop(cursor);
+
+            if !removed.is_empty() {
+                self.tree.remove_cells(schema::KEYS, &first_key, &removed)?;
+            }
+            fault!(EngineFault::StayingHeadUnchanged, changed.clear());
+            for (key, stored) in changed.drain(..) {
+                encoded.clear();
+                stored.encode(&mut encoded);
+                self.tree.put(schema::KEYS, &key, &encoded, stored.weight())?;
+            }
+            if is_last_leaf {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Looking up one key in the base.
+
+use std::sync::atomic::Ordering;
+
+use super::entry::Entry;
+use super::run::KeyHash;
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::inconsistencies::malformed_record;
+use crate::mvcc::layout::record::{self, KeyValue};
+use crate::mvcc::read::key_state::{KeyState, Stored};
+use crate::mvcc::{Contents, Head, Revision, Store, StoredRecord};
+use crate::schema;
+
+/// One in this many reads reports its cost, so that the readers seldom write to the same counter.
+const SAMPLED_READS: u64 = 32;
+/// Asking a filter, or reading a cached page, costs about as much as folding this many bytes.
+const CACHED_READ_BYTES: u64 = 128;
+
+/// What the numbers of a blind put must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Numbers {
+    Exact,
+    /// The create revision and the version may be wrong, which can save a read.
+    Unused,
+}
+
+impl<'v> Contents<'v> {
+    /// The newest entry of a key, which may be a tombstone.
+    pub(super) fn base_entry(&self, key: &[u8], numbers: Numbers) -> Result<Option<Entry<'v>>, Error> {
+        if self.base().is_none_or(|base| base.data_bytes == 0) {
+            return Ok(None);
+        }
+        let segment = self.segment_of(key)?;
+        let hash = if segment.has_deltas() { KeyHash::of(key) } else { KeyHash(0) };
+        let bucket = self.bucket(schema::RUNS);
+        let mut found: Option<Entry<'v>> = None;
+        for info in segment.runs().rev() {
+            let mut run = self.run(info.id)?;
+            if !run.may_have(hash) {
+                continue;
+            }
+            let Some(entry) = run.get(&bucket, key)? else { continue };
+            let entry = found.map_or(Ok(entry), |newer| newer.over(&entry))?;
+            found = Some(entry);
+            if !entry.is_blind() || numbers == Numbers::Unused {
+                break;
+            }
+        }
+        if segment.has_deltas() && self.is_trusting() {
+            self.note_delta_reads(hash, (segment.runs().len() as u64 - 1) * CACHED_READ_BYTES);
+        }
+        Ok(found)
+    }
+
+    /// The state of a key for which the young layer has no record.
+    #[inline]
+    pub(in crate::mvcc) fn base_state(
+        &self,
+        key: &[u8],
+        numbers: Numbers,
+    ) -> Result<Option<KeyState<'v>>, Error> {
+        self.base_entry(key, numbers)?.map_or(Ok(None), |entry| entry.state())
+    }
+
+    /// Corrects the numbers of a blind put of the young layer. Also returns whether the base has the key.
+    pub(in crate::mvcc) fn resolve_blind(
+        &self,
+        key: &[u8],
+        blind: KeyState<'v>,
+    ) -> Result<(KeyState<'v>, bool), Error> {
+        let older = self.base_entry(key, Numbers::Exact)?;
+        Ok((self.blind_over(key, blind, older)?, older.is_some_and(|older| !older.is_tombstone())))
+    }
+
+    /// The same, with the key's entry in the base.
+    pub(in crate::mvcc) fn blind_over(
+        &self,
+        key: &[u8],
+        blind: KeyState<'v>,
+        older: Option<Entry<'_>>,
+    ) -> Result<KeyState<'v>, Error> {
+        let Some(older) = older.filter(|older| !older.is_tombstone()) else { return Ok(blind) };
+        let stored = match blind.stored {
+            Stored::At(location) => Stored::Renumbered(self.event(key, &blind.head, location)?.bytes),
+            Stored::Event(event) | Stored::Compressed(event) => Stored::Renumbered(event),
+            other @ (Stored::Renumbered(_) | Stored::Kept) => other,
+        };
+        Ok(KeyState { head: older.continued_by(blind.head)?, stored, is_first: false })
+    }
+
+    /// Like [`Contents::read_record`], with the create revision and the version of `head`.
+    pub(in crate::mvcc) fn read_renumbered<'b>(
+        &self,
+        record: StoredRecord<'b>,
+        head: &Head,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<&'b [u8], Error> {
+        if has_numbers_of(record, head) {
+            return self.read_record(record, buffer);
+        }
+        let copy = record::renumbered(self.read_record(record, buffer)?, head);
+        *buffer = copy.ok_or_else(|| malformed_record(record.revision))?;
+        Ok(buffer)
+    }
+
+    /// The event with the create revision and the version of `head`. If it had others, the view keeps a plain copy.
+    pub(in crate::mvcc) fn retain_renumbered(
+        &self,
+        record: StoredRecord<'v>,
+        head: &Head,
+    ) -> Result<&'v [u8], Error> {
+        if has_numbers_of(record, head) {
+            return Ok(record.event);
+        }
+        let mut buffer = Vec::new();
+        let event = self.read_renumbered(record, head, &mut buffer)?;
+        // The revision itself is the key of the decompressed record, which has the stored numbers.
+        let key = Revision::new(record.revision.main, !record.revision.sub);
+        self.retained().get_or_insert(key, event.len(), |copy| {
+            copy.copy_from_slice(event);
+            Ok(())
+        })
+    }
+
+    /// Notes that a read has paid for `pages` pages of deltas.
+    pub(super) fn note_delta_pages(&self, key: &[u8], pages: usize) {
+        let page_bytes = if self.is_cold() { PAGE_BYTES as u64 } else { CACHED_READ_BYTES };
+        self.note_delta_reads(KeyHash::of(key), pages as u64 * page_bytes);
+    }
+
+    fn note_delta_reads(&self, hash: KeyHash, bytes: u64) {
+        if hash.0.is_multiple_of(SAMPLED_READS) {
+            self.note_scattered_read(bytes * SAMPLED_READS);
+        }
+    }
+
+    /// Notes a cost that a fold would have saved.
+    pub(super) fn note_scattered_read(&self, bytes: u64) {
+        self.bucket(schema::RUNS).pager.scattered_read_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Store {
+    /// Whether a key without a head may be put blindly. Its lease would have to lose it, so it must not have one.
+    #[inline]
+    pub(in crate::mvcc) fn allows_blind_put(&self, key: &[u8]) -> Result<bool, Error> {
+        let leased_keys =
+            [schema::LEASE_KEYS, schema::LONG_LEASE_KEYS].map(|index| self.tree.bucket(index).root.count);
+        Ok(leased_keys == [0, 0] || self.contents().segment_of(key)?.runs().all(|run| run.leased == 0))
+    }
+}
+
+fn has_numbers_of(record: StoredRecord<'_>, head: &Head) -> bool {
+    KeyValue::parse(record.event)
+        .is_some_and(|event| event.create == head.create && event.version == head.version)
+}

@@ -1,0 +1,96 @@
+//! The sorted base: each key's newest state from before the compact revision, in key order, with its value.
+//!
+//! The buckets `keys` and `revisions` are the *young layer*. They have the history since the compact revision, and what
+//! the *sweep* has not yet moved to the base. So old values are never read in the order of their revisions: not by a
+//! range, and not by a compaction.
+//!
+//! ```text
+//!   young layer    heads and records, newest of all
+//!                 ---------------------------------------------------------------
+//!                  | delta run  |                       | delta run |
+//!   base           | delta run  | delta run             | delta run |
+//!                  | base run   | base run              | base run  | base run
+//!   segments       ""           "f"                     "m"         "t"
+//! ```
+//!
+//! The keys are divided into *segments* of a few MiB. A segment has a *base run* and a few *delta runs*, each of which
+//! is a sorted list of *entries*. A *step* of the sweep visits one segment. It writes the segment's young keys as a new
+//! delta, and removes their heads. Once the deltas have brought half the size of the base run, a step *folds* all runs
+//! into one instead. In a *rotation* each segment has one step. An extent that every segment has passed is deleted.
+//!
+//! # Reads
+//!
+//! A read at a revision asks the young layer first. If that has no record of the key at or below the revision, the newest
+//! entry decides. The runs need no history, because no revision below the compact one can be read.
+//!
+//! Each head and each entry says whether it *shadows* a live key of the layers below it. So a count adds up the layers.
+//!
+//! # Blind puts
+//!
+//! A put needs the key's create revision and version, which may cost a read of the device. A *blind* put omits that
+//! lookup, and numbers the key as if it were new. Whatever meets the key's older entry corrects the numbers
+//! ([`entry::Entry::over`]), so every reader gets the exact ones. A count must then read the segment.
+//!
+//! # Crash safety
+//!
+//! The base is in the same tree as the young layer. A step's runs, its segments and the removal of its heads are one
+//! change of the working state, so a checkpoint has all of them or none. Each segment stores how far it is swept, and a
+//! restart continues with the oldest. `btree::space::lent_pages` explains how the runs reach the file before that.
+//!
+//! | file | job |
+//! |---|---|
+//! | `entry`, `run`, `segment` | the formats, and reading them |
+//! | `lookup`, `cursor`, `count` | gets, ranges and counts |
+//! | `young`, `step`, `run_writer` | a step, on any thread |
+//! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
+//! | `audit` | checking all of this |
+
+mod audit;
+mod count;
+pub(super) mod cursor;
+pub(super) mod entry;
+mod extents;
+mod install;
+mod lookup;
+mod run;
+mod run_writer;
+mod segment;
+mod step;
+mod sweep;
+mod young;
+
+pub(super) use count::BaseCount;
+pub(crate) use lookup::Numbers;
+pub use step::{SweepStep, Swept};
+pub use sweep::BaseShape;
+pub(crate) use sweep::{Sweep, SweepPurpose};
+
+use crate::mvcc::Revision;
+
+/// A record of this length stays in its extent, and its entry only refers to it. So it is never copied.
+pub(super) const KEPT_RECORD_BYTES: usize = 32 << 10;
+
+/// The counters of the base, which are part of the store's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BaseState {
+    /// The history is complete from this main revision on, and the sweep moves only older records.
+    pub(crate) history_from: i64,
+    /// The extents have no record below this revision, except those that entries refer to.
+    pub(crate) floor: Revision,
+    /// The main revision of the last blind put, or 0.
+    pub(crate) last_blind_put: i64,
+    pub(crate) next_run: u64,
+    /// The size of all entries before compression. A key counts in each run that has it.
+    pub(crate) data_bytes: u64,
+}
+
+impl BaseState {
+    /// The sweep is finished when it has passed this revision.
+    pub(crate) fn limit(&self) -> Revision {
+        Revision::new(self.history_from, 0)
+    }
+
+    pub(crate) fn is_swept(&self) -> bool {
+        self.floor >= self.limit()
+    }
+}

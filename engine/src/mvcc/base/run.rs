@@ -1,0 +1,362 @@
+//! Runs: entries in key order. The bucket `runs` has each one as an *index* and a few *parts*.
+//!
+//! ```text
+//! id BE8, 0 BE8                the index
+//! id BE8, 1 + page BE8         the part that begins with this page of the run
+//!
+//! index   pages u32, rows u32, filter bytes u32, prefix bytes u32
+//!         a checksum for each page, u32
+//!         a row for each page in which an entry begins: position u32, rank i32, end of its fence u32
+//!         the filter, the prefix of all keys, and the fences without that prefix
+//! ```
+//!
+//! Numbers in the index are little endian. A part is a large value of the tree, so it has consecutive pages. It has only
+//! entries, and zeros as padding at the end of a page. An entry may cross pages, but not parts. A *position* is an offset
+//! in the pages of all parts together, with the headers that the tree gives them.
+//!
+//! A row has the position of the page's first entry, and the sum of the weights before it. Its *fence* is above the keys
+//! before it, and not above its own. So a lookup reads the pages of one entry, and verifies only those.
+//!
+//! A delta has a Bloom filter of its keys. The bits of one key are within one cache line.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use super::entry::Entry;
+use crate::btree::{BucketView, PageChecksum, VALUE_OFFSET, Value};
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::prefetch;
+use crate::mvcc::Contents;
+use crate::mvcc::inconsistencies::inconsistent;
+use crate::schema;
+
+const HEADER_BYTES: usize = 16;
+const ROW_BYTES: usize = 12;
+
+const FILTER_BITS_PER_KEY: usize = 10;
+const FILTER_LINE_BYTES: usize = 64;
+const FILTER_PROBES: u32 = 6;
+const BITS_PER_PROBE: u32 = (FILTER_LINE_BYTES * 8).ilog2();
+
+/// The key of a run's index.
+pub(super) fn index_key(id: u64) -> u128 {
+    u128::from(id) << 64
+}
+
+/// The key of the part that begins with this page of a run.
+pub(super) fn part_key(id: u64, page: usize) -> u128 {
+    index_key(id) | (page as u128 + 1)
+}
+
+#[cold]
+pub(super) fn malformed_run(id: u64) -> Error {
+    inconsistent(format_args!("run {id} of the sorted base is malformed"))
+}
+
+/// The hash of a key for the filters. It is part of the format.
+#[derive(Clone, Copy)]
+pub(super) struct KeyHash(pub(super) u64);
+
+impl KeyHash {
+    #[inline]
+    pub(super) fn of(key: &[u8]) -> KeyHash {
+        KeyHash(mix(crc32fast::hash(key).into()))
+    }
+
+    /// The line of the key in a filter of `lines` lines, and its bits there.
+    #[inline]
+    fn place(self, lines: usize) -> (usize, impl Iterator<Item = usize>) {
+        let bits = mix(self.0);
+        let probe = move |probe| (bits >> (BITS_PER_PROBE * probe)) as usize % (FILTER_LINE_BYTES * 8);
+        (((self.0 >> 32) as usize * lines) >> 32, (0..FILTER_PROBES).map(probe))
+    }
+}
+
+/// The last step of SplitMix64.
+#[inline]
+fn mix(number: u64) -> u64 {
+    let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ number >> 31
+}
+
+/// An index that is being built.
+#[derive(Default)]
+pub(super) struct NewIndex {
+    pub(super) checksums: Vec<PageChecksum>,
+    rows: Vec<u8>,
+    filter: Vec<[u8; FILTER_LINE_BYTES]>,
+    prefix: Vec<u8>,
+    fences: Vec<u8>,
+}
+
+impl NewIndex {
+    /// All keys begin with `prefix`. The filter is for `filtered_keys` keys; there is none for 0.
+    pub(super) fn new(prefix: &[u8], filtered_keys: usize) -> NewIndex {
+        let lines = (filtered_keys * FILTER_BITS_PER_KEY).div_ceil(FILTER_LINE_BYTES * 8);
+        NewIndex { filter: vec![[0; _]; lines], prefix: prefix.to_vec(), ..NewIndex::default() }
+    }
+
+    #[inline]
+    pub(super) fn add_key(&mut self, key: &[u8]) {
+        if !self.filter.is_empty() {
+            let (line, bits) = KeyHash::of(key).place(self.filter.len());
+            bits.for_each(|bit| self.filter[line][bit / 8] |= 1 << (bit % 8));
+        }
+    }
+
+    pub(super) fn add_row(&mut self, position: u32, rank: i32, fence: &[u8]) {
+        self.fences.extend_from_slice(fence.get(self.prefix.len()..).unwrap_or_default());
+        let fields = [position, rank.cast_unsigned(), self.fences.len() as u32];
+        self.rows.extend(fields.into_iter().flat_map(u32::to_le_bytes));
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let NewIndex { checksums, rows, filter, prefix, fences } = self;
+        let filter = filter.as_flattened();
+        let header = [checksums.len(), rows.len() / ROW_BYTES, filter.len(), prefix.len()];
+        let header = header.map(|number| (number as u32).to_le_bytes());
+        [header.as_flattened(), checksums.as_flattened(), rows, filter, prefix, fences].concat()
+    }
+}
+
+/// A stored run. It remembers the part that it has last read.
+#[derive(Clone, Copy)]
+pub(super) struct Run<'v> {
+    pub(super) id: u64,
+    checksums: &'v [PageChecksum],
+    rows: &'v [[u8; ROW_BYTES]],
+    filter: &'v [[u8; FILTER_LINE_BYTES]],
+    prefix: &'v [u8],
+    fences: &'v [u8],
+    part: Option<Part<'v>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Part<'v> {
+    pub(super) first_page: usize,
+    pub(super) value: Value<'v>,
+}
+
+impl Part<'_> {
+    /// The positions of its bytes.
+    #[inline]
+    pub(super) fn positions(&self) -> Range<usize> {
+        let start = self.first_page * PAGE_BYTES + VALUE_OFFSET;
+        start..start + self.value.len()
+    }
+}
+
+/// An entry's place in its run.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    pub(super) row: usize,
+    pub(super) position: usize,
+}
+
+impl<'v> Contents<'v> {
+    pub(super) fn run(&self, id: u64) -> Result<Run<'v>, Error> {
+        let bucket = self.bucket(schema::RUNS);
+        let found = bucket.floor(index_key(id))?.filter(|found| found.number() == Some(index_key(id)));
+        let index = bucket.value(found.ok_or_else(|| malformed_run(id))?.value())?;
+        Run::parse(id, index).ok_or_else(|| malformed_run(id))
+    }
+}
+
+/// The index.
+impl<'v> Run<'v> {
+    #[inline]
+    fn parse(id: u64, index: &'v [u8]) -> Option<Run<'v>> {
+        let (header, mut rest) = index.split_first_chunk::<HEADER_BYTES>()?;
+        let field = |index: usize| u32::from_le_bytes(header.as_chunks().0[index]) as usize;
+        let checksums = rest.split_off(..field(0) * size_of::<PageChecksum>())?.as_chunks().0;
+        let rows = rest.split_off(..field(1) * ROW_BYTES)?.as_chunks().0;
+        let filter = rest.split_off(..field(2))?.as_chunks().0;
+        let prefix = rest.split_off(..field(3))?;
+        (!rows.is_empty()).then_some(Run { id, checksums, rows, filter, prefix, fences: rest, part: None })
+    }
+
+    pub(super) fn pages(&self) -> usize {
+        self.checksums.len()
+    }
+
+    #[inline]
+    pub(super) fn rows(&self) -> usize {
+        self.rows.len()
+    }
+
+    #[inline]
+    fn field(&self, row: usize, index: usize) -> u32 {
+        u32::from_le_bytes(self.rows[row].as_chunks().0[index])
+    }
+
+    /// The first entry of a row.
+    #[inline]
+    pub(super) fn start_of(&self, row: usize) -> Place {
+        Place { row, position: self.field(row, 0) as usize }
+    }
+
+    pub(super) fn rank_of(&self, row: usize) -> i32 {
+        self.field(row, 1).cast_signed()
+    }
+
+    #[inline]
+    fn fence(&self, row: usize) -> &'v [u8] {
+        let start = row.checked_sub(1).map_or(0, |before| self.field(before, 2));
+        self.fences.get(start as usize..self.field(row, 2) as usize).unwrap_or_default()
+    }
+
+    #[inline]
+    pub(super) fn may_have(&self, hash: KeyHash) -> bool {
+        let (line, mut bits) = hash.place(self.filter.len());
+        self.filter.get(line).is_none_or(|line| bits.all(|bit| line[bit / 8] >> (bit % 8) & 1 == 1))
+    }
+
+    /// The only row that can have `key`.
+    #[inline]
+    pub(super) fn row_of(&self, key: &[u8]) -> usize {
+        let Some(suffix) = key.strip_prefix(self.prefix) else {
+            return if key < self.prefix { 0 } else { self.rows() - 1 };
+        };
+        let (mut low, mut high) = (0, self.rows());
+        while high - low > 1 {
+            let middle = low.midpoint(high);
+            if self.fence(middle) <= suffix {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        low
+    }
+}
+
+/// The entries.
+impl<'v> Run<'v> {
+    /// The part that has this position.
+    #[inline]
+    pub(super) fn part(&mut self, bucket: &BucketView<'v>, position: usize) -> Result<Part<'v>, Error> {
+        if let Some(part) = self.part.filter(|part| part.positions().contains(&position)) {
+            return Ok(part);
+        }
+        let found = bucket.floor(part_key(self.id, position / PAGE_BYTES))?;
+        let part = found.and_then(|found| {
+            let first_page = found.number()?.checked_sub(part_key(self.id, 0))?;
+            Some(Part { first_page: first_page as usize, value: found.value() })
+        });
+        self.part = part.filter(|part| part.positions().contains(&position));
+        self.part.ok_or_else(|| malformed_run(self.id))
+    }
+
+    /// The bytes from `position` on: `len` of them, or else the rest of the page.
+    #[inline]
+    fn bytes(
+        &mut self,
+        bucket: &BucketView<'v>,
+        position: usize,
+        len: Option<usize>,
+    ) -> Result<&'v [u8], Error> {
+        let part = self.part(bucket, position)?;
+        let Range { start, end } = part.positions();
+        let to = len.map_or(end.min((position / PAGE_BYTES + 1) * PAGE_BYTES), |len| position + len);
+        let checksums = self.checksums.get(part.first_page..).unwrap_or_default();
+        let BucketView { pager, trust, context, .. } = *bucket;
+        let bytes = pager.paged_part(part.value, position - start..to - start, checksums, trust, context)?;
+        bytes.ok_or_else(|| malformed_run(self.id))
+    }
+
+    /// The rest of the page from `place` on. It may end within an entry, or with padding.
+    #[inline]
+    pub(super) fn rest_of_page(&mut self, bucket: &BucketView<'v>, place: Place) -> Result<&'v [u8], Error> {
+        self.bytes(bucket, place.position, None)
+    }
+
+    /// The entry at `place` and its length. `rest` is the [`Run::rest_of_page`]. `None` at the end of the row.
+    #[inline]
+    pub(super) fn entry(
+        &mut self,
+        bucket: &BucketView<'v>,
+        place: Place,
+        rest: &'v [u8],
+    ) -> Result<Option<(Entry<'v>, usize)>, Error> {
+        let Some(len) = Entry::stored_len(rest) else { return Ok(None) };
+        let bytes = match rest.get(..len) {
+            Some(bytes) => bytes,
+            None => self.bytes(bucket, place.position, Some(len))?,
+        };
+        Ok(Some((Entry::decode(bytes).ok_or_else(|| malformed_run(self.id))?, len)))
+    }
+
+    /// The first entry from `key` on in the row that can have it, or the end of that row. It reads the next page only for
+    /// a key that crosses into it.
+    #[inline]
+    pub(super) fn seek(&mut self, bucket: &BucketView<'v>, key: &[u8]) -> Result<Found<'v>, Error> {
+        let mut place = self.start_of(self.row_of(key));
+        let mut rest = self.rest_of_page(bucket, place)?;
+        // The cache misses of the entries would otherwise follow each other.
+        prefetch(rest);
+        let mut rank = self.rank_of(place.row);
+        while let Some(len) = Entry::stored_len(rest) {
+            let entry = match Entry::decode(rest) {
+                Some(entry) => entry,
+                None => self.entry(bucket, place, rest)?.ok_or_else(|| malformed_run(self.id))?.0,
+            };
+            let order = entry.key.cmp(key);
+            if order != Ordering::Less {
+                return Ok(Found { place, rest, rank, is_equal: order == Ordering::Equal });
+            }
+            rank = rank.wrapping_add(entry.weight());
+            place.position += len;
+            rest = rest.get(len..).unwrap_or_default();
+        }
+        Ok(Found { place, rest: &[], rank, is_equal: false })
+    }
+
+    #[inline]
+    pub(super) fn get(&mut self, bucket: &BucketView<'v>, key: &[u8]) -> Result<Option<Entry<'v>>, Error> {
+        let found = self.seek(bucket, key)?;
+        if !found.is_equal {
+            return Ok(None);
+        }
+        Ok(self.entry(bucket, found.place, found.rest)?.map(|(entry, _)| entry))
+    }
+
+    /// The parts in their order.
+    pub(super) fn parts(&mut self, bucket: &BucketView<'v>) -> Result<Vec<Part<'v>>, Error> {
+        let mut parts = Vec::new();
+        let mut page = 0;
+        while page < self.pages() {
+            let part = self.part(bucket, page * PAGE_BYTES + VALUE_OFFSET)?;
+            page = part.positions().end.div_ceil(PAGE_BYTES);
+            parts.push(part);
+        }
+        Ok(parts)
+    }
+}
+
+/// The result of [`Run::seek`].
+pub(super) struct Found<'v> {
+    pub(super) place: Place,
+    /// The [`Run::rest_of_page`]; empty at the end of the row.
+    pub(super) rest: &'v [u8],
+    /// The sum of the weights before it.
+    pub(super) rank: i32,
+    is_equal: bool,
+}
+
+/// Appends the entries of a whole part.
+pub(super) fn decode_part<'a>(id: u64, part: &'a [u8], entries: &mut Vec<Entry<'a>>) -> Result<(), Error> {
+    let mut at = 0;
+    while let Some(rest) = part.get(at..).filter(|rest| !rest.is_empty()) {
+        if rest[0] == 0 {
+            at = (at + VALUE_OFFSET + 1).next_multiple_of(PAGE_BYTES) - VALUE_OFFSET;
+            continue;
+        }
+        let bytes =
+            Entry::stored_len(rest).and_then(|len| rest.get(..len)).ok_or_else(|| malformed_run(id))?;
+        entries.push(Entry::decode(bytes).ok_or_else(|| malformed_run(id))?);
+        at += bytes.len();
+    }
+    Ok(())
+}

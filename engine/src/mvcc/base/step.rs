@@ -1,0 +1,370 @@
+//! One step of the sweep: it joins a segment's young entries with some of its runs, and writes the new runs. It changes
+//! nothing that a reader or a checkpoint sees, so it runs on any thread.
+//!
+//! Deltas keep the cost low. If a rotation wrote all data again, and the data were 50 times the writes of a rotation, each
+//! byte would be written 50 times. With six deltas that are folded at half the base run, it is written 3.7 times.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::entry::{Entry, Older};
+use super::run::{KeyHash, decode_part};
+use super::run_writer::{NewRun, RunBuffers, separator, write_run};
+use super::segment::{NewSegment, RunInfo, Segment};
+use super::sweep::BaseShape;
+use super::young::Young;
+use crate::btree::{IoBuffer, ValueWriter, pages_of};
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::compression::Usage;
+use crate::mvcc::layout::long_keys::is_long;
+use crate::mvcc::{Contents, Revision, View};
+use crate::schema;
+
+/// A segment is folded when its deltas have brought this fraction of its base run.
+const FOLD_DIVISOR: u64 = 2;
+
+/// Memory that serves one step after another.
+#[derive(Default)]
+pub(super) struct StepBuffers {
+    pub(super) young: Young,
+    old_runs: IoBuffer,
+    new_run: RunBuffers,
+}
+
+pub(super) type SpareBuffers = Arc<Mutex<Vec<StepBuffers>>>;
+
+/// What a step has to do.
+pub(super) struct Plan {
+    /// The encoded segments. Several neighbors are joined.
+    pub(super) segments: Vec<Vec<u8>>,
+    /// The step moves the records below this revision.
+    pub(super) swept: Revision,
+    pub(super) must_fold: bool,
+    pub(super) shape: BaseShape,
+    pub(super) writer: ValueWriter,
+}
+
+/// A step for a background thread.
+#[must_use]
+pub struct SweepStep {
+    pub(super) plan: Plan,
+    pub(super) view: View,
+    pub(super) spare_buffers: SpareBuffers,
+}
+
+/// The result of a [`SweepStep`], for [`Store::end_sweep`](crate::Store::end_sweep).
+#[must_use]
+pub struct Swept {
+    pub(super) plan: Plan,
+    pub(super) result: Result<Output, Error>,
+}
+
+/// What the writer has to store.
+#[derive(Default)]
+pub(super) struct Output {
+    /// The step has covered the young layer only up to before this key.
+    pub(super) cut: Option<Vec<u8>>,
+    /// They replace those of the plan. Each has at most one new run, which is its newest.
+    pub(super) segments: Vec<(NewSegment, Option<NewRun>)>,
+    pub(super) replaced_runs: Vec<RunInfo>,
+    /// The keys that the base has gained or lost.
+    pub(super) changed_keys: ChangedKeys,
+    /// The records that the replaced runs refer to, and the new ones.
+    pub(super) kept_before: Vec<Revision>,
+    pub(super) kept_after: Vec<Revision>,
+    pub(super) dictionaries: Usage,
+    /// The size of the records that were moved.
+    pub(super) moved_bytes: u64,
+}
+
+/// Sorted keys, each with whether the base now has it.
+#[derive(Default)]
+pub(super) struct ChangedKeys {
+    keys: Vec<u8>,
+    list: Vec<(u32, u32, bool)>,
+}
+
+impl ChangedKeys {
+    fn push(&mut self, key: &[u8], is_live: bool) {
+        let start = self.keys.len() as u32;
+        self.keys.extend_from_slice(key);
+        self.list.push((start, self.keys.len() as u32, is_live));
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<bool> {
+        let key_at = |&(start, end, _): &(u32, u32, bool)| &self.keys[start as usize..end as usize];
+        self.list.binary_search_by_key(&key, key_at).ok().map(|index| self.list[index].2)
+    }
+}
+
+impl SweepStep {
+    /// Reads and writes, and so waits for the device.
+    pub fn run(self) -> Swept {
+        let SweepStep { mut plan, view, spare_buffers } = self;
+        let spare = || spare_buffers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffers = spare().pop().unwrap_or_default();
+        plan.writer.evict_unwanted();
+        let result = plan.sweep(&view.contents().verifying(), &mut buffers);
+        spare().push(buffers);
+        Swept { plan, result }
+    }
+}
+
+impl Plan {
+    /// The writer has decoded these bytes before.
+    pub(super) fn decode(bytes: &[u8]) -> Segment<'_> {
+        Segment::decode(bytes).expect("the segment of a plan is valid")
+    }
+
+    /// The lowest key of the segments, and the end of the last one.
+    pub(super) fn span(&self) -> (&[u8], Option<&[u8]>) {
+        (Plan::decode(&self.segments[0]).start, Plan::decode(&self.segments[self.segments.len() - 1]).end)
+    }
+
+    /// How far all segments were swept before.
+    fn swept_before(&self) -> Revision {
+        self.segments.iter().map(|bytes| Plan::decode(bytes).swept).min().expect("a plan has a segment")
+    }
+
+    pub(super) fn sweep(
+        &mut self,
+        contents: &Contents<'_>,
+        buffers: &mut StepBuffers,
+    ) -> Result<Output, Error> {
+        buffers.young.clear();
+        let mut cut = None;
+        if self.swept_before() < self.swept {
+            cut = buffers.young.collect(
+                contents,
+                self.span(),
+                &(self.swept_before()..self.swept),
+                &self.shape,
+            )?;
+        }
+        self.merge_young(contents, buffers, cut)
+    }
+
+    /// Joins `buffers.young` with the runs. With a `cut`, the segment is split before that key.
+    pub(super) fn merge_young(
+        &mut self,
+        contents: &Contents<'_>,
+        buffers: &mut StepBuffers,
+        cut: Option<Vec<u8>>,
+    ) -> Result<Output, Error> {
+        let young: Vec<_> = Entry::decode_all(&buffers.young.entries).collect();
+        let mut output = Output { cut, moved_bytes: buffers.young.record_bytes, ..Output::default() };
+        for entry in young.iter().filter(|entry| entry.weight() != 0) {
+            output.changed_keys.push(entry.key, !entry.is_tombstone());
+        }
+
+        let (start, end) = self.span();
+        let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
+        let unswept = self.swept_before();
+        let Plan { segments, swept, must_fold, shape, writer } = self;
+        let segments: Vec<_> = segments.iter().map(|bytes| Plan::decode(bytes)).collect();
+        let mut whole = NewSegment { swept: *swept, start, end, ..NewSegment::default() };
+        let mut step = Step { contents, shape, writer, buffers: &mut buffers.new_run, output };
+
+        if let [segment] = segments[..]
+            && step.output.cut.is_none()
+        {
+            whole.runs = segment.runs().collect();
+            whole.arrived = segment.arrived + arriving_bytes(&segment, &young);
+            let fold_at = whole.runs.first().map_or(0, |base| u64::from(base.stored_bytes) / FOLD_DIVISOR);
+            let is_fold_wanted = *must_fold && segment.has_deltas();
+            if young.is_empty() && !is_fold_wanted {
+                step.output.segments.push((whole, None));
+                return Ok(step.output);
+            }
+            if !*must_fold && whole.arrived < fold_at && fold_at >= shape.min_delta_base_bytes / FOLD_DIVISOR
+            {
+                step.add_delta(whole, young, &mut buffers.old_runs)?;
+                return Ok(step.output);
+            }
+        }
+        step.fold(whole, &segments, unswept, young, &mut buffers.old_runs)?;
+        Ok(step.output)
+    }
+}
+
+/// What young entries count toward a fold: the space that they take, or that a fold would free.
+fn arriving_bytes(segment: &Segment<'_>, young: &[Entry<'_>]) -> u64 {
+    let base = segment.runs().next().unwrap_or_default();
+    let average_bytes = u64::from(base.stored_bytes) / u64::from(base.entries.max(1));
+    let bytes_of = |entry: &Entry<'_>| match entry.kept_bytes() {
+        Some(bytes) => u64::from(bytes),
+        None if entry.is_tombstone() => 2 * average_bytes,
+        None => (entry.bytes() as u64).max(average_bytes),
+    };
+    young.iter().map(bytes_of).sum()
+}
+
+struct Step<'s, 'v> {
+    contents: &'s Contents<'v>,
+    shape: &'s BaseShape,
+    writer: &'s mut ValueWriter,
+    buffers: &'s mut RunBuffers,
+    output: Output,
+}
+
+impl Step<'_, '_> {
+    /// If the segment has the most deltas, the new one absorbs the newest, which have been merged equally often.
+    fn add_delta<'a>(
+        &mut self,
+        mut segment: NewSegment,
+        young: Vec<Entry<'a>>,
+        buffer: &'a mut IoBuffer,
+    ) -> Result<(), Error> {
+        let deltas = &segment.runs[1..];
+        let merges = deltas.last().filter(|_| deltas.len() >= self.shape.max_deltas).map(|run| run.merges);
+        let absorbed = deltas.iter().rev().take_while(|run| Some(run.merges) == merges).count();
+        let absorbed = segment.runs.split_off(segment.runs.len() - absorbed);
+
+        let mut entries = self.merge_with(young, &absorbed, buffer)?;
+        entries.retain(|entry| !entry.is_tombstone() || entry.older() != Older::Absent);
+        let mut run = self.write(&entries, true)?;
+        if let (Some(run), Some(merges)) = (&mut run, merges) {
+            run.info.merges = merges.saturating_add(1);
+        }
+        self.output.segments.push((segment, run));
+        Ok(())
+    }
+
+    /// Replaces the segments with some that have only a base run. Beyond the cut they stay `unswept`.
+    fn fold<'a>(
+        &mut self,
+        whole: NewSegment,
+        segments: &[Segment<'_>],
+        unswept: Revision,
+        young: Vec<Entry<'a>>,
+        buffer: &'a mut IoBuffer,
+    ) -> Result<(), Error> {
+        // Runs of different segments share no key, so their order does not matter.
+        let runs: Vec<_> = segments.iter().flat_map(Segment::runs).collect();
+        let entries: Vec<_> =
+            self.merge_with(young, &runs, buffer)?.into_iter().filter_map(Entry::at_bottom).collect();
+
+        let NewSegment { swept, start, end, .. } = whole;
+        let Some(cut) = self.output.cut.clone() else {
+            return self.write_segments(&entries, swept, start, end);
+        };
+        let (before, after) = entries.split_at(entries.partition_point(|entry| entry.key < &cut[..]));
+        self.write_segments(before, swept, start, Some(cut.clone()))?;
+        self.write_segments(after, unswept, cut, end)
+    }
+
+    /// Writes the base runs of at least one segment, each with one to two times the usual size.
+    fn write_segments(
+        &mut self,
+        mut entries: &[Entry<'_>],
+        swept: Revision,
+        mut start: Vec<u8>,
+        end: Option<Vec<u8>>,
+    ) -> Result<(), Error> {
+        let size_of =
+            |entry: &Entry<'_>| entry.bytes().max(self.shape.segment_bytes / self.shape.segment_entries);
+        let total: usize = entries.iter().map(size_of).sum();
+        let share = total / (total / self.shape.segment_bytes).max(1);
+
+        let mut lengths = Vec::new();
+        let (mut size, mut first) = (0, 0);
+        for (index, pair) in entries.windows(2).enumerate() {
+            size += size_of(&pair[0]);
+            if size >= share && !is_long(separator(pair[0].key, pair[1].key)) {
+                lengths.push(index + 1 - first);
+                (size, first) = (0, index + 1);
+            }
+        }
+        lengths.push(entries.len() - first);
+
+        for len in lengths {
+            let piece = entries.split_off(..len).expect("the lengths add up");
+            let next_start = entries.first().map(|next| separator(piece[len - 1].key, next.key).to_vec());
+            let run = self.write(piece, false)?;
+            // Segments that fill at the same rate must not all be folded in the same rotation.
+            let fold_at = run.as_ref().map_or(0, |run| u64::from(run.info.stored_bytes) / FOLD_DIVISOR);
+            let is_new = !self.output.segments.is_empty()
+                || next_start.is_some()
+                || self.output.replaced_runs.is_empty();
+            let arrived = if is_new { KeyHash::of(&start).0 % fold_at.max(1) } else { 0 };
+            let end = next_start.clone().or_else(|| end.clone());
+            let start = std::mem::replace(&mut start, next_start.unwrap_or_default());
+            self.output.segments.push((NewSegment { swept, arrived, start, end, runs: Vec::new() }, run));
+        }
+        Ok(())
+    }
+
+    /// Reads and replaces `runs`, of which the newest is last. Returns their entries under those of `young`.
+    fn merge_with<'a>(
+        &mut self,
+        young: Vec<Entry<'a>>,
+        runs: &[RunInfo],
+        buffer: &'a mut IoBuffer,
+    ) -> Result<Vec<Entry<'a>>, Error> {
+        let bucket = self.contents.bucket(schema::RUNS);
+        let mut parts = Vec::new();
+        for info in runs.iter().rev() {
+            parts.push((info, self.contents.run(info.id)?.parts(&bucket)?));
+        }
+        let pages = parts.iter().flat_map(|(_, parts)| parts).map(|part| pages_of(part.value.len())).sum();
+        let mut free = if pages == 0 { &mut [] } else { buffer.pages(pages)? };
+
+        let mut merged = young;
+        let mut older = Vec::new();
+        for (info, parts) in parts {
+            older.clear();
+            for part in parts {
+                let pages = free.split_off_mut(..pages_of(part.value.len()) * PAGE_BYTES);
+                let bytes = self.writer.read(part.value, pages.expect("the buffer has all parts"))?;
+                decode_part(info.id, bytes, &mut older)?;
+            }
+            self.count_references(&older, -1)?;
+            merged = merge(&merged, &older)?;
+        }
+        self.output.replaced_runs.extend_from_slice(runs);
+        Ok(merged)
+    }
+
+    fn write(&mut self, entries: &[Entry<'_>], has_filter: bool) -> Result<Option<NewRun>, Error> {
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        self.count_references(entries, 1)?;
+        write_run(entries, has_filter, self.writer, self.buffers).map(Some)
+    }
+
+    /// Notes the records and dictionaries that the entries of a replaced (-1) or a new run (1) refer to.
+    fn count_references(&mut self, entries: &[Entry<'_>], change: i64) -> Result<(), Error> {
+        let Output { kept_before, kept_after, dictionaries, .. } = &mut self.output;
+        let kept = if change < 0 { kept_before } else { kept_after };
+        for entry in entries.iter().filter(|entry| entry.kept_bytes().is_some()) {
+            kept.push(entry.head()?.revision());
+        }
+        if self.contents.has_compressed_values() {
+            entries.iter().try_for_each(|entry| dictionaries.count(entry.as_record(), change))?;
+        }
+        Ok(())
+    }
+}
+
+/// Joins two sorted lists.
+fn merge<'a>(mut newer: &[Entry<'a>], mut older: &[Entry<'a>]) -> Result<Vec<Entry<'a>>, Error> {
+    let mut merged = Vec::with_capacity(newer.len() + older.len());
+    while let ([new, later_new @ ..], [old, later_old @ ..]) = (newer, older) {
+        let order = new.key.cmp(old.key);
+        merged.push(match order {
+            std::cmp::Ordering::Less => *new,
+            std::cmp::Ordering::Equal => new.over(old)?,
+            std::cmp::Ordering::Greater => *old,
+        });
+        if order.is_le() {
+            newer = later_new;
+        }
+        if order.is_ge() {
+            older = later_old;
+        }
+    }
+    merged.extend_from_slice(newer);
+    merged.extend_from_slice(older);
+    Ok(merged)
+}

@@ -1,0 +1,377 @@
+//! The writer's knowledge of the sweep: which segment is next, how far a step goes, and how much history is unswept.
+//!
+//! A step reads its records at random, so they must be cached. If the unswept history is larger than that allows, a
+//! rotation takes only a *window* of its oldest records. So a store of any size is swept, also one of an older release.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use super::BaseState;
+use super::segment::{NewSegment, Segment, bounds};
+use super::step::{Plan, SpareBuffers, SweepStep};
+use crate::btree::Weight;
+use crate::error::Error;
+use crate::mvcc::read::records::revision_of;
+use crate::mvcc::{Contents, Revision, Slice, Store};
+use crate::schema;
+
+/// A window takes this fraction of the memory.
+const WINDOW_DIVISOR: u64 = 3;
+/// The runs bypass the page cache once the store has more than this fraction of the memory.
+const CACHED_DIVISOR: u64 = 2;
+/// The sizes of the history are known in steps of this fraction of a segment.
+const MARKS_PER_SEGMENT: usize = 4;
+/// The most extents that one call measures, or deletes.
+const MEASURED_EXTENTS: usize = 16 << 10;
+const REMOVED_EXTENTS: usize = 256;
+
+/// The sizes in the base. Only tests change them.
+#[derive(Clone, Copy, Debug)]
+pub struct BaseShape {
+    /// A segment is split at twice this size.
+    pub segment_bytes: usize,
+    /// The same in entries. It also bounds the heads that the writer removes at once.
+    pub segment_entries: usize,
+    /// The most deltas of a segment.
+    pub max_deltas: usize,
+    /// A smaller base run gets no deltas.
+    pub min_delta_base_bytes: u64,
+    /// The largest window.
+    pub window_bytes: u64,
+}
+
+impl BaseShape {
+    /// A few dozen keys fill several segments, with deltas and windows.
+    pub const TINY: BaseShape = BaseShape {
+        segment_bytes: 6 << 10,
+        segment_entries: 24,
+        max_deltas: 2,
+        min_delta_base_bytes: 0,
+        window_bytes: 8 << 10,
+    };
+}
+
+impl Default for BaseShape {
+    fn default() -> BaseShape {
+        BaseShape {
+            segment_bytes: 4 << 20,
+            segment_entries: 32 << 10,
+            max_deltas: 6,
+            min_delta_base_bytes: 64 << 10,
+            window_bytes: u64::MAX,
+        }
+    }
+}
+
+/// Why a step is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SweepPurpose {
+    /// To move records from the segment that has waited longest.
+    Rotation,
+    /// To fold a segment with deltas, for its readers.
+    Fold,
+}
+
+#[derive(Default)]
+pub(crate) struct Sweep {
+    pub(in crate::mvcc) shape: BaseShape,
+    pub(in crate::mvcc) puts_blindly: bool,
+    /// Read from the tree at its first use.
+    segments: Option<SegmentLists>,
+    /// The keys of the segments whose steps are running.
+    running: BTreeSet<Vec<u8>>,
+    /// The last segment that was chosen for [`SweepPurpose::Fold`].
+    folded: Vec<u8>,
+    /// From the oldest segment on, up to the limit of the sweep.
+    marks: VecDeque<Mark>,
+    pub(super) spare_buffers: SpareBuffers,
+}
+
+/// The segments by their keys.
+#[derive(Default)]
+struct SegmentLists {
+    by_age: BTreeSet<(Revision, Vec<u8>)>,
+    with_deltas: BTreeSet<Vec<u8>>,
+}
+
+/// The size of the extents that begin below a revision, counted from any start.
+#[derive(Clone, Copy, Default)]
+struct Mark {
+    revision: Revision,
+    bytes: u64,
+}
+
+impl Sweep {
+    pub(super) fn note_segment(&mut self, segment: &Segment<'_>) {
+        let Some(lists) = &mut self.segments else { return };
+        lists.by_age.insert((segment.swept, segment.start.to_vec()));
+        if segment.has_deltas() {
+            lists.with_deltas.insert(segment.start.to_vec());
+        }
+    }
+
+    pub(super) fn forget_segment(&mut self, segment: &Segment<'_>) {
+        let Some(lists) = &mut self.segments else { return };
+        lists.by_age.remove(&(segment.swept, segment.start.to_vec()));
+        lists.with_deltas.remove(segment.start);
+    }
+
+    /// Call it when the tree has returned to an earlier state.
+    pub(in crate::mvcc) fn forget_segments(&mut self) {
+        self.segments = None;
+    }
+
+    pub(super) fn end_step(&mut self, plan: &Plan) {
+        for bytes in &plan.segments {
+            self.running.remove(Plan::decode(bytes).start);
+        }
+    }
+
+    /// The size of the history that the sweep may move, counted from any start.
+    pub(crate) fn compacted_bytes(&self) -> u64 {
+        self.marks.back().map_or(0, |mark| mark.bytes)
+    }
+
+    /// The part of [`Sweep::compacted_bytes`] that every segment has passed.
+    pub(crate) fn swept_bytes(&self) -> u64 {
+        self.marks.front().map_or(0, |mark| mark.bytes)
+    }
+
+    pub(crate) fn release_memory(&mut self) {
+        self.spare_buffers.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+}
+
+impl Store {
+    /// From now on compactions move old values to a sorted base. Older releases then refuse the file.
+    pub fn add_base(&mut self) -> Result<(), Error> {
+        if self.state.base.is_some() {
+            return Ok(());
+        }
+        self.tree.put(schema::SEGMENTS, b"", &NewSegment::default().encode(), Weight::Live)?;
+        let history_from = self.state.compact.max(0);
+        let floor = Revision::default();
+        self.state.base =
+            Some(BaseState { history_from, floor, last_blind_put: 0, next_run: 0, data_bytes: 0 });
+        self.abandon_dropping();
+        Ok(())
+    }
+
+    /// Whether [`Store::add_base`] was ever called for this file.
+    pub fn has_base(&self) -> bool {
+        self.state.base.is_some()
+    }
+
+    /// For tests.
+    pub fn set_base_shape(&mut self, shape: BaseShape) {
+        self.sweep.shape = shape;
+    }
+
+    /// Whether [`Write::put`](crate::Write::put) may omit its lookup in the base. The head that it returns and the
+    /// [`Change`](crate::Change) that it reports then count the key as new. All reads stay exact.
+    pub fn set_blind_puts(&mut self, is_allowed: bool) {
+        self.sweep.puts_blindly = is_allowed;
+    }
+
+    /// Whether the base is too large to stay in the page cache.
+    pub fn base_exceeds_memory(&self) -> bool {
+        self.has_base() && self.tree.in_use_bytes() > self.tree.pager().process_memory() / CACHED_DIVISOR
+    }
+
+    pub(in crate::mvcc) fn base_mut(&mut self) -> &mut BaseState {
+        self.state.base.as_mut().expect("the store has a base")
+    }
+
+    fn segment_lists(&mut self) -> Result<&SegmentLists, Error> {
+        if self.sweep.segments.is_none() {
+            let mut sweep = Sweep { segments: Some(SegmentLists::default()), ..Sweep::default() };
+            self.contents().visit_segments(b"", None, |segment| {
+                sweep.note_segment(&segment);
+                Ok(())
+            })?;
+            self.sweep.segments = sweep.segments;
+        }
+        Ok(self.sweep.segments.get_or_insert_default())
+    }
+
+    /// The revision that every segment has reached.
+    pub(super) fn oldest_swept(&mut self) -> Result<Revision, Error> {
+        Ok(self.segment_lists()?.by_age.first().expect("there is a segment").0)
+    }
+
+    pub(crate) fn count_segments(&self) -> u64 {
+        self.tree.bucket(schema::SEGMENTS).root.count
+    }
+
+    /// What deltas have cost the readers since the last call, in bytes.
+    pub(crate) fn take_delta_read_bytes(&self) -> u64 {
+        let bytes = &self.tree.pager().scattered_read_bytes;
+        if bytes.load(Ordering::Relaxed) == 0 { 0 } else { bytes.swap(0, Ordering::Relaxed) }
+    }
+
+    /// Updates the sizes in [`Sweep`]. It reads one page per hundred extents that a compaction has added.
+    pub(crate) fn measure_unswept(&mut self) -> Result<(), Error> {
+        let Some(base) = self.state.base.filter(|base| !base.is_swept() || self.sweep.marks.len() > 1) else {
+            return Ok(());
+        };
+        let swept = self.oldest_swept()?;
+        let mut marks = std::mem::take(&mut self.sweep.marks);
+        while marks.get(1).is_some_and(|mark| mark.revision <= swept) {
+            marks.pop_front();
+        }
+        if marks.is_empty() {
+            marks.push_back(Mark { revision: swept, bytes: 0 });
+        }
+        let step_bytes = (self.sweep.shape.segment_bytes / MARKS_PER_SEGMENT) as u64;
+        let measured = self.contents().add_marks(&mut marks, base.limit(), step_bytes);
+        self.sweep.marks = marks;
+        measured
+    }
+
+    /// The revision up to which a step moves records. `None` until the history is measured that far.
+    fn end_of_window(&self, limit: Revision, oldest: Revision) -> Option<Revision> {
+        let window_bytes =
+            (self.tree.pager().process_memory() / WINDOW_DIVISOR).min(self.sweep.shape.window_bytes);
+        let marks = &self.sweep.marks;
+        let window_end = self.sweep.swept_bytes().saturating_add(window_bytes);
+        match marks.get(marks.partition_point(|mark| mark.bytes < window_end || mark.revision <= oldest)) {
+            Some(mark) => Some(mark.revision),
+            None => (oldest >= limit || marks.back()?.revision >= limit).then_some(limit),
+        }
+    }
+
+    /// The next step. One on this thread may take a segment whose step is running, which is then in vain.
+    fn plan_step(&mut self, purpose: SweepPurpose, skips_running: bool) -> Result<Option<Plan>, Error> {
+        let Some(base) = self.state.base else { return Ok(None) };
+        self.measure_unswept()?;
+        let oldest = self.oldest_swept()?;
+        let Some(window_end) = self.end_of_window(base.limit(), oldest) else { return Ok(None) };
+
+        let Sweep { segments, running, folded, shape, .. } = &self.sweep;
+        let lists = segments.as_ref().expect("the lists were just read");
+        let is_free = |start: &[u8]| !skips_running || !running.contains(start);
+        let start = match purpose {
+            SweepPurpose::Rotation => {
+                let behind = lists.by_age.iter().take_while(|(swept, _)| *swept < window_end);
+                behind.map(|(_, start)| start).find(|start| is_free(start))
+            }
+            SweepPurpose::Fold => {
+                let after =
+                    lists.with_deltas.range::<[u8], _>((Bound::Excluded(&folded[..]), Bound::Unbounded));
+                after.chain(&lists.with_deltas).find(|start| is_free(start))
+            }
+        };
+        let Some(start) = start else { return Ok(None) };
+
+        let contents = self.contents();
+        let mut segments = vec![contents.segment_of(start)?];
+        if let Some(next) = segments[0].end.filter(|next| is_free(next)) {
+            let next = contents.segment_of(next)?;
+            if contents.should_join(&segments[0], &next, shape)? {
+                segments.push(next);
+            }
+        }
+        let plan = Plan {
+            swept: segments.iter().map(|segment| segment.swept).fold(window_end, Revision::max),
+            segments: segments.iter().map(|segment| segment.bytes.to_vec()).collect(),
+            must_fold: purpose == SweepPurpose::Fold,
+            shape: *shape,
+            writer: self.tree.value_writer(self.base_exceeds_memory()),
+        };
+        if purpose == SweepPurpose::Fold {
+            self.sweep.folded = plan.span().0.to_vec();
+        }
+        Ok(Some(plan))
+    }
+
+    /// The next step for a background thread, if a segment needs one. All changes must be published. Several steps may
+    /// run at once, and each result must get to [`Store::end_sweep`].
+    pub fn begin_sweep(&mut self) -> Result<Option<SweepStep>, Error> {
+        self.begin_sweep_for(SweepPurpose::Rotation)
+    }
+
+    pub(crate) fn begin_sweep_for(&mut self, purpose: SweepPurpose) -> Result<Option<SweepStep>, Error> {
+        if !self.is_published() || self.exclusive.is_some() {
+            return Ok(None);
+        }
+        let Some(plan) = self.plan_step(purpose, true)? else { return Ok(None) };
+        self.sweep.running.extend(plan.segments.iter().map(|bytes| Plan::decode(bytes).start.to_vec()));
+        Ok(Some(SweepStep {
+            plan,
+            view: self.reader.view(),
+            spare_buffers: self.sweep.spare_buffers.clone(),
+        }))
+    }
+
+    /// Whether a segment has deltas.
+    pub(crate) fn has_deltas(&mut self) -> Result<bool, Error> {
+        Ok(self.has_base() && !self.segment_lists()?.with_deltas.is_empty())
+    }
+
+    /// Runs a step on this thread. Returns whether there was one.
+    pub(crate) fn sweep_here(&mut self, purpose: SweepPurpose) -> Result<bool, Error> {
+        let Some(mut plan) = self.plan_step(purpose, false)? else { return Ok(false) };
+        let spare_buffers = self.sweep.spare_buffers.clone();
+        let spare = || spare_buffers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffers = spare().pop().unwrap_or_default();
+        let output = plan.sweep(&self.contents(), &mut buffers)?;
+        spare().push(buffers);
+        self.install_step(&plan, output)?;
+        Ok(true)
+    }
+
+    /// [`Store::compact_slice`] in a store with a base.
+    pub(in crate::mvcc) fn sweep_slice(&mut self, max_extents: usize) -> Result<Slice, Error> {
+        if !self.remove_swept_extents(max_extents.min(REMOVED_EXTENTS))? && self.compaction_pending() {
+            self.sweep_here(SweepPurpose::Rotation)?;
+        }
+        Ok(Slice { removed: 0, done: !self.compaction_pending() })
+    }
+}
+
+impl Contents<'_> {
+    /// Adds marks for the extents that begin after the last one, and below `limit`.
+    fn add_marks(&self, marks: &mut VecDeque<Mark>, limit: Revision, step_bytes: u64) -> Result<(), Error> {
+        let mut last = *marks.back().expect("the first mark is set");
+        if last.revision >= limit {
+            return Ok(());
+        }
+        let mut bytes = last.bytes;
+        let mut cursor = self.cursor(schema::REVISIONS);
+        let mut found = cursor.seek(&last.revision.to_key())?;
+        let mut extents = 0;
+        while found && let Some(first) = Some(revision_of(cursor.key())?).filter(|first| *first < limit) {
+            if bytes - last.bytes >= step_bytes {
+                last = Mark { revision: first, bytes };
+                marks.push_back(last);
+                if extents >= MEASURED_EXTENTS {
+                    return Ok(());
+                }
+            }
+            bytes += cursor.value_len() as u64;
+            extents += 1;
+            found = cursor.next()?;
+        }
+        marks.push_back(Mark { revision: limit, bytes });
+        Ok(())
+    }
+
+    /// Whether two neighbors together, with their heads, are so small that one segment should replace them.
+    fn should_join(
+        &self,
+        first: &Segment<'_>,
+        second: &Segment<'_>,
+        shape: &BaseShape,
+    ) -> Result<bool, Error> {
+        let entries: usize = first.runs().chain(second.runs()).map(|run| run.entries as usize).sum();
+        let bytes = (first.stored_bytes() + second.stored_bytes()) as usize;
+        if bytes > shape.segment_bytes / 2 || entries > shape.segment_entries / 2 {
+            return Ok(false);
+        }
+        let (from, to) = bounds(first.start, second.end);
+        let (live_heads, _) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
+        Ok(live_heads as usize <= shape.segment_entries / 2)
+    }
+}

@@ -1,0 +1,237 @@
+//! What a step takes from the young layer: for each key of a range, its state at the compact revision, if that is old
+//! enough.
+//!
+//! The records are copied, and nothing may be copied without a verification. But each record lies in another extent, and
+//! verifying all of those would cost more than the rest of the step. So a head has a checksum of its record. The extent
+//! is verified only if that does not match, or if an older record is needed.
+
+use std::ops::Range;
+
+use super::KEPT_RECORD_BYTES;
+use super::entry::{Entry, Older};
+use super::sweep::BaseShape;
+use crate::btree::{Cursor, Direction, Page, Skip};
+use crate::error::Error;
+use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
+use crate::mvcc::layout::head::Newest;
+use crate::mvcc::layout::long_keys::is_long;
+use crate::mvcc::layout::record::{self, KeyValue, Record};
+use crate::mvcc::read::contents::{decode_head, parse_record};
+use crate::mvcc::read::prefetch::prefetch_record;
+use crate::mvcc::read::records::{Located, RecordFinder};
+use crate::mvcc::{Contents, Head, Revision};
+use crate::schema;
+
+/// The entries for one step.
+#[derive(Default)]
+pub(super) struct Young {
+    /// Encoded, in key order.
+    pub(super) entries: Vec<u8>,
+    count: usize,
+    /// The size of their records.
+    pub(super) record_bytes: u64,
+    /// Buffers for a key and an event.
+    key: Vec<u8>,
+    event: Vec<u8>,
+}
+
+/// The head of a key that may have a state to move.
+struct Candidate<'v> {
+    index: usize,
+    encoded: &'v [u8],
+    newest: Newest,
+    /// The unverified bytes of the newest record, if that is the one to move and was easy to find.
+    record: Option<&'v [u8]>,
+}
+
+impl Young {
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+        self.count = 0;
+        self.record_bytes = 0;
+    }
+
+    /// Takes the keys from `start` to before `end` whose state at the compact revision has one of these `revisions`. If
+    /// they are too many for one step, it returns the key before which it has stopped.
+    pub(super) fn collect(
+        &mut self,
+        contents: &Contents<'_>,
+        (start, end): (&[u8], Option<&[u8]>),
+        revisions: &Range<Revision>,
+        shape: &BaseShape,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        self.clear();
+        let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));
+        cursor.seek(start)?;
+        let mut heads = 0;
+        let mut candidates = Vec::new();
+        while let Some((leaf, first)) = cursor.leaf() {
+            let indexes = first..end.map_or(leaf.len(), |end| leaf.lower_bound(end));
+            let is_full = |young: &Young, heads| {
+                young.entries.len() >= shape.segment_bytes
+                    || young.count >= shape.segment_entries
+                    || heads >= 2 * shape.segment_entries
+            };
+            find_candidates(contents, leaf, indexes.clone(), revisions, &mut candidates)?;
+            let mut candidates = candidates.iter().peekable();
+            for index in indexes.clone() {
+                if is_full(self, heads) {
+                    leaf.key(index, &mut self.key);
+                    // The label of a long key can change, so it cannot be the bound of a segment.
+                    if !is_long(&self.key) {
+                        return Ok(Some(self.key.clone()));
+                    }
+                }
+                heads += 1;
+                if let Some(candidate) = candidates.next_if(|candidate| candidate.index == index) {
+                    leaf.key(index, &mut self.key);
+                    self.add(contents, candidate, revisions)?;
+                }
+            }
+            if indexes.end < leaf.len() {
+                break;
+            }
+            cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
+        }
+        Ok(None)
+    }
+
+    /// Adds the entry of the tree key in `self.key`, if it needs one.
+    fn add(
+        &mut self,
+        contents: &Contents<'_>,
+        candidate: &Candidate<'_>,
+        revisions: &Range<Revision>,
+    ) -> Result<(), Error> {
+        let Newest { head, deleted, location, link } = candidate.newest;
+        let older = match (link.is_in_base, link.is_blind) {
+            (true, _) => Older::Live,
+            (false, true) => Older::Unknown,
+            (false, false) => Older::Absent,
+        };
+        let tree_key = std::mem::take(&mut self.key);
+        let key = contents.full_key(&tree_key, candidate.encoded)?;
+
+        if head.revision() >= revisions.end {
+            let stored = decode_head(key, candidate.encoded)?;
+            let record = contents.record_at(&stored, contents.compact_revision())?;
+            if let Some(record) = record.filter(|record| revisions.contains(&record.revision)) {
+                self.add_record(key, &record, older)?;
+            }
+        } else if deleted || location.len as usize >= KEPT_RECORD_BYTES {
+            self.add_head(key, &head, location.len, older, link.is_blind)?;
+        } else {
+            let record = match candidate.record.filter(|bytes| link.checksum == Some(crc32fast::hash(bytes)))
+            {
+                Some(bytes) => parse_record(head.revision(), bytes)?,
+                None => contents.record(head.revision())?,
+            };
+            self.add_record(key, &record, older)?;
+        }
+        self.key = tree_key;
+        Ok(())
+    }
+
+    fn add_record(&mut self, key: &[u8], record: &Record<'_>, older: Older) -> Result<(), Error> {
+        let Revision { main, sub } = record.revision;
+        let event =
+            KeyValue::parse(record.event()).filter(|event| event.key == key && event.modified == main);
+        let KeyValue { create, version, lease, .. } =
+            event.ok_or_else(|| malformed_record(record.revision))?;
+        let head = Head { create, modified: main, sub, version, lease };
+        let len = record.links_len() + record.event().len();
+        // The index of the leases names a long key by its record.
+        if record.is_tombstone() || len >= KEPT_RECORD_BYTES || (lease != 0 && is_long(key)) {
+            return self.add_head(key, &head, len as u32, older, record.is_blind());
+        }
+        self.record_bytes += len as u64;
+        self.push(&Entry::new(key, record.event(), &head, older, record.is_blind()))
+    }
+
+    /// Adds a tombstone, or an entry that refers to its record of `len` bytes.
+    fn add_head(
+        &mut self,
+        key: &[u8],
+        head: &Head,
+        len: u32,
+        older: Older,
+        is_blind: bool,
+    ) -> Result<(), Error> {
+        self.record_bytes += u64::from(len);
+        let is_tombstone = head.version == 0;
+        if is_tombstone && older == Older::Absent {
+            return Ok(());
+        }
+        self.add_event(
+            key,
+            head,
+            b"",
+            |entry| if is_tombstone { entry } else { entry.kept(len) },
+            older,
+            is_blind,
+        )
+    }
+
+    /// Adds an entry whose event is made of these parts.
+    pub(super) fn add_event(
+        &mut self,
+        key: &[u8],
+        head: &Head,
+        value: &[u8],
+        finish: impl FnOnce(Entry<'_>) -> Entry<'_>,
+        older: Older,
+        is_blind: bool,
+    ) -> Result<(), Error> {
+        let mut event = std::mem::take(&mut self.event);
+        event.clear();
+        record::put_event(key, head, value, &mut event);
+        self.push(&finish(Entry::new(key, &event, head, older, is_blind)))?;
+        self.event = event;
+        Ok(())
+    }
+
+    fn push(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+        entry.encode()?.append_to(&mut self.entries);
+        self.count += 1;
+        Ok(())
+    }
+}
+
+/// Lists the heads of a leaf that may have a state to move, and loads their records together.
+fn find_candidates<'v>(
+    contents: &Contents<'v>,
+    leaf: Page<'v>,
+    indexes: Range<usize>,
+    revisions: &Range<Revision>,
+    candidates: &mut Vec<Candidate<'v>>,
+) -> Result<(), Error> {
+    candidates.clear();
+    for index in indexes {
+        let encoded = contents.value(leaf.value(index))?;
+        let (newest, rest) = Newest::decode(encoded).ok_or_else(|| malformed_head(leaf.suffix(index)))?;
+        let is_old = newest.head.revision() < revisions.end;
+        let may_have_old_state =
+            newest.head.modified > contents.compact_revision() && !Newest::is_only_record(rest);
+        if is_old || may_have_old_state {
+            candidates.push(Candidate { index, encoded, newest, record: None });
+        }
+    }
+
+    contents.trusting().in_parallel(|contents| {
+        let finder = RecordFinder::new(&contents);
+        for Candidate { newest, record, .. } in candidates.iter_mut() {
+            let is_copied = !newest.deleted && (newest.location.len as usize) < KEPT_RECORD_BYTES;
+            if record.is_some() || !is_copied || newest.head.revision() >= revisions.end {
+                continue;
+            }
+            // The read that needs the record reports an error.
+            match finder.locate(newest.head.revision(), newest.location) {
+                Ok(Located::Record(bytes)) => *record = Some(bytes),
+                Ok(Located::Extent(_, value)) => drop(finder.value(value)),
+                Ok(Located::Parsed(_)) | Err(_) => {}
+            }
+        }
+    });
+    candidates.iter().filter_map(|candidate| candidate.record).for_each(prefetch_record);
+    Ok(())
+}
