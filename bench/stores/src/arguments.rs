@@ -16,6 +16,8 @@ use crate::turn::Turn;
 const MAX_KEY_BYTES: u64 = 511;
 /// A commit of 1,000 such values still fits in memory easily.
 const MAX_VALUE_BYTES: u64 = 1 << 20;
+const MAX_COMMIT_KEYS: u64 = 1_000_000;
+const MAX_THREADS: u64 = 1024;
 /// The default of `--steady-keys` is the smaller of these two.
 const STEADY_KEYS: u64 = 3_000_000;
 const STEADY_BYTES: u64 = 2 << 30;
@@ -26,10 +28,15 @@ const ONLY_FOR_ROWS: &[&str] = &[
     "compressible",
     "rows",
     "range_keys",
+    "commit_keys",
+    "threads",
+    "progress",
+    "idle_seconds",
     "rounds",
     "attempts",
     "steady_keys",
     "memory_mib",
+    "load_memory_mib",
     "write_memory_mib",
     "cache_mib",
     "keep",
@@ -68,6 +75,18 @@ pub struct Args {
     /// The lengths of the ranges
     #[arg(long, value_delimiter = ',', default_value = "10", value_parser = RangedU64ValueParser::<usize>::from(1..))]
     pub range_keys: Vec<usize>,
+    /// The keys in a commit of `updates`
+    #[arg(long, default_value_t = 64, value_parser = value_parser!(u64).range(1..=MAX_COMMIT_KEYS))]
+    pub commit_keys: u64,
+    /// The writers of `updates`
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..=MAX_THREADS))]
+    pub threads: u64,
+    /// Print the rate of each 10 s of `updates` to stderr
+    #[arg(long, hide = true)]
+    pub progress: bool,
+    /// How long a turn leaves its store idle after opening it
+    #[arg(long, default_value_t = 0)]
+    pub idle_seconds: u64,
     /// In each round, every store has one turn at each row. The tables show the medians
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     pub rounds: u64,
@@ -75,7 +94,7 @@ pub struct Args {
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     pub attempts: u64,
     /// The duration of a turn, unless its row is one transaction [default: 5000; 60000 for commits of 64; 20000 for
-    /// commits of 1 MiB, and for the writer that is killed]
+    /// commits of 1 MiB, and for the writer that is killed; 160000 for `updates`]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     pub milliseconds: Option<u64>,
     /// In a store that defers work, commits of several keys also run until they have written this many keys [default:
@@ -85,6 +104,9 @@ pub struct Args {
     /// Limit the memory of each turn with a cgroup, including the page cache. Needs root and cgroup v1
     #[arg(long, value_parser = value_parser!(u64).range(64..1 << 30))]
     memory_mib: Option<u64>,
+    /// The limit in which Graven's directory is prepared, or was kept by an earlier run [default: --memory-mib]
+    #[arg(long, requires = "memory_mib", value_parser = value_parser!(u64).range(64..1 << 30))]
+    load_memory_mib: Option<u64>,
     /// The memory for writes: Graven's `Options::memory_bytes`. A tuned LSM tree's memtable gets a quarter of it
     #[arg(long, value_parser = value_parser!(u64).range(4..1 << 30))]
     write_memory_mib: Option<u64>,
@@ -142,6 +164,10 @@ impl Args {
 
     pub fn memory_bytes(&self) -> Option<u64> {
         self.memory_mib.map(|mib| mib << 20)
+    }
+
+    pub fn load_memory_bytes(&self) -> Option<u64> {
+        self.load_memory_mib.or(self.memory_mib).map(|mib| mib << 20)
     }
 
     pub fn settings(&self, dataset: Dataset) -> Settings {

@@ -150,7 +150,7 @@ impl Comparison<'_> {
         // Copying takes less time than loading the store again.
         let is_needed_again = match next {
             Some(_) => after == Stage::Grown,
-            None => self.args.keep && before != after && before != Stage::Empty,
+            None => self.args.keep && before != after && !matches!(before, Stage::Empty | Stage::Overwritten),
         };
         let copy = if is_needed_again { original.copy()? } else { None };
         let directory = copy.as_ref().unwrap_or(original);

@@ -12,7 +12,7 @@ use crate::data::{Data, Dataset};
 use crate::files;
 use crate::report::{Figure, Report};
 use crate::rows::Row;
-use crate::stores::Kind;
+use crate::stores::{Kind, Settings};
 use crate::turn::{Purpose, Turn};
 use crate::usage::timed;
 
@@ -35,6 +35,8 @@ pub enum Stage {
     Aged,
     /// Updated, with or without maintenance before.
     Overwritten,
+    /// `Row::Updates` has run to its end. It counts as `Overwritten` too.
+    Updated,
 }
 
 impl Stage {
@@ -43,7 +45,8 @@ impl Stage {
         match self {
             Stage::Empty => 0,
             Stage::Replaced => loaded / 2 * 2,
-            Stage::Loaded | Stage::Grown | Stage::Maintained | Stage::Aged | Stage::Overwritten => loaded,
+            Stage::Loaded | Stage::Grown | Stage::Maintained => loaded,
+            Stage::Aged | Stage::Overwritten | Stage::Updated => loaded,
             Stage::Halved => loaded.div_ceil(2),
             Stage::Quartered => loaded.div_ceil(4),
             Stage::Popped | Stage::Compacted => loaded.div_ceil(4) - loaded / 10,
@@ -65,10 +68,11 @@ impl Directory {
         let data = args.data(dataset);
         let Data { key_bytes, value_bytes, is_compressible, .. } = data;
         let values = if is_compressible { "-json" } else { "" };
-        let layout = kind.layout_suffix(args.settings(dataset));
+        let layout =
+            kind.layout_suffix(Settings { memory_bytes: args.load_memory_bytes(), ..args.settings(dataset) });
         let name =
             format!("{}-{}-{keys}-{key_bytes}-{value_bytes}{values}{layout}", name(&kind), name(&dataset));
-        let preparation_bytes = args.memory_bytes().filter(|_| kind.is_graven());
+        let preparation_bytes = args.load_memory_bytes().filter(|_| kind.is_graven());
         Directory { kind, data, keys, preparation_bytes, path: args.dir.join(name) }
     }
 
@@ -89,7 +93,7 @@ impl Directory {
                 return Ok(fs::create_dir_all(self.store_path())?);
             }
             Stage::Overwritten => {
-                if found != Some(Stage::Maintained) {
+                if !matches!(found, Some(Stage::Maintained | Stage::Updated)) {
                     self.prepare(Stage::Loaded)?;
                 }
                 return self.set_stage(Some(wanted));
@@ -104,6 +108,7 @@ impl Directory {
             Stage::Compacted => (Stage::Popped, Row::Compact),
             Stage::Maintained => (Stage::Loaded, Row::Compact),
             Stage::Aged => (Stage::Loaded, Row::Age),
+            Stage::Updated => (Stage::Overwritten, Row::Updates),
         };
         self.prepare(before)?;
         let _cgroup = self.preparation_bytes.map(Cgroup::create).transpose()?;
@@ -114,7 +119,8 @@ impl Directory {
 
     /// Runs a turn that leads to the stage `after`. A change that is interrupted leaves the directory without a stage.
     pub fn run(&self, turn: &Turn, after: Stage) -> Result<Report> {
-        if self.stage() != Some(after) {
+        // Updates keep the values, so an interrupted turn of them leaves a store that the next one can use.
+        if self.stage() != Some(after) && after != Stage::Updated {
             self.set_stage(None)?;
         }
         let report = turn.run_in_new_process()?;

@@ -1,6 +1,7 @@
 //! Operations on all files of a store.
 
 use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
@@ -8,13 +9,16 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use rustix::fs::{Advice, major, minor};
 
-/// The allocated space of a file, or of a directory with its contents.
-pub fn disk_bytes(path: &Path) -> Result<u64> {
+/// The allocated space of a file, or of a directory with its contents. An open store may delete files meanwhile.
+pub fn disk_bytes(path: &Path) -> io::Result<u64> {
     let metadata = fs::symlink_metadata(path)?;
     let mut bytes = metadata.blocks() * 512;
     if metadata.is_dir() {
         for entry in fs::read_dir(path)? {
-            bytes += disk_bytes(&entry?.path())?;
+            match entry.and_then(|entry| disk_bytes(&entry.path())) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                result => bytes += result?,
+            }
         }
     }
     Ok(bytes)

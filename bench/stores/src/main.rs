@@ -23,6 +23,7 @@ mod report;
 mod rows;
 mod stores;
 mod table;
+mod timeline;
 mod turn;
 mod usage;
 mod workload;

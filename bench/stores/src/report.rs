@@ -20,6 +20,8 @@ pub const MIB: f64 = (1 << 20) as f64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Figure {
     Rate,
+    /// Only for `Row::Updates`.
+    WorstShare,
     /// Only for large values.
     Throughput,
     Time,
@@ -37,6 +39,7 @@ pub enum Figure {
     Resident,
     LongestCommit,
     SizeBefore,
+    SizePeak,
     SizeAfter,
     Steal,
 }
@@ -45,6 +48,7 @@ impl Figure {
     pub fn unit(self) -> &'static str {
         match self {
             Figure::Rate => "thousand keys a second",
+            Figure::WorstShare => "of the steady rate in the worst 10 s",
             Figure::Throughput => "MiB of values a second",
             Figure::Time => "seconds",
             Figure::FlushTime => "seconds to flush or close",
@@ -60,6 +64,7 @@ impl Figure {
             Figure::Resident => "MiB with mapped files",
             Figure::LongestCommit => "ms for the longest commit",
             Figure::SizeBefore => "MiB on disk before",
+            Figure::SizePeak => "MiB on disk at the peak",
             Figure::SizeAfter => "MiB on disk after",
             Figure::Steal => "% steal time",
         }
@@ -118,6 +123,8 @@ impl FromStr for Report {
 /// empties the store's write buffers: see `Store::flush`. So no store gains by holding its writes in memory. In no
 /// store does that rate include the compaction or compression that remains after the flush. That is the deferred work.
 ///
+/// `Row::Updates` has its steady rate instead, without the flush.
+///
 /// The CPU time, the memory and the device's bytes include both the flush and the deferred work.
 pub struct Measurement {
     pub outcome: Outcome,
@@ -140,15 +147,18 @@ impl Measurement {
         let flush_time = closing.as_ref().and_then(|closing| closing.flush_time);
         let seconds = (outcome.time + flush_time.unwrap_or_default()).as_secs_f64();
         let keys = outcome.keys as f64;
+        let steady = outcome.steady.as_ref();
+        let rate = steady.map_or(keys / seconds, |steady| steady.rate);
         let value_bytes =
             (row.transfers_values() && data.value_bytes > 0).then_some(keys * data.value_bytes as f64);
         let read = usage.read_bytes as f64;
         let written = closing.is_some().then_some(usage.written_bytes as f64);
         let figures = [
-            (Figure::Rate, Some(keys / seconds / 1000.0)),
+            (Figure::Rate, Some(rate / 1000.0)),
+            (Figure::WorstShare, steady.and_then(|steady| steady.worst_rate).map(|worst| worst / rate)),
             (
                 Figure::Throughput,
-                value_bytes.filter(|_| data.has_large_values()).map(|bytes| bytes / MIB / seconds),
+                value_bytes.filter(|_| data.has_large_values()).map(|bytes| bytes / keys * rate / MIB),
             ),
             (Figure::Time, Some(outcome.time.as_secs_f64())),
             (Figure::FlushTime, flush_time.map(|time| time.as_secs_f64())),

@@ -56,6 +56,13 @@ pub enum Row {
     AscendingCommit1Mib,
     /// Opening after the process of `ascending-commit-64` is killed. The rate counts all keys of the store
     OpenAfterKill,
+    /// --threads commit --commit-keys random updates at a time, after `ascending-load`. The rate leaves out the first
+    /// quarter of the time
+    Updates,
+    /// Ranges of --range-keys after `updates`
+    UpdatedRange,
+    /// Random gets after `updates`
+    UpdatedGet,
 
     /// Random gets. This row and all below have pods' names as keys, loaded in many commits
     Get,
@@ -113,6 +120,9 @@ impl Row {
             Row::AscendingCommit64 => "commits of 64 updates, after a load of ascending keys".into(),
             Row::AscendingCommit1Mib => "2 threads, commits of 1 MiB, after a load of ascending keys".into(),
             Row::OpenAfterKill => "opening after a kill".into(),
+            Row::Updates => "steady random updates, after a load of ascending keys".into(),
+            Row::UpdatedRange => format!("ranges of {range_keys}, after steady updates"),
+            Row::UpdatedGet => "random gets, after steady updates".into(),
             Row::Get => "random gets, after a load in many commits".into(),
             Row::Scan => format!("ranges of {range_keys}, after a load in many commits"),
             Row::Scan100 => "scans of 100".into(),
@@ -138,7 +148,15 @@ impl Row {
 
     /// Whether the row runs once for each value of `--range-keys`.
     pub fn has_range_keys(self) -> bool {
-        matches!(self, Row::Range | Row::TransactionRange | Row::AscendingRange | Row::AgedRange | Row::Scan)
+        matches!(
+            self,
+            Row::Range
+                | Row::TransactionRange
+                | Row::AscendingRange
+                | Row::AgedRange
+                | Row::UpdatedRange
+                | Row::Scan
+        )
     }
 
     pub fn stage_before(self) -> Stage {
@@ -154,7 +172,8 @@ impl Row {
             Row::Get | Row::Scan | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
             Row::MaintainedGet | Row::MaintainedScan100 | Row::MaintainedScan10000 => Stage::Maintained,
             Row::Commit1 | Row::Commit64 | Row::AscendingCommit64 => Stage::Overwritten,
-            Row::AscendingCommit1Mib | Row::OpenAfterKill => Stage::Overwritten,
+            Row::AscendingCommit1Mib | Row::OpenAfterKill | Row::Updates => Stage::Overwritten,
+            Row::UpdatedRange | Row::UpdatedGet => Stage::Updated,
             Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => Stage::Overwritten,
         }
     }
@@ -169,6 +188,7 @@ impl Row {
             Row::Pop => Stage::Popped,
             Row::Compact => Stage::Compacted,
             Row::Age => Stage::Aged,
+            Row::Updates => Stage::Updated,
             _ => self.stage_before(),
         }
     }
@@ -178,7 +198,8 @@ impl Row {
     }
 
     pub fn has_many_commits(self) -> bool {
-        matches!(self.stage_after(), Stage::Grown | Stage::Overwritten) && self != Row::OpenAfterKill
+        (self.stage_after() == Stage::Grown || self.stage_before() == Stage::Overwritten)
+            && self != Row::OpenAfterKill
     }
 
     /// Whether the row gets or puts the value of each key that it counts.
@@ -192,6 +213,7 @@ impl Row {
     /// A row of one transaction ignores it.
     pub fn default_duration(self) -> Duration {
         Duration::from_secs(match self {
+            Row::Updates => 160,
             Row::Commit64 | Row::AscendingCommit64 => 60,
             Row::AscendingCommit1Mib | Row::OpenAfterKill => 20,
             _ => 5,

@@ -17,7 +17,7 @@ use crate::files::{device_bytes, disk_bytes};
 use crate::report::{Closing, Figure, Figures, MIB, Measurement, Report};
 use crate::rows::Row;
 use crate::stores::{Kind, Settings, Store};
-use crate::usage::{Usage, timed, with_steal_percent};
+use crate::usage::{Usage, repeat_during, timed, with_steal_percent};
 use crate::workload::{Outcome, Workload};
 
 /// How many keys are checked where reading all of them would take too long.
@@ -26,6 +26,7 @@ const SAMPLE_KEYS: usize = 10_000;
 const WARM_UP_THREADS: u64 = 16;
 const MAX_WARM_UP: Duration = Duration::from_secs(15);
 const WARM_UP_STEP: Duration = Duration::from_millis(250);
+const SIZE_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_WAIT_FOR_KILL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -129,14 +130,24 @@ impl Turn {
     fn measure(&self, args: &Args) -> Result<Report> {
         let size_before = disk_bytes(&self.path)?;
         let mut store = self.open(args.settings(self.dataset))?;
+        thread::sleep(Duration::from_secs(args.idle_seconds));
         let mut contents = None;
         if self.row.stage_before() != Stage::Empty {
             contents = Some(self.read_contents(args, &*store)?);
             self.warm_up(args, &*store)?;
         }
 
+        let mut peak_bytes = None;
         let ((outcome, steal_percent, closing, _open_store), usage) = Usage::with_device(&self.path, || {
-            let (outcome, steal_percent) = profiled(args, || self.workload(args).run(self.row, &mut *store))?;
+            let mut run = || profiled(args, || self.workload(args).run(self.row, &mut *store));
+            let sample_size = || {
+                peak_bytes = peak_bytes.max(Some(disk_bytes(&self.path)?));
+                Ok(())
+            };
+            let (outcome, steal_percent) = match self.row {
+                Row::Updates => repeat_during(SIZE_SAMPLE_INTERVAL, sample_size, run)?,
+                _ => run()?,
+            };
             if !self.row.writes() {
                 // The store stays open, because freeing its cache is not a cost of the reads.
                 return Ok((outcome, steal_percent, None, Some(store)));
@@ -152,6 +163,7 @@ impl Turn {
         if self.row.writes() {
             figures.insert(Figure::SizeAfter, disk_bytes(&self.path)? as f64 / MIB);
         }
+        figures.extend(peak_bytes.map(|bytes| (Figure::SizePeak, bytes as f64 / MIB)));
         if self.row == Row::Compact {
             figures.insert(Figure::SizeBefore, size_before as f64 / MIB);
         }
@@ -215,6 +227,9 @@ impl Turn {
             data: args.data(self.dataset),
             keys: self.loaded_keys,
             range_keys: self.range_length,
+            commit_keys: args.commit_keys,
+            threads: args.threads,
+            prints_progress: args.progress,
             seed: self.round << 8 | self.row as u64,
             duration: args.milliseconds.map_or(self.row.default_duration(), Duration::from_millis),
             defers_work: self.kind.defers_work(),

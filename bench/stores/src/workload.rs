@@ -8,7 +8,8 @@ use anyhow::Result;
 use crate::data::{self, Checksum, Data};
 use crate::rows::Row;
 use crate::stores::Store;
-use crate::usage::timed;
+use crate::timeline::{Sample, Steady, Timeline};
+use crate::usage::{repeat_during, timed};
 
 /// About as many keys are read in one read transaction.
 const KEYS_PER_READ: usize = 10_000;
@@ -16,6 +17,7 @@ const GETS_PER_READ: usize = 1000;
 const LARGE_COMMIT_BYTES: usize = 1 << 20;
 /// A store that defers no work writes most of its pages again in each commit of random updates, so it ages in few.
 const AGING_COMMIT_BYTES: usize = 256 << 20;
+const RATE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
 pub struct Workload {
@@ -23,6 +25,10 @@ pub struct Workload {
     /// How many keys were loaded.
     pub keys: u64,
     pub range_keys: usize,
+    /// These three are only for `Row::Updates`.
+    pub commit_keys: u64,
+    pub threads: u64,
+    pub prints_progress: bool,
     pub seed: u64,
     pub duration: Duration,
     pub defers_work: bool,
@@ -39,6 +45,8 @@ pub struct Outcome {
     pub time: Duration,
     /// From the beginning of a transaction until it is durable.
     pub longest_commit: Option<Duration>,
+    /// Only of `Row::Updates`.
+    pub steady: Option<Steady>,
     /// The checksum of each group of reads. The same seed gives the same groups in every store.
     pub checksums: Vec<Checksum>,
 }
@@ -79,11 +87,16 @@ impl Workload {
                 Ok(Outcome { keys: row.stage_after().keys(self.keys), time, ..Outcome::default() })
             }
 
-            Row::LoadedGet | Row::AscendingGet | Row::AgedGet | Row::Get | Row::MaintainedGet => {
-                self.gets(store)
-            }
+            Row::LoadedGet
+            | Row::AscendingGet
+            | Row::AgedGet
+            | Row::UpdatedGet
+            | Row::Get
+            | Row::MaintainedGet => self.gets(store),
             Row::AscendingGetMany => self.read(GETS_PER_READ, |keys| store.get_many(keys)),
-            Row::Range | Row::AscendingRange | Row::AgedRange | Row::Scan => scan(self.range_keys),
+            Row::Range | Row::AscendingRange | Row::AgedRange | Row::UpdatedRange | Row::Scan => {
+                scan(self.range_keys)
+            }
             Row::Scan100 | Row::MaintainedScan100 => scan(100),
             Row::Scan10000 | Row::MaintainedScan10000 => scan(10_000),
             Row::TransactionRange => {
@@ -100,6 +113,7 @@ impl Workload {
                 self.write(2, self.pairs_in(LARGE_COMMIT_BYTES) as u64, Keys::Existing, commit)
             }
             Row::Age => self.age(store),
+            Row::Updates => self.updates(store),
             Row::Threads64 => self.write(64, 1, Keys::Existing, commit),
             Row::Transactions32 => self.write(32, 1, Keys::Existing, update),
             Row::HotTransactions32 => Workload { keys: 1, ..self }.write(32, 1, Keys::Existing, update),
@@ -119,6 +133,29 @@ impl Workload {
             store.commit(&data::slices(&pairs))?;
         }
         Ok(Outcome { keys: self.keys, time: start.elapsed(), ..Outcome::default() })
+    }
+
+    fn updates(self, store: &dyn Store) -> Result<Outcome> {
+        let (start, durable_keys) = (Instant::now(), AtomicU64::new(0));
+        let sample = || Sample { time: start.elapsed(), keys: durable_keys.load(Ordering::Relaxed) };
+        let mut timeline = Timeline::new();
+        let mut record = || {
+            timeline.add(sample());
+            if let Some(rate) = timeline.finish_period().filter(|_| self.prints_progress) {
+                eprintln!("{:4} s: {:.1} thousand keys a second", start.elapsed().as_secs(), rate / 1000.0);
+            }
+            Ok(())
+        };
+        let commit = |pairs: &[(&[u8], &[u8])]| {
+            store.commit(pairs)?;
+            durable_keys.fetch_add(self.commit_keys, Ordering::Relaxed);
+            Ok(())
+        };
+        let outcome = repeat_during(RATE_SAMPLE_INTERVAL, &mut record, || {
+            Workload { steady_keys: 0, ..self }.write(self.threads, self.commit_keys, Keys::Existing, commit)
+        })?;
+        record()?;
+        Ok(Outcome { steady: Some(timeline.steady()), ..outcome })
     }
 
     fn pairs_in(self, bytes: usize) -> usize {
@@ -197,6 +234,7 @@ fn transaction(keys: u64, run: impl FnOnce() -> Result<Option<Checksum>>) -> Res
         lookups: 0,
         time,
         longest_commit: Some(time),
+        steady: None,
         checksums: checksum.into_iter().collect(),
     })
 }
