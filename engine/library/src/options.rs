@@ -253,8 +253,6 @@ impl Options {
     /// By default the log is compressed, and the database only once it takes half of the memory, or has compressed
     /// values. In a smaller one, compression saves no read from the device, and makes reads twice as slow. With `true`,
     /// a small store is compressed too, and may take half the space.
-    ///
-    /// Graven 0.2.0 and earlier reject a directory that was once opened without `false`.
     pub fn compression(mut self, is_enabled: bool) -> Options {
         self.0.compression = self.0.compression.enabled(is_enabled);
         self

@@ -392,7 +392,7 @@ fn replay(
     // The replay of a long log writes checkpoints, so the log is verified and the format is raised first.
     if opener.is_long() {
         opener = opener.verify().map_err(failed)?;
-        data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
+        data_dir.raise_format_for_library().map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(machine);
     // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
@@ -406,7 +406,7 @@ fn replay(
     reject_corrupt(shared)?;
 
     // The rest of the replay may write a checkpoint.
-    data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
+    data_dir.raise_format_for_library().map_err(|error| directory::error(paths, error))?;
     if let Some(filter) = entry_filter(compression) {
         log.compress(filter);
     }

@@ -5,7 +5,7 @@ use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
 use base::files;
-use base::files::{COMPRESSED_FORMAT, FORMAT, MarkerError, raise_marker};
+use base::files::{COMPRESSED_FORMAT, FORMAT, LIBRARY_FORMAT, MarkerError, raise_marker};
 use tracing::{info, warn};
 use wal::EarlierWriters;
 
@@ -59,11 +59,16 @@ impl DataDir {
         self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
     }
 
+    /// Like [`DataDir::raise_format`], but to format 6. The library writes no entry before this returns.
+    pub fn raise_format_for_library(&self) -> Result<(), DataDirError> {
+        self.raise_format_to(LIBRARY_FORMAT)
+    }
+
     /// Whether the format keeps out the releases that know no witness.
     pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
         for marker in self.open_markers() {
             let format = stated_format(marker).map_err(failed("read the marker of", &self.path))?;
-            if format > COMPRESSED_FORMAT {
+            if files::is_witness_format(format) {
                 return Ok(true);
             }
         }

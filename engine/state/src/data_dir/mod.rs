@@ -37,10 +37,12 @@
 //! | 2 | log entries use etcd's encoding (see `graven-entries`); entries of format 1 may precede them |
 //! | 3 | the log and the database may hold compressed data |
 //! | 4, 5 | like 2 and 3, while the member has a witness, and from the forcing of a learner to its next checkpoint |
+//! | 6 | like 3, and the library may have stored deadlines of keys, options, lost revisions and feeds |
+//! | 7 | like 6, with a witness |
 //!
 //! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
-//! version rejects the directory: to 3 if it compresses, otherwise to 2. Only 4 and 5 are ever
-//! lowered. An import, a takeover and a restore without `--compression` write nothing compressed, and create
+//! version rejects the directory: the library to 6, and a server to 3 if it compresses, otherwise to 2. Only 4, 5 and 7 are
+//! ever lowered. An import, a takeover and a restore without `--compression` write nothing compressed, and create
 //! format 2.
 
 mod error;

@@ -170,16 +170,30 @@ fn a_witness_raises_the_format_until_it_is_removed() {
 }
 
 #[test]
+fn the_librarys_format_outlasts_a_server_and_its_witness() {
+    let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
+    DataDir::open(tmp.path(), None).unwrap().raise_format_for_library().unwrap();
+    for (has_witness, format) in [(false, 6), (true, 7), (true, 7), (false, 6)] {
+        let dir = DataDir::open(tmp.path(), None).unwrap();
+        dir.set_witness_format(has_witness).unwrap();
+        dir.raise_format_for(&Compression::default()).unwrap();
+        let texts = files::markers(tmp.path()).into_iter().map(|file| fs::read_to_string(file).unwrap());
+        assert_eq!(texts.collect::<Vec<_>>(), [marker_text(format), marker_text(format)]);
+        assert_eq!(dir.has_witness_format().unwrap(), has_witness);
+    }
+}
+
+#[test]
 fn a_rejected_directory_is_unchanged() {
-    let newer = marker_text(6);
+    let newer = marker_text(8);
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
             &[("member/snap/db", "")],
             "it belongs to etcd; take over what is in it with: gravenutl import --from /",
         ),
-        (&[("member/GRAVEN", &newer)], "has format 6"),
-        (&[("GRAVEN", &newer), ("member/db", "")], "has format 6"),
-        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 6"),
+        (&[("member/GRAVEN", &newer)], "has format 8"),
+        (&[("GRAVEN", &newer), ("member/db", "")], "has format 8"),
+        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 8"),
         (&[("member/GRAVEN", "hello\n")], "is corrupt: the first line"),
         (&[("member/GRAVEN", "graven data directory\n")], "is corrupt: the second line"),
         (&[("member/db", "")], "no member/GRAVEN file: put the missing files back"),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::files::contents::{NEW_MARKER, exists};
 use crate::files::durable::rename_synced_on;
-use crate::files::{COMPRESSED_FORMAT, Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_OFFSET};
+use crate::files::{Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_FORMATS, is_witness_format};
 
 /// A file could not be locked.
 #[derive(Debug)]
@@ -138,20 +138,18 @@ pub fn create_marker(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<Fi
 
 /// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
 pub fn raise_marker(disk: &dyn Disk, marker: &File, format: u32) -> io::Result<()> {
-    change_marker(disk, marker, |old| old.max(format + witness_offset(old)))
+    change_marker(disk, marker, |old| old.max(with_witness(format, is_witness_format(old))))
 }
 
 /// Raises the format for a witness, or lowers it again. Crashes are harmless, as in [`raise_marker`].
 pub fn set_witness_format(disk: &dyn Disk, marker: &File, has_witness: bool) -> io::Result<()> {
-    let offset = if has_witness { WITNESS_OFFSET } else { 0 };
-    change_marker(disk, marker, |old| {
-        let without_witness = old - witness_offset(old);
-        without_witness.max(FORMAT) + offset
-    })
+    change_marker(disk, marker, |old| with_witness(old.max(FORMAT), has_witness))
 }
 
-fn witness_offset(format: u32) -> u32 {
-    if format > COMPRESSED_FORMAT { WITNESS_OFFSET } else { 0 }
+/// The variant of `format` with or without a witness.
+fn with_witness(format: u32, has_witness: bool) -> u32 {
+    let pair = WITNESS_FORMATS.into_iter().find(|&(without, with)| format == without || format == with);
+    pair.map_or(format, |(without, with)| if has_witness { with } else { without })
 }
 
 fn change_marker(disk: &dyn Disk, mut marker: &File, change: impl Fn(u32) -> u32) -> io::Result<()> {

@@ -48,10 +48,12 @@ pub const MARKER: &str = "GRAVEN";
 pub const FORMAT: u32 = 2;
 /// The format of a directory that may hold compressed data.
 pub const COMPRESSED_FORMAT: u32 = 3;
-/// While a member has a witness, its format is higher by this much.
-const WITNESS_OFFSET: u32 = 2;
+/// The format of a directory that the library has opened for writing.
+pub const LIBRARY_FORMAT: u32 = 6;
 /// The newest format that this release reads.
-pub const MAX_FORMAT: u32 = COMPRESSED_FORMAT + WITNESS_OFFSET;
+pub const MAX_FORMAT: u32 = 7;
+/// Each format, and the one that takes its place while the member has a witness.
+const WITNESS_FORMATS: [(u32, u32); 3] = [(FORMAT, 4), (COMPRESSED_FORMAT, 5), (LIBRARY_FORMAT, MAX_FORMAT)];
 /// The lock file in a separate or linked log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
 
@@ -144,6 +146,11 @@ pub fn is_of_another_restore(applied_index: u64, revision: i64, restored: Option
     applied_index == 0 && revision > restored.unwrap_or(1)
 }
 
+/// Whether a member with this format has a witness.
+pub fn is_witness_format(format: u32) -> bool {
+    WITNESS_FORMATS.iter().any(|(_, with_witness)| *with_witness == format)
+}
+
 /// The contents of a new directory's marker.
 pub fn new_marker() -> String {
     marker_text(FORMAT)
@@ -229,7 +236,7 @@ mod tests {
             (b"", "the first line"),
             (b"graven data directory\n", "the second line"),
             (b"graven data directory\nformat 0\n", "the second line"),
-            (b"graven data directory\nformat 6\n", "has format 6"),
+            (b"graven data directory\nformat 8\n", "has format 8"),
         ] {
             let message = check_marker(text).unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");

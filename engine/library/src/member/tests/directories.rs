@@ -106,7 +106,7 @@ fn a_new_directory_has_the_default_member_of_the_server() {
     );
     assert_eq!(
         fs::read_to_string(dir.path().join("new/member/GRAVEN")).unwrap(),
-        "graven data directory\nformat 3\n"
+        "graven data directory\nformat 6\n"
     );
 }
 
