@@ -175,6 +175,12 @@ impl Store {
         self.sweep.puts_blindly = is_allowed;
     }
 
+    /// Gives the steps about `bytes` of free pages to write their runs to, or takes those back if that is zero. Without
+    /// them, the runs pass through the memory.
+    pub fn lend_pages(&mut self, bytes: u64) -> Result<(), Error> {
+        self.tree.lend_pages(bytes)
+    }
+
     /// Whether the base is too large to stay in the page cache.
     pub fn base_exceeds_memory(&self) -> bool {
         self.has_base() && self.tree.in_use_bytes() > self.tree.pager().process_memory() / CACHED_DIVISOR

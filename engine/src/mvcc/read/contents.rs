@@ -190,6 +190,11 @@ impl<'v> Contents<'v> {
         self.state.base.as_ref()
     }
 
+    /// Whether the store has a sorted base.
+    pub fn has_base(&self) -> bool {
+        self.state.base.is_some()
+    }
+
     /// The oldest revision whose changes can be read. It is above the compact revision after a direct load.
     pub fn oldest_change(&self) -> i64 {
         self.base().map_or(self.state.compact, |base| base.history_from)

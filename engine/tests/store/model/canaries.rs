@@ -18,6 +18,7 @@ const SHAPE: Shape = Shape {
     check_pinned_views: 0.04,
     large: 0.0,
     repack: 0.02,
+    base: None,
 };
 /// A history that is long enough for skip pointers of the second level.
 const DEEP: Shape = Shape {
@@ -30,6 +31,7 @@ const DEEP: Shape = Shape {
     check_pinned_views: 0.04,
     large: 0.0,
     repack: 0.0,
+    base: None,
 };
 
 /// The seeds that find the faults which seed 1 misses.

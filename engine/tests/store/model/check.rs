@@ -144,6 +144,24 @@ pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut Ch
     let revision = view.revision();
     let compact = view.compact_revision();
     let at = rng.random_range(compact.max(1)..=revision);
+    if view.contents().has_base() {
+        let from = view.contents().oldest_change();
+        let mut stored = Vec::new();
+        for change in view.changes(from) {
+            let change = change.map_err(|error| error.to_string())?;
+            stored.push((
+                change.revision.main,
+                change.revision.sub,
+                change.kind,
+                Cow::Borrowed(change.record),
+            ));
+        }
+        let records = model.records.iter().filter(|record| (from..=revision).contains(&record.main));
+        let expected: Vec<_> =
+            records.map(|record| (record.main, record.sub, record.kind, record.event())).collect();
+        agree!(stored, expected, "records from {from} on");
+        return check_leases(view, model);
+    }
     let hash = view.hash_kv(at).map_err(|error| error.to_string())?;
     agree!(hash.hash, model.hash_kv(at, compact), "hash at {at}, compacted at {compact}");
     let hash = view.hash_at_compaction(at).map_err(|error| error.to_string())?;
@@ -176,6 +194,11 @@ pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut Ch
         agree!(there, true, "record {}.{} is kept", record.main, record.sub);
     }
 
+    check_leases(view, model)
+}
+
+fn check_leases(view: &View, model: &Model) -> Check {
+    let revision = view.revision();
     for lease in 0..4 {
         let keys = view.lease_keys(lease).map_err(|error| error.to_string())?;
         let expected = if lease == 0 { Vec::new() } else { model.lease_keys(lease, revision) };

@@ -7,8 +7,9 @@ mod check;
 mod naive;
 mod run;
 
+use engine::BaseShape;
 use harness::test_size;
-use run::{Run, Shape};
+use run::{Base, Run, Shape};
 
 use crate::campaign::{by_size, on_all_cores, scaled};
 
@@ -31,6 +32,7 @@ fn random_histories_agree_with_the_model() {
             // A short run needs a greater share of large values to compress any.
             large: [0.0, 0.0003, 0.001][seed as usize % 3] * by_size(10.0, 1.0, 1.0),
             repack: [0.02, 0.0][seed as usize % 2],
+            base: None,
         };
         let mut run = Run::new(seed, shape);
         run.operations(length).map_err(|error| format!("{shape:?}: {error}"))?;
@@ -44,4 +46,35 @@ fn random_histories_agree_with_the_model() {
         assert!(compressed.iter().sum::<u64>() > 0);
     }
     assert!(done.len() == seeds.count() && done.iter().all(|operations| *operations >= length));
+}
+
+/// Tiny segments give each history deltas, folds, splits and windows. Some stores get their base late, as old ones do.
+#[test]
+fn random_histories_with_a_sorted_base_agree_with_the_model() {
+    let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(6));
+    let length = by_size(OPERATIONS / 20, OPERATIONS / 5, OPERATIONS);
+    on_all_cores(seeds, |seed| {
+        let index = seed as usize;
+        let wide =
+            BaseShape { segment_bytes: 40 << 10, segment_entries: 64, max_deltas: 4, ..BaseShape::TINY };
+        let shape = Shape {
+            keys: [150, 40, 400, 3, 150][index % 5],
+            long: [0.0, 0.1, 0.0, 0.5][index % 4],
+            hot: [0.0, 0.3, 0.1][index % 3],
+            compact: [0.05, 0.2, 0.01][index % 3],
+            checkpoint: 0.03,
+            restart: 0.002,
+            check_pinned_views: 0.01,
+            large: [0.0, 0.02][index % 2],
+            repack: 0.002,
+            base: Some(Base {
+                after_entries: [0, 0, 300][index / 2 % 3],
+                shape: [BaseShape::TINY, wide][index / 3 % 2],
+                blind: [0.9, 0.0, 0.5, 1.0][index % 4],
+                leased: [0.0, 1.0, 0.02][index / 2 % 3],
+            }),
+        };
+        Run::new(seed, shape).operations(length).map_err(|error| format!("{shape:?}: {error}"))
+    })
+    .unwrap();
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use engine::{
-    Applied, BackgroundWrite, BackgroundWriteDone, Contents, Error, KeyRange, Options, OsFile, Store, View,
-    Write, WriteHints,
+    Applied, BackgroundWrite, BackgroundWriteDone, BaseShape, Contents, Error, KeyRange, Options, OsFile,
+    Store, SweepStep, Swept, View, Write, WriteHints,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -31,6 +31,19 @@ pub(crate) struct Shape {
     pub(crate) large: f64,
     /// Chance of a repacking slice.
     pub(crate) repack: f64,
+    /// `None` for a store that gets no sorted base.
+    pub(crate) base: Option<Base>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Base {
+    /// The store gets its base after this many entries.
+    pub(crate) after_entries: usize,
+    pub(crate) shape: BaseShape,
+    /// The probability that the puts of a write may be blind.
+    pub(crate) blind: f64,
+    /// The probability that a put may have a lease.
+    pub(crate) leased: f64,
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +76,9 @@ pub(crate) struct Run {
     states: Vec<(i64, i64)>,
     pinned: Vec<Pinned>,
     writing: Option<JoinHandle<Result<BackgroundWriteDone, Error>>>,
+    /// The steps of the sweep that have begun, and those that have run.
+    steps: Vec<SweepStep>,
+    swept: Vec<Swept>,
     keys: Vec<Vec<u8>>,
     shape: Shape,
     rng: ChaCha8Rng,
@@ -96,6 +112,8 @@ impl Run {
             states: vec![(1, -1)],
             pinned: Vec::new(),
             writing: None,
+            steps: Vec::new(),
+            swept: Vec::new(),
             keys,
             shape,
             rng,
@@ -133,6 +151,29 @@ impl Run {
         self.check_pinned_views()
     }
 
+    /// Steps begin, run and end in any order, between the other operations.
+    fn advance_sweep(&mut self, base: Base) -> Check {
+        self.store.add_base().map_err(text)?;
+        self.store.set_base_shape(base.shape);
+        match self.rng.random_range(0..8) {
+            0 | 1 => {
+                self.store.publish();
+                self.steps.extend(self.store.begin_sweep().map_err(text)?);
+            }
+            2 | 3 if !self.steps.is_empty() => {
+                let step = self.steps.swap_remove(self.rng.random_range(0..self.steps.len()));
+                self.swept.push(step.run());
+            }
+            4 | 5 if !self.swept.is_empty() => {
+                let swept = self.swept.swap_remove(self.rng.random_range(0..self.swept.len()));
+                self.store.end_sweep(swept).map_err(text)?;
+            }
+            6 => self.store.lend_pages([0, 256 << 10, 1 << 20][self.rng.random_range(0..3)]).map_err(text)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn read_ahead(&mut self) -> Check {
         let bytes = self.rng.random_range(1..100_000);
         let view = self.store.reader().view();
@@ -163,6 +204,9 @@ impl Run {
         }
         if self.rng.random_bool(0.3) {
             self.read_ahead()?;
+        }
+        if let Some(base) = self.shape.base.filter(|base| self.log.len() >= base.after_entries) {
+            self.advance_sweep(base)?;
         }
         if self.store.compaction_pending() && self.rng.random_bool(0.3) {
             let records = self.rng.random_range(1..=40);
@@ -222,7 +266,10 @@ impl Run {
                     let mut value = vec![0; lengths[self.rng.random_range(0..10)]];
                     self.rng.fill(&mut value[..]);
                     make_compressible(&mut value);
-                    let lease = [0, 0, 1, 2, 3, -7][self.rng.random_range(0..6)];
+                    let mut lease = [0, 0, 1, 2, 3, -7][self.rng.random_range(0..6)];
+                    if self.shape.base.is_some_and(|base| !self.rng.random_bool(base.leased)) {
+                        lease = 0;
+                    }
                     Op::Put { key, value, lease }
                 }
                 13..=17 => Op::Delete(key),
@@ -286,6 +333,9 @@ impl Run {
         self.offer_hints(ops);
         let main = self.model.revision + 1;
         let before = self.model.records.len();
+        // A replay may choose differently.
+        let is_blind = self.shape.base.is_some_and(|base| self.rng.random_bool(base.blind));
+        self.store.set_blind_puts(is_blind);
         let mut write = self.store.begin();
         for op in ops {
             self.operations += 1;
@@ -305,6 +355,10 @@ impl Run {
         }
         let finished = write.finish().map_err(text)?;
         agree!(finished.revision, self.model.revision, "header revision");
+        if is_blind {
+            // Only the history has the numbers of these changes.
+            return Ok(());
+        }
         let changes: Vec<(_, _, _, _, Cow<'_, [u8]>, _)> = finished
             .changes
             .iter()
@@ -387,6 +441,8 @@ impl Run {
             running.join().expect("writing does not panic").map_err(text)?;
         }
         self.pinned.clear();
+        self.steps.clear();
+        self.swept.clear();
         self.operations += 1;
         agree!(engine::check(&shared(&self.file)).map_err(text)?.findings, [], "check of the file");
         let revision = self.model.revision;
