@@ -68,6 +68,7 @@ impl SweepSchedule {
     /// Call it in each step of maintenance.
     pub(super) fn observe(&mut self, store: &mut Store, now: Instant) -> Result<(), Error> {
         store.measure_unswept()?;
+        store.choose_blind_puts();
         let new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
         self.appended_bytes = store.appended_bytes();
         if new_bytes > 0 {

@@ -42,13 +42,26 @@ impl Store {
         &mut self,
         change: impl FnOnce(&mut Write<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        self.end_load()?;
+        self.write_young(change)
+    }
+
+    /// Like [`Store::write_exclusive`], for a change that concerns none of the puts that wait for a direct load.
+    pub(super) fn write_young<T>(
+        &mut self,
+        change: impl FnOnce(&mut Write<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let ExclusiveWrite { change_count } = self.open_exclusive();
         let mut write = self.begin().resume_after(change_count);
         let result = change(&mut write)?;
         let change_count = write.suspend();
 
-        self.exclusive = Some(ExclusiveWrite { change_count });
+        self.set_exclusive_changes(change_count);
         Ok(result)
+    }
+
+    pub(super) fn set_exclusive_changes(&mut self, change_count: i64) {
+        self.exclusive = Some(ExclusiveWrite { change_count });
     }
 
     /// The counters with the changes so far.
@@ -59,9 +72,10 @@ impl Store {
     }
 
     /// A view with the changes so far, which no [`Reader`](super::Reader) gets. It stays valid after an abort.
-    pub fn exclusive_view(&mut self) -> View {
+    pub fn exclusive_view(&mut self) -> Result<View, Error> {
         self.assert_no_partial_write();
-        View::new(self.tree.publish(), self.exclusive_state())
+        self.end_load()?;
+        Ok(View::new(self.tree.publish(), self.exclusive_state()))
     }
 
     /// Moves the changes of the exclusive write from memory to the file. Errors are as in
@@ -95,6 +109,7 @@ impl Store {
     /// see it after [`Store::publish`]. After a lack of space it is still open.
     pub fn commit_exclusive(&mut self, applied: Applied) -> Result<i64, Error> {
         self.assert_no_partial_write();
+        self.end_load()?;
         self.close_tail_or_poison()?;
         let state = State { applied, ..self.exclusive_state() };
         self.tree.set_meta(state.encode());
@@ -120,7 +135,7 @@ impl Store {
         self.tree.abort_exclusive()?;
         self.exclusive = None;
         self.state = self.published;
-        self.sweep.forget_segments();
+        self.sweep.roll_back();
         self.appender.roll_back(self.durable.appended());
         self.publish();
         while self.release_memory() {}

@@ -28,6 +28,12 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
+    /// The next change is a blind put, whose numbers only a reader of the history gets right.
+    #[inline]
+    pub(super) fn note_inexact_change(&mut self) {
+        self.is_incomplete |= self.defers_changes();
+    }
+
     pub(super) fn defers_changes(&self) -> bool {
         self.deferred.is_some()
     }

@@ -318,6 +318,9 @@ impl<'s> Write<'s> {
         if previous.link.is_blind {
             record.mark_as_blind();
             store.base_mut().last_blind_put = revision.main;
+            if store.exclusive.is_none() {
+                store.reporter.note_inexact_change();
+            }
         }
         next.location = store.append_record(revision, &record)?;
         store.compressor.note_record(revision, value);
@@ -382,7 +385,7 @@ pub(super) struct Previous {
     /// `None` if it does not exist, or seems not to for a blind put.
     pub(super) head: Option<Head>,
     /// For the next head.
-    link: BaseLink,
+    pub(super) link: BaseLink,
 }
 
 /// A key of the writer's state, for a decision and then [`Write::put_found`].
@@ -413,7 +416,7 @@ impl Store {
 
     /// Completes what the young layer has for a key.
     #[inline(always)]
-    fn previous(
+    pub(super) fn previous(
         &self,
         key: &[u8],
         stored: Option<StoredHead>,
@@ -468,7 +471,7 @@ fn decode_found_head(tree_key: &[u8], encoded: Option<&[u8]>) -> Result<Option<S
 
 /// The head after a put at `revision`. The put of a key that does not exist begins a generation.
 #[inline]
-fn next_head(prev: Option<Head>, revision: Revision, lease: i64) -> Head {
+pub(super) fn next_head(prev: Option<Head>, revision: Revision, lease: i64) -> Head {
     let Revision { main: modified, sub } = revision;
     match prev {
         Some(prev) => Head { create: prev.create, modified, sub, version: prev.version + 1, lease },

@@ -113,9 +113,9 @@ impl Script {
             self.store.write_exclusive(|write| change(&mut self.rng, write, &mut model)).unwrap();
             match self.rng.random_range(0..100) {
                 0..4 => has_space = unless_full(self.store.spill()),
-                4..12 => drop(self.store.exclusive_view()),
+                4..12 => drop(self.store.exclusive_view().unwrap()),
                 12 => {
-                    let view = self.store.exclusive_view();
+                    let view = self.store.exclusive_view().unwrap();
                     self.hold(view, &model);
                 }
                 _ => {}
@@ -291,13 +291,13 @@ fn replaced_spilled_pages_are_reused_also_beside_an_old_view_of_the_write() {
     store.checkpoint_now().unwrap();
     store.begin_exclusive();
     rewrite_keys(&mut store);
-    let old = store.exclusive_view();
+    let old = store.exclusive_view().unwrap();
     rewrite_keys(&mut store);
     let pinned = store.tree.retired_pages();
     assert!(pinned > 10, "{pinned}");
 
     for _ in 0..5 {
-        drop(store.exclusive_view());
+        drop(store.exclusive_view().unwrap());
         rewrite_keys(&mut store);
         assert_eq!(store.memory_bytes(), 0);
         assert_eq!(store.tree.retired_pages(), pinned);

@@ -275,6 +275,11 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
     store.set_grow_bytes(SMALL_GROWTH_BYTES);
     store.set_cores(options.core_count());
     store.set_process_memory((options.read_memory)());
+    if cfg!(feature = "sorted-base") && !is_read_only {
+        store.add_base().map_err(|error| paths.of_engine(error))?;
+        store.allow_blind_puts();
+        store.set_direct_loads(Some(((options.read_memory)() / 16).min(256 << 20)));
+    }
     let settings = store.write_settings_mut();
     settings.reads_back = options.reads_back;
     settings.has_long_chunks = true;

@@ -121,7 +121,7 @@ impl Store {
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         let failed = |error| member.read_failed(error);
-        let Some(item) = view.get(key, 0).map_err(failed)? else { return Ok(None) };
+        let Some(item) = view.contents().get_for_value(key, 0).map_err(failed)? else { return Ok(None) };
         if item.head.lease != 0 && may_have_expired(&view) {
             return self.get_unless_expired(key);
         }
@@ -142,7 +142,7 @@ impl Store {
         let member = &self.member;
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
-        match view.get(key, 0).map_err(|error| member.read_failed(error))? {
+        match view.contents().get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
             Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }

@@ -43,6 +43,7 @@
 //! | `lookup`, `cursor`, `count` | gets, ranges and counts |
 //! | `young`, `step`, `run_writer` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
+//! | `load` | the puts of a very large write, which skip the young layer |
 //! | `audit` | checking all of this |
 
 mod audit;
@@ -51,6 +52,7 @@ pub(super) mod cursor;
 pub(super) mod entry;
 mod extents;
 mod install;
+mod load;
 mod lookup;
 mod run;
 mod run_writer;

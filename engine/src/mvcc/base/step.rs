@@ -31,7 +31,19 @@ pub(super) struct StepBuffers {
     new_run: RunBuffers,
 }
 
-pub(super) type SpareBuffers = Arc<Mutex<Vec<StepBuffers>>>;
+/// The buffers that no step is using.
+#[derive(Clone, Default)]
+pub(super) struct SpareBuffers(Arc<Mutex<Vec<StepBuffers>>>);
+
+impl SpareBuffers {
+    pub(super) fn take(&self) -> StepBuffers {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
+    }
+
+    pub(super) fn keep(&self, buffers: StepBuffers) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(buffers);
+    }
+}
 
 /// What a step has to do.
 pub(super) struct Plan {
@@ -101,11 +113,10 @@ impl SweepStep {
     /// Reads and writes, and so waits for the device.
     pub fn run(self) -> Swept {
         let SweepStep { mut plan, view, spare_buffers } = self;
-        let spare = || spare_buffers.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut buffers = spare().pop().unwrap_or_default();
+        let mut buffers = spare_buffers.take();
         plan.writer.evict_unwanted();
         let result = plan.sweep(&view.contents().verifying(), &mut buffers);
-        spare().push(buffers);
+        spare_buffers.keep(buffers);
         Swept { plan, result }
     }
 }

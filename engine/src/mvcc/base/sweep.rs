@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use super::BaseState;
+use super::load::WaitingPuts;
 use super::segment::{NewSegment, Segment, bounds};
 use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
@@ -77,6 +77,7 @@ pub(crate) enum SweepPurpose {
 #[derive(Default)]
 pub(crate) struct Sweep {
     pub(in crate::mvcc) shape: BaseShape,
+    allows_blind_puts: bool,
     pub(in crate::mvcc) puts_blindly: bool,
     /// Read from the tree at its first use.
     segments: Option<SegmentLists>,
@@ -87,6 +88,8 @@ pub(crate) struct Sweep {
     /// From the oldest segment on, up to the limit of the sweep.
     marks: VecDeque<Mark>,
     pub(super) spare_buffers: SpareBuffers,
+    pub(super) loads_after_bytes: Option<u64>,
+    pub(super) waiting_puts: WaitingPuts,
 }
 
 /// The segments by their keys.
@@ -119,7 +122,8 @@ impl Sweep {
     }
 
     /// Call it when the tree has returned to an earlier state.
-    pub(in crate::mvcc) fn forget_segments(&mut self) {
+    pub(in crate::mvcc) fn roll_back(&mut self) {
+        self.waiting_puts.clear();
         self.segments = None;
     }
 
@@ -140,7 +144,8 @@ impl Sweep {
     }
 
     pub(crate) fn release_memory(&mut self) {
-        self.spare_buffers.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.spare_buffers = SpareBuffers::default();
+        self.waiting_puts = WaitingPuts::default();
     }
 }
 
@@ -173,6 +178,18 @@ impl Store {
     /// [`Change`](crate::Change) that it reports then count the key as new. All reads stay exact.
     pub fn set_blind_puts(&mut self, is_allowed: bool) {
         self.sweep.puts_blindly = is_allowed;
+    }
+
+    /// Lets maintenance choose [blind puts](Store::set_blind_puts) while the base exceeds the memory.
+    pub fn allow_blind_puts(&mut self) {
+        self.sweep.allows_blind_puts = true;
+        self.choose_blind_puts();
+    }
+
+    pub(crate) fn choose_blind_puts(&mut self) {
+        if self.sweep.allows_blind_puts {
+            self.sweep.puts_blindly = self.base_exceeds_memory();
+        }
     }
 
     /// Gives the steps about `bytes` of free pages to write their runs to, or takes those back if that is zero. Without
@@ -279,17 +296,18 @@ impl Store {
                 segments.push(next);
             }
         }
-        let plan = Plan {
-            swept: segments.iter().map(|segment| segment.swept).fold(window_end, Revision::max),
-            segments: segments.iter().map(|segment| segment.bytes.to_vec()).collect(),
-            must_fold: purpose == SweepPurpose::Fold,
-            shape: *shape,
-            writer: self.tree.value_writer(self.base_exceeds_memory()),
-        };
+        let swept = segments.iter().map(|segment| segment.swept).fold(window_end, Revision::max);
+        let plan =
+            self.new_plan(segments.iter().map(|segment| segment.bytes.to_vec()).collect(), swept, purpose);
         if purpose == SweepPurpose::Fold {
             self.sweep.folded = plan.span().0.to_vec();
         }
         Ok(Some(plan))
+    }
+
+    pub(super) fn new_plan(&self, segments: Vec<Vec<u8>>, swept: Revision, purpose: SweepPurpose) -> Plan {
+        let writer = self.tree.value_writer(self.base_exceeds_memory());
+        Plan { segments, swept, must_fold: purpose == SweepPurpose::Fold, shape: self.sweep.shape, writer }
     }
 
     /// The next step for a background thread, if a segment needs one. All changes must be published. Several steps may
@@ -319,11 +337,9 @@ impl Store {
     /// Runs a step on this thread. Returns whether there was one.
     pub(crate) fn sweep_here(&mut self, purpose: SweepPurpose) -> Result<bool, Error> {
         let Some(mut plan) = self.plan_step(purpose, false)? else { return Ok(false) };
-        let spare_buffers = self.sweep.spare_buffers.clone();
-        let spare = || spare_buffers.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut buffers = spare().pop().unwrap_or_default();
+        let mut buffers = self.sweep.spare_buffers.take();
         let output = plan.sweep(&self.contents(), &mut buffers)?;
-        spare().push(buffers);
+        self.sweep.spare_buffers.keep(buffers);
         self.install_step(&plan, output)?;
         Ok(true)
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use base::mutants::EngineFault;
+use engine::BaseShape;
 use harness::test_size::sized;
 
-use super::run::{Run, Shape};
+use super::run::{Base, Run, Shape};
 use crate::campaign::plant;
 
 const SHAPE: Shape = Shape {
@@ -20,6 +21,8 @@ const SHAPE: Shape = Shape {
     repack: 0.02,
     base: None,
 };
+const WITH_BASE: Shape =
+    Shape { base: Some(Base { after_entries: 0, shape: BaseShape::TINY, blind: 0.5, leased: 0.1 }), ..SHAPE };
 /// A history that is long enough for skip pointers of the second level.
 const DEEP: Shape = Shape {
     keys: 3,
@@ -54,6 +57,7 @@ pub(crate) fn model() -> Result<(), String> {
     seeds().try_for_each(|seed| {
         println!("seed {seed}");
         Run::new(seed, SHAPE).steps(300)?;
+        Run::new(seed, WITH_BASE).steps(300)?;
         if seed < 4 { Run::new(seed, DEEP).steps(400) } else { Ok(()) }
     })
 }

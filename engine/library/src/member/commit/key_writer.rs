@@ -62,7 +62,12 @@ impl KeyWriter<'_, '_> {
             writer.check_put(key, value)?;
             let lease = writer.find_or_grant(lease)?;
             // The keys of a lease are stored only in the tree, so an abort has nothing to undo in the lessor.
-            writer.committer.write_exclusive(|write| write.put(key, value, lease).map(drop))?;
+            if lease == 0 {
+                writer.committer.machine.check_address_space()?;
+                writer.committer.write_database(|store| store.put_exclusive(key, value))?;
+            } else {
+                writer.committer.write_exclusive(|write| write.put(key, value, lease).map(drop))?;
+            }
             writer.after_write(key.len() + value.len())
         })
     }

@@ -65,7 +65,7 @@ impl Committer {
     }
 
     pub(in crate::member) fn exclusive_view(&mut self) -> Result<View, Error> {
-        Ok(self.machine.state_mut().store_mut().exclusive_view())
+        self.write_database(engine::Store::exclusive_view)
     }
 
     pub(super) fn write_exclusive<T>(

@@ -1,0 +1,174 @@
+//! Direct loads: the ascending puts of a very large exclusive write go straight to the base.
+//!
+//! Otherwise the sweep would have to move them all after the commit, which needs their space twice. They have no records,
+//! so the write also compacts the store, and its own changes cannot be read.
+
+use super::entry::Older;
+use super::step::{Plan, StepBuffers};
+use super::{KEPT_RECORD_BYTES, Sweep, SweepPurpose};
+use crate::btree::Cursor;
+use crate::error::Error;
+use crate::mvcc::layout::long_keys::is_long;
+use crate::mvcc::write::next_head;
+use crate::mvcc::{Revision, Store};
+use crate::schema;
+
+/// Puts that take less than this fraction of a segment go to the young layer.
+const MIN_LOAD_DIVISOR: usize = 4;
+/// The pages that are lent for the puts of one segment have this many times its size.
+const LENT_FACTOR: u64 = 4;
+
+/// Ascending puts that neither layer has yet.
+#[derive(Default)]
+pub(super) struct WaitingPuts {
+    bytes: Vec<u8>,
+    /// The ends of each key and its value.
+    ends: Vec<(usize, usize)>,
+}
+
+impl WaitingPuts {
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.ends.push((self.bytes.len() - value.len(), self.bytes.len()));
+    }
+
+    fn get(&self, index: usize) -> Option<(&[u8], &[u8])> {
+        let (key_end, end) = *self.ends.get(index)?;
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before].1);
+        Some((&self.bytes[start..key_end], &self.bytes[key_end..end]))
+    }
+
+    fn last_key(&self) -> Option<&[u8]> {
+        Some(self.get(self.ends.len().checked_sub(1)?)?.0)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        (0..).map_while(|index| self.get(index))
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.ends.clear();
+    }
+}
+
+impl Store {
+    /// Lets an exclusive write load directly once it has this many bytes of records. `None`: never.
+    pub fn set_direct_loads(&mut self, after_bytes: Option<u64>) {
+        self.sweep.loads_after_bytes = after_bytes;
+    }
+
+    /// A put without a lease in the exclusive write, which may load it directly. Only [`Store::contents`] may not show it
+    /// at once. An error is as in [`Store::spill`].
+    pub fn put_exclusive(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let written_bytes = self.appended_bytes() - self.durable.appended().bytes;
+        let is_loading =
+            self.has_base() && self.sweep.loads_after_bytes.is_some_and(|bytes| written_bytes >= bytes);
+        let Sweep { waiting_puts: waiting, shape, .. } = &self.sweep;
+        if !is_loading || is_long(key) || key.len() + value.len() >= KEPT_RECORD_BYTES {
+            if waiting.last_key().is_some_and(|last| key <= last) {
+                self.end_load()?;
+            }
+            return self.write_young(|write| write.put(key, value, 0).map(drop));
+        }
+
+        if waiting.last_key().is_some_and(|last| key <= last) {
+            self.end_load()?;
+        } else if waiting.bytes.len() >= shape.segment_bytes || waiting.ends.len() >= shape.segment_entries {
+            self.store_waiting_puts(Some(key))?;
+        }
+        self.sweep.waiting_puts.push(key, value);
+        Ok(())
+    }
+
+    /// Gives the puts of [`Store::put_exclusive`] to one of the layers.
+    #[inline]
+    pub(in crate::mvcc) fn end_load(&mut self) -> Result<(), Error> {
+        if self.sweep.waiting_puts.ends.is_empty() { Ok(()) } else { self.store_waiting_puts(None) }
+    }
+
+    /// `next_key` follows them.
+    fn store_waiting_puts(&mut self, next_key: Option<&[u8]>) -> Result<(), Error> {
+        let mut puts = std::mem::take(&mut self.sweep.waiting_puts);
+        let shape = self.sweep.shape;
+        if next_key.is_none() && puts.bytes.len() < shape.segment_bytes / MIN_LOAD_DIVISOR {
+            self.write_young(|write| {
+                puts.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))
+            })?;
+        } else {
+            self.tree.lend_pages(LENT_FACTOR * shape.segment_bytes as u64)?;
+            let mut buffers = self.sweep.spare_buffers.take();
+            let mut first = 0;
+            while first < puts.ends.len() {
+                first = self.load_segment(&puts, first, next_key, &mut buffers)?;
+            }
+            self.sweep.spare_buffers.keep(buffers);
+        }
+        puts.clear();
+        self.sweep.waiting_puts = puts;
+        Ok(())
+    }
+
+    /// Stores the puts from `first` on that belong to one segment. Returns the index of the next one.
+    fn load_segment(
+        &mut self,
+        puts: &WaitingPuts,
+        first: usize,
+        next_key: Option<&[u8]>,
+        buffers: &mut StepBuffers,
+    ) -> Result<usize, Error> {
+        let revision = self.state.revision + 1;
+        let (first_key, _) = puts.get(first).expect("a put is left");
+        let encoded = self.contents().segment_of(first_key)?.bytes.to_vec();
+        let segment = Plan::decode(&encoded);
+        let is_empty = segment.runs().len() == 0;
+
+        buffers.young.clear();
+        let mut with_heads = Vec::new();
+        let mut sub = self.exclusive_changes().expect("an exclusive write is open");
+        let mut index = first;
+        let mut heads = Cursor::new(self.contents().bucket(schema::KEYS));
+        let mut has_head = heads.seek(first_key)?;
+        while let Some((key, value)) = puts.get(index).filter(|(key, _)| segment.contains(key)) {
+            index += 1;
+            if has_head && heads.key() < key {
+                has_head = heads.seek(key)?;
+            }
+            // The young layer decides for a key with a head, and the index of the leases may need a change.
+            let previous =
+                if is_empty { None } else { Some(self.previous(key, None, self.sweep.puts_blindly)?) };
+            let before = previous.as_ref().and_then(|previous| previous.head);
+            if (has_head && heads.key() == key) || before.is_some_and(|head| head.lease != 0) {
+                with_heads.push((key, value));
+                continue;
+            }
+            let is_blind = previous.is_some_and(|previous| previous.link.is_blind);
+            let older = match before {
+                Some(_) => Older::Live,
+                None if is_blind => Older::Unknown,
+                None => Older::Absent,
+            };
+            let head = next_head(before, Revision::new(revision, sub), 0);
+            buffers.young.add_event(key, &head, value, |entry| entry, older, is_blind)?;
+            sub += 1;
+        }
+        drop(heads);
+
+        // The next puts then find an empty segment again.
+        let cut = next_key.filter(|next| is_empty && segment.contains(next)).map(<[u8]>::to_vec);
+        let swept = segment.swept;
+        let mut plan = self.new_plan(vec![encoded.clone()], swept, SweepPurpose::Rotation);
+        let output = plan.merge_young(&self.contents(), buffers, cut)?;
+        self.install_step(&plan, output)?;
+        self.set_exclusive_changes(sub);
+        self.state.compact = revision;
+        self.state.scan = Revision::new(revision + 1, 0);
+        self.base_mut().history_from = revision + 1;
+
+        self.write_young(|write| {
+            with_heads.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))
+        })?;
+        Ok(index)
+    }
+}
