@@ -108,6 +108,7 @@ pub struct Schedule {
     pub(super) exceeds_memory: bool,
     /// The part of the file that the working state needs.
     pub(super) in_use_bytes: u64,
+    pub(super) has_base: bool,
     pub(super) records_to_replay: u64,
     /// The part of [`CheckpointBacklog::whole_bytes`] that has new records.
     pub(super) new_extent_bytes: usize,
@@ -126,6 +127,7 @@ impl Schedule {
             extents_out_of_space: false,
             exceeds_memory: false,
             in_use_bytes: 0,
+            has_base: false,
             records_to_replay: 0,
             new_extent_bytes: 0,
         }
@@ -203,7 +205,9 @@ impl Schedule {
     /// Replaced pages are free only after a checkpoint, and the file grows in their place. A late compaction replaces
     /// several times as many as usual, so without a limit each longer delay would lengthen the file for good.
     fn max_replaced_bytes(&self) -> u64 {
-        (self.in_use_bytes / 2).max(self.policy.urgent() as u64)
+        // The sweep replaces pages all the time, and the file has to hold them too.
+        let divisor = if self.has_base { 8 } else { 2 };
+        (self.in_use_bytes / divisor).max(self.policy.urgent() as u64)
     }
 
     /// Whether an early write of extents should start.

@@ -196,7 +196,9 @@ impl Schedules {
         store.tree.keep_reserve();
         store.start_deferred_compression();
         self.checkpoints.limit_to(store.max_dirty_bytes());
-        self.checkpoints.exceeds_memory = exceeds_memory;
+        // With a base, a replay needs only the young layer, which is cached.
+        self.checkpoints.exceeds_memory = exceeds_memory && !store.has_base();
+        self.checkpoints.has_base = store.has_base();
         self.checkpoints.in_use_bytes = store.tree.in_use_bytes();
     }
 

@@ -24,7 +24,10 @@ impl Maintainer {
         }
 
         let mut dirty_bytes = CheckpointPolicy::dirty_bytes_for(bytes);
-        if follower.keeps_index_dirty {
+        if follower.keeps_index_dirty && store.has_base() {
+            // The sweep keeps the index within its share.
+            dirty_bytes = CheckpointPolicy::max_dirty_bytes_for_index(bytes);
+        } else if follower.keeps_index_dirty {
             dirty_bytes = CheckpointPolicy::dirty_bytes_for_index(bytes, store.estimate_index_bytes()?);
             // An index that has just outgrown its share is still dirty, and a lower limit would stop writes at once.
             if store.checkpoint_backlog().dirty_bytes >= 2 * dirty_bytes {
