@@ -260,7 +260,8 @@ impl Schedules {
         let for_dirty_bytes = self.checkpoints.policy().rate(store.checkpoint_backlog().dirty_bytes);
         let for_extents = (CHECKPOINT_RATE as f64 * self.backpressure.factor()) as u64;
         let needed_rate = for_dirty_bytes.max(for_new_records).max(for_extents);
-        self.rate = if self.is_full_speed { u64::MAX } else { needed_rate };
+        self.rate =
+            if self.is_full_speed || self.sweep.needs_short_writes() { u64::MAX } else { needed_rate };
     }
 
     fn record(&mut self, progress: Progress) {

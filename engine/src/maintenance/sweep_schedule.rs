@@ -24,9 +24,13 @@ const HEAD_BYTES: u64 = 100;
 /// Writes may be ahead by this fraction of a rotation, and by at least [`MIN_LEAD_BYTES`].
 const LEAD_DIVISOR: u64 = 4;
 const MIN_LEAD_BYTES: u64 = 8 << 20;
-/// The pages that are lent to the steps have this fraction of a rotation. They must last for a checkpoint.
-const LENT_DIVISOR: u64 = 2;
+/// The pages that are lent to the steps have this fraction of the data. They should last for a checkpoint.
+const LENT_DIVISOR: u64 = 12;
+const MAX_LENT_BYTES: u64 = 384 << 20;
+/// What a step may need of them.
+const STEP_BYTES: u64 = 4 << 20;
 const MIN_LENT_BYTES: u64 = 8 << 20;
+const MAX_UNWRITTEN_BYTES: usize = 16 << 20;
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// Without writes, a fold may cost this many times what it saves the readers so far.
 const IDLE_FOLD_FACTOR: u64 = 8;
@@ -43,6 +47,7 @@ pub(super) struct SweepSchedule {
     /// What folds for the readers may write.
     fold_bytes: u64,
     running: usize,
+    is_lending: bool,
     /// As of the last step.
     appended_bytes: u64,
     last_write: Instant,
@@ -59,6 +64,7 @@ impl SweepSchedule {
             lead_bytes: 0,
             fold_bytes: 0,
             running: 0,
+            is_lending: false,
             appended_bytes: 0,
             last_write: now,
             is_idle: false,
@@ -103,13 +109,21 @@ impl SweepSchedule {
             && store.tree.disk_state().can_grow()
     }
 
+    /// Whether the steps depend on lent pages, of which they get more only between two background writes.
+    pub(super) fn needs_short_writes(&self) -> bool {
+        self.is_lending && self.debt_bytes > 0
+    }
+
     /// Gives the steps pages to write to, or takes those back if there is nothing to write.
-    pub(super) fn lend_pages(&self, store: &mut Store, needs_all_pages: bool) -> Result<(), Error> {
+    pub(super) fn lend_pages(&mut self, store: &mut Store, needs_all_pages: bool) -> Result<(), Error> {
+        // Under load the steps keep their pages, because the runs would not fit into the memory.
+        let needs_all_pages = needs_all_pages && self.is_idle && !store.compaction_pending();
         let has_work =
             store.compaction_pending() || !self.is_idle || self.running > 0 || self.wants_fold(store);
-        let bytes = self.rotation_memory / LENT_DIVISOR;
+        let bytes = (store.tree.in_use_bytes() / LENT_DIVISOR).min(MAX_LENT_BYTES);
         let is_lending =
             has_work && !needs_all_pages && bytes >= MIN_LENT_BYTES && store.compact_revision() > 0;
+        self.is_lending = is_lending && store.tree.disk_state().can_grow();
         if is_lending || store.tree.has_lent_pages() {
             store.tree.lend_pages(if is_lending { bytes } else { 0 })?;
         }
@@ -126,7 +140,15 @@ impl SweepSchedule {
         is_awaited: bool,
         max_steps: usize,
     ) -> Result<Option<SweepStep>, Error> {
-        if self.running >= max_steps {
+        // Runs that have found no lent pages wait in memory for an early write.
+        if self.running >= max_steps
+            || store.tree.early_bytes() - store.tree.appended_early_bytes() > MAX_UNWRITTEN_BYTES
+        {
+            return Ok(None);
+        }
+        // More pages are lent when the background write has ended.
+        let lacks_pages = store.tree.unused_lent_bytes() < (self.running as u64 + 1) * STEP_BYTES;
+        if self.is_lending && lacks_pages && store.tree.has_background_write() {
             return Ok(None);
         }
         let mut step = None;

@@ -30,6 +30,8 @@ const MAX_VALUE_PAGES: u32 = (WRITE_BYTES / PAGE_BYTES) as u32;
 const MIN_HOLE_PAGES: u32 = 32;
 const MIN_HOLE_PAGES_IF_FRAGMENTED: u32 = 8;
 const FRAGMENTED_DIVISOR: u64 = 8;
+/// The file grows only if less than this fraction of the wanted pages is free.
+const GROWTH_DIVISOR: u64 = 2;
 /// A shorter value is cheaper in the arena, because it shares its write with others there.
 const MIN_WRITTEN_BYTES: usize = 4 * PAGE_BYTES;
 
@@ -280,8 +282,8 @@ impl Tree {
         if free > all / FRAGMENTED_DIVISOR {
             self.lend_holes(&mut lent, wanted, MIN_HOLE_PAGES_IF_FRAGMENTED);
         }
-        if lent.pages < wanted / 2 {
-            let missing = wanted - lent.pages;
+        if lent.pages < wanted / GROWTH_DIVISOR {
+            let missing = wanted / GROWTH_DIVISOR - lent.pages;
             let grown = LockedFile::new(&*self.file, &self.pager).lengthen(all, missing, self.grow_pages);
             match grown {
                 Ok(end) => self.pages.file.lengthen(end),
@@ -296,6 +298,11 @@ impl Tree {
 
     pub(crate) fn has_lent_pages(&self) -> bool {
         self.pages.file.lent_pages() > 0
+    }
+
+    /// The lent pages that no [`ValueWriter`] has taken yet, in bytes.
+    pub(crate) fn unused_lent_bytes(&self) -> u64 {
+        self.lent.lock().pages * PAGE_BYTES as u64
     }
 
     /// Searches the freelist once for holes of at least `min_pages`.

@@ -75,7 +75,7 @@ impl Schedules {
         if !store.has_base() {
             return Ok(None);
         }
-        let is_awaited = self.is_compaction_awaited || self.is_full_speed || self.defragmenter.is_running();
+        let is_awaited = self.is_compaction_awaited || self.is_full_speed;
         // A defragmentation needs the lent pages back.
         self.sweep.lend_pages(store, self.defragmenter.is_running())?;
         self.sweep.begin(store, is_awaited, max_steps)
