@@ -10,7 +10,7 @@ use std::io::Write;
 use graven::{Json, Store, TableDefinition};
 use serde::{Deserialize, Serialize};
 
-const USERS: TableDefinition<u64, Json<User>> = TableDefinition::new("users").checked();
+const USERS: TableDefinition<u64, Json<User>> = TableDefinition::new("users");
 
 #[derive(Serialize, Deserialize)]
 struct User {

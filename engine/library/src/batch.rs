@@ -50,7 +50,9 @@ pub struct Batch {
     pub(crate) has_nan: bool,
     /// The directory of each store whose keyspaces it uses, and the name of one of those.
     stores: Vec<(PathBuf, String)>,
-    /// Of the checked tables that it writes.
+    /// Whether the program has put or deleted a reserved key.
+    pub(crate) has_reserved_key: bool,
+    /// Of the tables that it writes.
     pub(crate) records: TypeRecords,
 }
 
@@ -62,7 +64,7 @@ impl Batch {
 
     /// Sets a key, and detaches it from its lease if it has one.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Batch {
-        self.push(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 })
+        self.add(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 })
     }
 
     /// Sets a key, and attaches it to a lease. The whole batch fails if the lease does not exist.
@@ -72,7 +74,7 @@ impl Batch {
         value: impl AsRef<[u8]>,
         lease: LeaseId,
     ) -> &mut Batch {
-        self.push(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() })
+        self.add(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() })
     }
 
     /// Sets a key that expires, as [`Store::put_with_ttl`](crate::Store::put_with_ttl) does. The TTL begins when the
@@ -93,7 +95,7 @@ impl Batch {
 
     /// Deletes a key, if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Batch {
-        self.push(Operation::Delete { key: key.as_ref(), range_end: b"" })
+        self.add(Operation::Delete { key: key.as_ref(), range_end: b"" })
     }
 
     /// Deletes the keys of a range.
@@ -109,7 +111,7 @@ impl Batch {
 
     fn push_range(&mut self, range: KeyRange) -> &mut Batch {
         let (key, range_end) = range.into_etcd();
-        self.push(Operation::Delete { key: &key, range_end: &range_end })
+        self.add(Operation::Delete { key: &key, range_end: &range_end })
     }
 
     /// The number of operations.
@@ -147,6 +149,12 @@ impl Batch {
             }
             None => Ok(()),
         }
+    }
+
+    /// Like [`Batch::push`], for an operation of the program.
+    pub(crate) fn add(&mut self, operation: Operation<'_>) -> &mut Batch {
+        self.has_reserved_key |= !operation.is_range() && reserved::contains(operation.key());
+        self.push(operation)
     }
 
     pub(crate) fn push(&mut self, operation: Operation<'_>) -> &mut Batch {

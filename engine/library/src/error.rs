@@ -145,7 +145,7 @@ pub enum Error {
         /// Whether the key or its value does not decode, and why.
         reason: String,
     },
-    /// A [checked](crate::TableDefinition::checked) table has recorded other types. Nothing was changed.
+    /// The table has recorded other types. Nothing was changed.
     #[non_exhaustive]
     WrongType {
         /// The table's name.
@@ -253,7 +253,7 @@ impl fmt::Display for Error {
             Self::WrongType { table, recorded, given } => write!(
                 f,
                 "the table {table:?} has the types {recorded}, not {given}; use those, or migrate it with \
-                 TransactionTable::record_types"
+                 Store::migrate"
             ),
             Self::Conflict => f.write_str("the transaction conflicts with another write"),
             Self::WouldDeadlock => f.write_str(

@@ -46,6 +46,8 @@ struct WatcherState {
     /// These revisions follow those in the queue.
     unread: Option<Unread>,
     waker: Option<Waker>,
+    /// Its queued changes need the history too.
+    wants_previous: bool,
 }
 
 pub(crate) struct QueuedChange {
@@ -78,6 +80,19 @@ impl Hub {
 
     pub(crate) fn has_watchers(&self) -> bool {
         !lock(&self.0).index.is_empty()
+    }
+
+    pub(crate) fn set_wants_previous(&self, id: WatchId) {
+        lock(&self.0).watchers[id.0].wants_previous = true;
+    }
+
+    /// Whether a watcher of a closed store has events left for which it must read the history.
+    pub(crate) fn needs_history(&self) -> bool {
+        let state = lock(&self.0);
+        let needs = |watcher: &WatcherState| {
+            watcher.unread.is_some() || (watcher.wants_previous && !watcher.queue.is_empty())
+        };
+        state.end == Some(Error::Closed) && state.watchers.iter().any(needs)
     }
 
     /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the

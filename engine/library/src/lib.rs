@@ -10,7 +10,7 @@
 //! | scan, count, read without copying, or read the past | [`View`] |
 //! | read and write in one serializable step | [`Store::transaction`], [`Store::begin`] |
 //! | keep several tables in one store | [`Keyspace`] |
-//! | give the keys and values of a table types | [`Table`] |
+//! | give the keys and values of a table types, and change those | [`Table`], [`Store::migrate`] |
 //! | change several keys at once, or compare and swap | [`Batch`], [`Condition`] |
 //! | follow changes, from a thread or an async task | [`Watcher`] |
 //! | let keys expire | [`Store::grant_lease`] |

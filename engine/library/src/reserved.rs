@@ -1,11 +1,15 @@
-//! The keys in which checked tables record their types.
+//! The keys in which tables record their types.
 //!
 //! They are ordinary keys for the log, for backups and for a server. But the library's ranges, counts, conditions and
 //! watches leave them out, so a program finds only the keys that it has put. They have no `/`, so they are in no
-//! keyspace. The deletion of the whole store deletes them too, and that of any other range keeps them.
+//! keyspace. The deletion of the whole store deletes them too, and that of any other range keeps them. A program cannot
+//! put or delete one by its key.
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
+
+use crate::operation::Operation;
+use crate::{Error, Result};
 
 /// It sorts before the names of tables, so a transaction's first puts of a table can still be ascending.
 const PREFIX: &[u8] = b"\0graven.table-types:";
@@ -25,6 +29,25 @@ pub(crate) fn table_of(key: &[u8]) -> Option<&[u8]> {
 pub(crate) fn contains(key: &[u8]) -> bool {
     // The first byte decides for nearly all keys.
     key.first() == PREFIX.first() && key.starts_with(PREFIX)
+}
+
+/// Call it for each key that a program puts or deletes.
+#[inline]
+pub(crate) fn reject(key: &[u8]) -> Result<()> {
+    if contains(key) { Err(error()) } else { Ok(()) }
+}
+
+#[cold]
+pub(crate) fn error() -> Error {
+    let reason =
+        format!("keys that begin with \"{}\" are reserved for the types of tables", PREFIX.escape_ascii());
+    Error::InvalidArgument { reason }
+}
+
+/// False only if the operation changes no reserved key.
+#[inline]
+pub(crate) fn may_change(operation: Operation<'_>) -> bool {
+    if operation.is_range() { operation.key() < END } else { contains(operation.key()) }
 }
 
 pub(crate) fn all() -> KeyRange {

@@ -1,41 +1,145 @@
-//! The record of a checked table's types.
+//! The record of a table's types.
 //!
 //! A record is an ordinary key (`reserved.rs`), so a batch makes it atomic with the table's first put, and backups and
 //! servers keep it without a new format. Its value is the name of the key type, a line feed, and that of the value
-//! type.
+//! type. Up to 0.6.0 those names had no modules, and a table could have entries without a record.
+//!
+//! A check rarely needs a lookup. A read remembers the revision of its last check, and the committer whether any record
+//! can have changed since its own (`member/commit/table_types.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use crate::{Error, Result, reserved};
+use engine::Contents;
+
+use crate::member::{MemberState, oldest_revision};
+use crate::{Error, KeyRange, Result, Revision, View, reserved};
 
 const SEPARATOR: char = '\n';
 
 /// The record that a table with certain types has.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct TypeRecord {
     table: Box<str>,
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
+    /// The table's prefix and the value, so that the records of one table are neighbors in [`TypeRecords`].
+    id: Arc<[u8]>,
+    /// The table had no record when it was opened, and entries of other types.
+    pub(crate) misfit: Option<Error>,
+    /// The revision of the last successful check. It is negative unless the store had exactly this record.
+    checked_revision: AtomicI64,
+    /// The committer's epoch in which the store has exactly this record, or 0.
+    pub(crate) epoch: AtomicU64,
 }
 
 impl TypeRecord {
     pub(crate) fn new(table: &str, key_type: &str, value_type: &str) -> TypeRecord {
-        let value = format!("{key_type}{SEPARATOR}{value_type}").into_bytes();
-        TypeRecord { table: table.into(), key: reserved::record_key(table), value }
-    }
-
-    /// Whether the value of the record's key is this record. Fails if it is another one.
-    pub(crate) fn is_stored(&self, stored: Option<&[u8]>) -> Result<bool> {
-        match stored {
-            None => Ok(false),
-            Some(stored) if stored == self.value => Ok(true),
-            Some(stored) => Err(Error::WrongType {
-                table: self.table.clone(),
-                recorded: show_types(stored).into(),
-                given: show_types(&self.value).into(),
-            }),
+        let value = format!("{key_type}{SEPARATOR}{value_type}");
+        TypeRecord {
+            table: table.into(),
+            key: reserved::record_key(table),
+            id: format!("{table}/{value}").as_bytes().into(),
+            value: value.into_bytes(),
+            misfit: None,
+            checked_revision: AtomicI64::new(0),
+            epoch: AtomicU64::new(0),
         }
     }
+
+    /// Whether the value of the record's key is exactly this record. Fails if it has other types.
+    pub(crate) fn is_stored(&self, stored: Option<&[u8]>) -> Result<bool> {
+        let Some(stored) = stored else { return Ok(false) };
+        if stored == self.value {
+            return Ok(true);
+        }
+        if stored == without_modules(&String::from_utf8_lossy(&self.value)).as_bytes() {
+            return Ok(false);
+        }
+        Err(self.wrong_type(stored))
+    }
+
+    fn wrong_type(&self, stored: &[u8]) -> Error {
+        Error::WrongType {
+            table: self.table.clone(),
+            recorded: show_types(stored).into(),
+            given: show_types(&self.value).into(),
+        }
+    }
+
+    /// A copy of the value of the record's key.
+    pub(crate) fn read(
+        &self,
+        contents: Contents<'_>,
+        at: Revision,
+    ) -> Result<Option<Vec<u8>>, engine::Error> {
+        let Some(item) = contents.get_for_value(&self.key, at)? else { return Ok(None) };
+        Ok(Some(item.read_key_value(&mut Vec::new())?.value.to_vec()))
+    }
+
+    /// [`TypeRecord::is_stored`] for a view of the table's own store.
+    #[inline]
+    pub(crate) fn check(&self, view: &View) -> Result<bool> {
+        self.check_at(view.member(), view.stored(), view.revision())
+    }
+
+    /// Like [`TypeRecord::check`].
+    #[inline]
+    pub(crate) fn check_at(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
+        let checked = self.checked_revision.load(Ordering::Relaxed);
+        if checked.abs() == at {
+            return Ok(checked > 0);
+        }
+        let is_stored = self.look_up(member, view, at)?;
+        self.checked_revision.store(if is_stored { at } else { -at }, Ordering::Relaxed);
+        Ok(is_stored)
+    }
+
+    /// Like [`TypeRecord::check_at`], but remembers nothing.
+    #[inline(never)]
+    pub(crate) fn look_up(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
+        member.check_process()?;
+        let failed = |error| member.read_failed(error);
+        if let Some(stored) = self.read(view.contents(), at).map_err(failed)? {
+            return self.is_stored(Some(&stored));
+        }
+        // Entries from before a table's first record have the types of that record.
+        let newest = member.reader().view();
+        if let Some(later) = newest.get(&self.key, 0).map_err(failed)? {
+            let first = later.head.create.max(oldest_revision(&newest));
+            self.is_stored(self.read(newest.contents(), first).map_err(failed)?.as_deref())?;
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn has_entries(&self, view: &View) -> Result<bool> {
+        let first = view.keys(KeyRange::prefix(format!("{}/", self.table))).next();
+        Ok(first.transpose()?.is_some())
+    }
+
+    /// Call it before a put adds this record. A record of wrong types would lock out the right ones.
+    pub(crate) fn check_entries(&self, view: &View) -> Result<()> {
+        match &self.misfit {
+            Some(misfit) if self.has_entries(view)? => Err(misfit.clone()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Removes the path before each name in a type.
+pub(crate) fn without_modules(name: &str) -> String {
+    map_paths(name, |path| path.rsplit("::").next().unwrap_or(path).to_owned())
+}
+
+/// Replaces each path in the name of a type, such as `Vec` and `app::User` in `Vec<app::User>`.
+pub(crate) fn map_paths(name: &str, map: impl Fn(&str) -> String) -> String {
+    let is_in_path = |letter: char| letter.is_alphanumeric() || "_{}:".contains(letter);
+    let parts = name.split_inclusive(|letter| !is_in_path(letter)).map(|part| {
+        let path = part.trim_end_matches(|letter| !is_in_path(letter));
+        map(path) + &part[path.len()..]
+    });
+    parts.collect()
 }
 
 /// The names of the key type and the value type in a record's value. A server's client may have written any bytes
@@ -52,20 +156,43 @@ pub(crate) fn show_types(value: &[u8]) -> String {
     format!("<{key_type}, {value_type}>")
 }
 
-/// The records of the checked tables that a batch or a loader writes.
+/// The records of the tables that a write uses.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TypeRecords(pub(crate) Vec<Arc<TypeRecord>>);
+pub(crate) struct TypeRecords(BTreeMap<Arc<[u8]>, Arc<TypeRecord>>);
 
 impl TypeRecords {
-    pub(crate) fn add(&mut self, record: Option<&Arc<TypeRecord>>) {
-        if let Some(record) = record
-            && !self.0.contains(record)
-        {
-            self.0.push(Arc::clone(record));
+    pub(crate) fn add(&mut self, record: &Arc<TypeRecord>) {
+        if !self.contains(record) {
+            self.0.insert(Arc::clone(&record.id), Arc::clone(record));
         }
+    }
+
+    pub(crate) fn contains(&self, record: &TypeRecord) -> bool {
+        self.0.contains_key(&record.id)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<TypeRecord>> {
+        self.0.values()
+    }
+
+    /// Fails if the table of `record` is here with other types.
+    pub(crate) fn check_agrees(&self, record: &TypeRecord) -> Result<()> {
+        let prefix: Arc<[u8]> = record.id[..=record.table.len()].into();
+        let mut same_table =
+            self.0.range(prefix..).map(|(_, other)| other).take_while(|other| other.key == record.key);
+        same_table
+            .find(|other| other.value != record.value)
+            .map_or(Ok(()), |other| Err(record.wrong_type(&other.value)))
+    }
+}
+
+/// What a request needs of a table's record. Other types always reject it.
+pub(crate) struct TableCheck {
+    pub(crate) record: Arc<TypeRecord>,
+    /// The request puts entries, but not the record. If that is missing, it is rejected with [`Error::Conflict`].
+    pub(crate) must_exist: bool,
 }

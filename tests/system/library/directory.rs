@@ -116,8 +116,8 @@ async fn a_server_shows_the_deadline_of_a_key_as_a_lease_with_the_time_that_is_l
 }
 
 #[tokio::test]
-async fn a_checked_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() -> Result<()> {
-    const JOBS: TableDefinition<(String, i32), u64> = TableDefinition::new("jobs").checked();
+async fn a_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() -> Result<()> {
+    const JOBS: TableDefinition<(String, i32), u64> = TableDefinition::new("jobs");
     let mut server = Server::start(&[])?;
     server.kill()?;
     let store = Store::open(server.data_dir())?;

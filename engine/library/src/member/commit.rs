@@ -18,6 +18,7 @@ mod key_leases;
 mod key_writer;
 mod maintenance;
 mod route;
+mod table_types;
 mod without_log;
 
 use std::collections::VecDeque;
@@ -64,6 +65,8 @@ pub(super) struct Committer {
     takes_turns: bool,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
     is_log_corrupt: bool,
+    /// See `table_types.rs`.
+    types_epoch: u64,
 }
 
 impl Committer {
@@ -281,6 +284,7 @@ impl Committer {
             last_stats: now,
             takes_turns: options.takes_turns(),
             is_log_corrupt: false,
+            types_epoch: table_types::new_epoch(),
         });
         committer.shared.set_log_stats(committer.log.stats());
         committer

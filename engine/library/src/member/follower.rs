@@ -74,6 +74,15 @@ struct Found {
     identity: Identity,
 }
 
+impl Sharing {
+    /// Waits for a refresh in progress, and drops the replica with its views.
+    pub(super) fn close(&self) {
+        if let Sharing::Reader(follower) = self {
+            follower.lock().unwrap_or_else(PoisonError::into_inner).replica = None;
+        }
+    }
+}
+
 impl Follower {
     pub(super) fn new(source: Source, replica: Replica) -> Follower {
         Follower { source, replica: Some(replica) }
@@ -81,6 +90,7 @@ impl Follower {
 
     /// Gives the member's readers all entries that were durable before the call. After an error they keep their view.
     fn refresh(&mut self, member: &MemberState) -> Result<i64, Error> {
+        member.check()?;
         let source = &self.source;
         source.data_dir.check().map_err(io_error(&source.paths.dir))?;
         let continued = match self.replica.take() {

@@ -66,8 +66,8 @@ impl Member {
         }
     }
 
-    /// Every new view has all acknowledged writes. A view may be read after `close`, but not after this member is
-    /// dropped: another process may then change the file.
+    /// Every new view has all acknowledged writes. A view that is taken after `close` must not be read: another
+    /// process may then change the file.
     #[inline]
     pub fn reader(&self) -> &engine::Reader {
         self.shared.reader()
@@ -78,6 +78,12 @@ impl Member {
     pub fn check(&self) -> Result<(), Error> {
         self.shared.check_process()?;
         self.shared.check()
+    }
+
+    /// Call it after taking an engine view, and before reading that: see `hold.rs`.
+    #[inline]
+    pub(crate) fn check_still_open(&self) -> Result<(), Error> {
+        if self.shared.is_closing() { self.shared.check() } else { Ok(()) }
     }
 
     /// Poisons the member with the error of a read, and returns the error that all calls get from now on.
@@ -227,7 +233,9 @@ impl Member {
                 Err(_) => self.shared.poison_after_panic(),
             }
         }
+        self.sharing.close();
         self.shared.end_watches();
+        self.shared.unlock_after_closing();
         self.shared.failure().cloned().map_or(Ok(()), Err)
     }
 }

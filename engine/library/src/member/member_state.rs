@@ -14,6 +14,7 @@ use state::data_dir::DataDir;
 
 use super::Error;
 use super::failures::Paths;
+use super::hold::Holds;
 use super::retention::oldest_revision;
 use super::tasks::Timer;
 use crate::hub::Hub;
@@ -96,7 +97,7 @@ pub(crate) struct MemberState {
     published: Mutex<Published>,
     /// Notified after each step, and when the member is poisoned or closed.
     changed: Condvar,
-    /// It stays locked after closing, because a view that is still read maps the database.
+    pub(super) holds: Holds,
     pub(super) data_dir: Arc<DataDir>,
 }
 
@@ -129,6 +130,7 @@ impl MemberState {
             log_stats: Mutex::default(),
             published: Mutex::new(Published { status, waiters: 0 }),
             changed: Condvar::new(),
+            holds: Holds::default(),
             data_dir: Arc::clone(data_dir),
         }
     }

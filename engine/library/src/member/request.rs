@@ -21,7 +21,8 @@ use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
 use crate::lease::ttl_seconds;
 use crate::operation::{COMPARE, Operation, Operations, Span};
-use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision};
+use crate::type_record::TableCheck;
+use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision, reserved};
 
 /// A request that a server would accept, apart from its size.
 pub(crate) struct Request<'a> {
@@ -29,6 +30,7 @@ pub(crate) struct Request<'a> {
     pub(crate) space_effect: SpaceEffect,
     pub(crate) origin: Origin,
     conditions: Option<Box<Conditions>>,
+    tables: Vec<TableCheck>,
 }
 
 enum Body<'a> {
@@ -80,6 +82,7 @@ pub(crate) struct NewEntry {
     pub(crate) spans: Vec<Span>,
     pub(crate) ended_lease: Option<i64>,
     pub(crate) conditions: Option<Box<Conditions>>,
+    pub(crate) tables: Vec<TableCheck>,
     /// The leases that count as expired for the entry of an exclusive transaction. Others use the time of their round.
     pub(crate) expired: Option<Expired>,
     /// For its response. The committer sets it.
@@ -106,6 +109,9 @@ impl<'a> Request<'a> {
         if operation.key().is_empty() {
             return Err(Error::EmptyKey);
         }
+        if !operation.is_range() {
+            reserved::reject(operation.key())?;
+        }
         Ok(Request::new(Body::Single(operation), effect_of_keys(operation.is_put())))
     }
 
@@ -116,6 +122,9 @@ impl<'a> Request<'a> {
         check_size(bytes, batch.len().max(conditions.len()))?;
         if batch.has_nan || conditions.iter().any(Condition::has_nan) {
             return Err(nan_error());
+        }
+        if batch.has_reserved_key {
+            return Err(reserved::error());
         }
         if conditions.iter().any(|condition| condition.0.key.is_empty())
             || batch.list.iter().any(|operation| operation.key().is_empty())
@@ -155,7 +164,7 @@ impl<'a> Request<'a> {
 
     #[inline]
     fn new(body: Body<'a>, space_effect: SpaceEffect) -> Request<'a> {
-        Request { body, space_effect, origin: Origin::Caller, conditions: None }
+        Request { body, space_effect, origin: Origin::Caller, conditions: None, tables: Vec::new() }
     }
 
     /// Adds a condition on a key that is not empty.
@@ -170,6 +179,10 @@ impl<'a> Request<'a> {
             self.conditions.get_or_insert_default().counts = counts;
         }
         self
+    }
+
+    pub(crate) fn in_tables(self, tables: Vec<TableCheck>) -> Request<'a> {
+        Request { tables, ..self }
     }
 
     pub(crate) fn with_origin(self, origin: Origin) -> Request<'a> {
@@ -219,6 +232,7 @@ impl<'a> Request<'a> {
             spans,
             ended_lease: if let Body::EndLease(id) = self.body { Some(id) } else { None },
             conditions: self.conditions,
+            tables: self.tables,
             expired: None,
             expired_keys: 0,
         }

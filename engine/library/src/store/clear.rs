@@ -43,7 +43,7 @@ impl Store {
     pub fn clear_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
         let range = range.into();
         let deleted = self.clear_range_in(range.clone(), None)?;
-        // The records of checked tables go last, so that no table has entries without its record after a crash.
+        // The records of tables go last, so that no table has entries without its record after a crash.
         if reserved::is_whole_store(&range.0) && self.count_records(&range.0)? > 0 {
             let (key, range_end) = KeyRange(reserved::all()).into_etcd();
             self.delete_keys(&key, &range_end, None)?;
@@ -52,7 +52,7 @@ impl Store {
     }
 
     /// `table` is as in [`Store::delete_keys`].
-    pub(super) fn clear_range_in(&self, range: KeyRange, table: Option<&TypeRecord>) -> Result<u64> {
+    pub(super) fn clear_range_in(&self, range: KeyRange, table: Option<&Arc<TypeRecord>>) -> Result<u64> {
         let mut rest = self.up_to_last_key(range.validated()?.0)?;
         let mut deleted = 0;
         let mut max_keys = MAX_PIECE_KEYS;

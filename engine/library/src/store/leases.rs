@@ -43,7 +43,7 @@ impl Store {
         self.write_keeping_lease(key.as_ref(), value.as_ref(), None)
     }
 
-    /// For a key of a checked table, `table` is its record.
+    /// For a key of a table, `table` is its record.
     pub(super) fn write_keeping_lease(
         &self,
         key: &[u8],
@@ -53,8 +53,8 @@ impl Store {
         loop {
             let lease = self.view()?.head(key)?.and_then(|head| LeaseId::new(head.lease));
             let mut batch = Batch::new();
-            batch.records.add(table);
-            batch.push(Operation::Put { key, value, lease: lease.map_or(0, LeaseId::get) });
+            table.inspect(|record| batch.records.add(record));
+            batch.add(Operation::Put { key, value, lease: lease.map_or(0, LeaseId::get) });
             if let Some(revision) = self.write_if([Condition::lease_or_none(key, lease)], &batch)? {
                 return Ok(revision);
             }

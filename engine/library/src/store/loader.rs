@@ -7,16 +7,18 @@
 //! Sorted puts cannot be split into several batches: a crash between two would keep later puts and lose earlier ones.
 
 use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use base::threads::lock;
 use bytes::Buf as _;
 use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
 use crate::member::check_size;
 use crate::operation::Operation;
-use crate::type_record::TypeRecords;
-use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision};
+use crate::type_record::{TypeRecord, TypeRecords};
+use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision, reserved};
 
 /// Large enough that the sync costs little, and small enough that other writes do not wait long.
 const BATCH_BYTES: usize = 2 << 20;
@@ -33,8 +35,11 @@ const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
 
 /// Puts any amount of data, in any order, with bounded memory and few syncs. The last put of a key wins.
 ///
-/// A load is not atomic: it is a series of batches, and readers and watchers see each. After a crash or an error, or if
-/// the loader is dropped, the store has the puts up to some point. To load atomically, use [`Store::begin_exclusive`].
+/// A load is not atomic: it is a series of batches, and readers and watchers see each. After a crash or an error, the
+/// store has the puts up to some point. To load atomically, use [`Store::begin_exclusive`].
+///
+/// [`Loader::finish`] writes the last puts, and so do dropping the loader and [`Store::close`]. If that fails in a drop,
+/// the next [`Store::sync`] or [`Store::close`] returns the error.
 ///
 /// If small puts are scattered over many existing keys, the loader collects up to a quarter of
 /// [`Options::memory_bytes`](crate::Options::memory_bytes), and writes that in key order as one batch. Other writes wait
@@ -43,33 +48,108 @@ const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
 ///
 /// ```
 /// # let store = graven::Store::temporary()?;
-/// let mut loader = store.loader();
-/// for number in 0..10_000_u32 {
-///     loader.put(number.to_be_bytes(), [0; 100])?;
-/// }
-/// loader.finish()?;
+/// store.load(|loader| (0..10_000_u32).try_for_each(|number| loader.put(number.to_be_bytes(), [0; 100])))?;
 /// # Ok::<(), graven::Error>(())
 /// ```
 #[derive(Debug)]
-#[must_use = "the last puts are written only by `finish`"]
 pub struct Loader {
     pub(super) store: Store,
+    load: Arc<Mutex<Load>>,
+}
+
+/// The unwritten puts of a loader.
+#[derive(Debug, Default)]
+struct Load {
     buffer: Buffer,
-    /// Of the checked tables that have puts in the buffer.
-    pub(super) records: TypeRecords,
+    /// Of the tables that have puts in the buffer.
+    records: TypeRecords,
     /// The buffer has outgrown a batch, and will be written in key order.
     is_sorting: bool,
+    /// The program has seen a write fail since its last successful put.
+    has_failed: bool,
+    /// Closing has taken the puts.
+    is_closed: bool,
+}
+
+/// The loaders of a store.
+#[derive(Default)]
+pub(super) struct Loads(Mutex<LoadsState>);
+
+#[derive(Default)]
+struct LoadsState {
+    open: Vec<Weak<Mutex<Load>>>,
+    is_closed: bool,
+    /// The first error of a dropped loader that no call has returned yet.
+    failure: Option<Error>,
+}
+
+impl Loads {
+    pub(super) fn take_failure(&self) -> Result<()> {
+        lock(&self.0).failure.take().map_or(Ok(()), Err)
+    }
 }
 
 /// # Bulk loads
 impl Store {
+    /// Calls `fill` with a [`Loader`], finishes that, and returns the revision after its puts. They are also written if
+    /// `fill` fails.
+    pub fn load<E: From<Error>>(
+        &self,
+        fill: impl FnOnce(&mut Loader) -> Result<(), E>,
+    ) -> Result<Revision, E> {
+        let mut loader = self.loader();
+        let filled = fill(&mut loader);
+        let finished = loader.finish();
+        filled.and(finished.map_err(E::from))
+    }
+
     /// Begins a load that may exceed [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
     pub fn loader(&self) -> Loader {
-        Loader {
-            store: self.clone(),
-            buffer: Buffer::default(),
-            records: TypeRecords::default(),
-            is_sorting: false,
+        let load = Arc::<Mutex<Load>>::default();
+        // In the child of a `fork`, the locks may be held forever.
+        if self.member.shared.check_process().is_ok() {
+            let mut loads = lock(&self.sequencer.loads.0);
+            lock(&load).is_closed = loads.is_closed;
+            if loads.open.len() == loads.open.capacity() {
+                loads.open.retain(|load| load.strong_count() > 0);
+            }
+            loads.open.push(Arc::downgrade(&load));
+        }
+        Loader { store: self.clone(), load }
+    }
+
+    /// Writes the puts of all loaders, which accept none afterward.
+    pub(super) fn close_loads(&self) -> Result<()> {
+        let mut loads = lock(&self.sequencer.loads.0);
+        loads.is_closed = true;
+        let open = std::mem::take(&mut loads.open);
+        drop(loads);
+
+        let mut result = Ok(());
+        for load in open.iter().filter_map(Weak::upgrade) {
+            // The write may wait for an exclusive transaction, whose thread may use the loader.
+            let mut taken = std::mem::replace(&mut *lock(&load), Load { is_closed: true, ..Load::default() });
+            if taken.buffer.len() > 0 {
+                result = result.and(taken.flush(self).map(drop));
+            }
+        }
+        result.and(self.sequencer.loads.take_failure())
+    }
+}
+
+impl Drop for Loader {
+    fn drop(&mut self) {
+        if self.store.member.shared.check_process().is_err() {
+            return;
+        }
+        let mut load = lock(&self.load);
+        let was_reported = load.has_failed;
+        if load.buffer.len() > 0
+            && let Err(error) = load.flush(&self.store)
+            && !was_reported
+        {
+            tracing::error!(%error, puts = load.buffer.len(), "a dropped loader could not write its last puts");
+            lock(&self.store.sequencer.loads.0).failure.get_or_insert(error);
         }
     }
 }
@@ -78,7 +158,7 @@ impl Loader {
     /// Adds a put, and first writes the earlier ones if they fill a batch. After an error this put is not added and the
     /// earlier ones are kept, so the load can continue, such as after [`Error::NoSpace`].
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        self.add((key.as_ref(), value.as_ref(), 0))
+        self.add((key.as_ref(), value.as_ref(), 0), None)
     }
 
     /// Like [`Loader::put`], for a key that expires as with [`Store::put_with_ttl`]. The TTL begins when the put's
@@ -89,93 +169,128 @@ impl Loader {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<()> {
-        self.add((key.as_ref(), value.as_ref(), LeaseId::provisional(ttl)?.get()))
+        self.add((key.as_ref(), value.as_ref(), LeaseId::provisional(ttl)?.get()), None)
     }
 
-    fn add(&mut self, put @ (key, value, _): Fields<'_>) -> Result<()> {
-        if key.is_empty() {
-            return Err(Error::EmptyKey);
-        }
-        let bytes = operation(put).txn_len();
-        check_size(bytes, 1)?;
-
-        if !fits_into_batch(&self.store, self.buffer.batch_bytes() + bytes, self.buffer.len() + 1) {
-            if self.has_room_to_sort(key, value) && (self.is_sorting || self.is_scattered()?) {
-                self.is_sorting = true;
-            } else {
-                self.flush()?;
-            }
-        }
-        self.buffer.push(put);
-        Ok(())
+    /// For a key of a table, `table` is its record.
+    pub(super) fn add(&mut self, put: Fields<'_>, table: Option<&Arc<TypeRecord>>) -> Result<()> {
+        self.with_load(|load, store| load.add(store, put, table))
     }
 
     /// Writes the puts so far, and returns the revision after them. After an error it can be called again.
     pub fn flush(&mut self) -> Result<Revision> {
+        self.with_load(Load::flush)
+    }
+
+    /// Writes the last puts, and returns the revision after them. After an error they are discarded.
+    pub fn finish(self) -> Result<Revision> {
+        self.with_load(|load, store| std::mem::take(load).flush(store))
+    }
+
+    fn with_load<T>(&self, call: impl FnOnce(&mut Load, &Store) -> Result<T>) -> Result<T> {
+        self.store.member.check_writable()?;
+        let mut load = lock(&self.load);
+        if load.is_closed { Err(Error::Closed) } else { call(&mut load, &self.store) }
+    }
+}
+
+impl Load {
+    fn add(
+        &mut self,
+        store: &Store,
+        put @ (key, value, _): Fields<'_>,
+        table: Option<&Arc<TypeRecord>>,
+    ) -> Result<()> {
+        if key.is_empty() {
+            return Err(Error::EmptyKey);
+        }
+        reserved::reject(key)?;
+        let bytes = operation(put).txn_len();
+        check_size(bytes, 1)?;
+
+        if !fits_into_batch(store, self.buffer.batch_bytes() + bytes, self.buffer.len() + 1) {
+            if self.has_room_to_sort(store, key, value) && (self.is_sorting || self.is_scattered(store)?) {
+                self.is_sorting = true;
+            } else {
+                self.flush(store)?;
+            }
+        }
+        // A put with other types must fail now, or it would keep all others from being written.
+        if let Some(record) = table.filter(|record| !self.records.contains(record)) {
+            let view = store.view()?;
+            if !record.check(&view)? {
+                record.check_entries(&view)?;
+            }
+            self.records.check_agrees(record)?;
+            self.records.add(record);
+        }
+        self.buffer.push(put);
+        self.has_failed = false;
+        Ok(())
+    }
+
+    fn flush(&mut self, store: &Store) -> Result<Revision> {
+        self.has_failed = true;
         let revision = if self.is_sorting {
-            match self.write_sorted() {
+            match self.write_sorted(store) {
                 // A load is not atomic, so a refused part can be split. Batches need no space for all leaves at once.
-                Err(Error::NoSpace { .. }) => self.write_batches()?,
+                Err(Error::NoSpace { .. }) => self.write_batches(store)?,
                 written => written?,
             }
         } else {
-            self.write_batches()?
+            self.write_batches(store)?
         };
+        self.has_failed = false;
         self.is_sorting = false;
         self.records = TypeRecords::default();
         Ok(revision)
     }
 
-    /// Writes the last puts, and returns the revision after them.
-    pub fn finish(mut self) -> Result<Revision> {
-        self.flush()
-    }
-
     /// A watcher holds a whole revision in memory, so a sorted one has no more puts than a batch may have.
-    fn has_room_to_sort(&self, key: &[u8], value: &[u8]) -> bool {
-        let max_bytes = self.store.member.load_bytes.min(MAX_SORTED_BYTES);
+    fn has_room_to_sort(&self, store: &Store, key: &[u8], value: &[u8]) -> bool {
+        let max_bytes = store.member.load_bytes.min(MAX_SORTED_BYTES);
         self.buffer.memory_bytes_with(key, value) <= max_bytes && self.buffer.len() < MAX_BATCH_OPERATIONS
     }
 
     /// Whether the puts are small, and the leaves between their lowest and highest key would fill the memory. That is
     /// false in a small store, and for a load in ascending or descending order that adds or replaces a range.
-    fn is_scattered(&self) -> Result<bool> {
+    fn is_scattered(&self, store: &Store) -> Result<bool> {
         let Some(lowest) = self.buffer.keys().min() else { return Ok(false) };
         let highest = self.buffer.keys().max().unwrap_or(lowest);
         if self.buffer.batch_bytes() / self.buffer.len() >= LARGE_PUT_BYTES {
             return Ok(false);
         }
 
-        let index_bytes = index_bytes_between(self.store.newest()?.contents(), lowest, highest);
-        let index_bytes = index_bytes.map_err(|error| self.store.member.read_failed(error))?;
+        let index_bytes = index_bytes_between(store.newest()?.contents(), lowest, highest);
+        let index_bytes = index_bytes.map_err(|error| store.member.read_failed(error))?;
         // A checkpoint is due at half of `load_bytes`.
-        Ok(index_bytes > self.store.member.load_bytes as u64 / 2)
+        Ok(index_bytes > store.member.load_bytes as u64 / 2)
     }
 
     /// Writes the whole buffer, or nothing.
-    fn write_sorted(&mut self) -> Result<Revision> {
+    fn write_sorted(&mut self, store: &Store) -> Result<Revision> {
         // Other writes need not wait for the sorting.
         let puts = self.buffer.in_key_order();
 
-        let in_flight = self.store.begin_write(Phase::Direct)?;
-        let writer = self.store.member.begin_exclusive()?;
-        if !self.records.is_empty() && !self.store.has_records(&self.records)? {
+        let in_flight = store.begin_write(Phase::Direct)?;
+        let writer = store.member.begin_exclusive()?;
+        if !self.records.is_empty() && !store.missing_records(&self.records)?.is_empty() {
             // Only a batch adds the record of a table's types.
             drop((puts, writer, in_flight));
-            return self.write_batches();
+            return self.write_batches(store);
         }
         let revision = writer.commit_puts(puts)?;
         drop(in_flight);
 
-        self.store.after_write(revision, self.buffer.batch_bytes());
+        store.after_write(revision, self.buffer.batch_bytes());
         self.buffer.clear();
         Ok(revision)
     }
 
     /// Writes the buffer from its oldest put on. After an error it has the puts that are not written.
-    fn write_batches(&mut self) -> Result<Revision> {
+    fn write_batches(&mut self, store: &Store) -> Result<Revision> {
         let mut written = 0;
-        let result = write_in_order(&self.store, &self.records, self.buffer.in_put_order(), &mut written);
+        let result = write_in_order(store, &self.records, self.buffer.in_put_order(), &mut written);
         self.buffer.remove_oldest(written);
         result
     }
@@ -214,7 +329,7 @@ fn fits_into_batch(store: &Store, bytes: usize, puts: usize) -> bool {
 const HAS_LEASE: u32 = 1 << 31;
 
 /// A key, a value, and a lease or 0.
-type Fields<'a> = (&'a [u8], &'a [u8], i64);
+pub(super) type Fields<'a> = (&'a [u8], &'a [u8], i64);
 
 /// The puts of a loader that are not written yet, in little more memory than their bytes. The caller keeps it below 4 GiB.
 #[derive(Default)]

@@ -4,12 +4,13 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use state::snapshot::{self, SnapshotWriter};
 
 use super::Store;
-use crate::member::{Member, oldest_revision};
+use crate::member::{Hold, Member, oldest_revision};
 use crate::{Error, Result, Revision};
 
 /// # Maintenance
@@ -74,6 +75,8 @@ impl Store {
             let reason = format!("a snapshot at {} could replace a file of the store", path.display());
             return Err(Error::InvalidArgument { reason });
         }
+        let hold = Hold::new(Arc::clone(&self.member.shared));
+        hold.check_locked()?;
         save_snapshot(&self.member, path)
     }
 }

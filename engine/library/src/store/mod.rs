@@ -19,12 +19,13 @@ use state::data_dir::Ownership;
 use crate::file_modes::FileModes;
 use crate::member::{Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
-use crate::type_record::TypeRecord;
+use crate::type_record::{TableCheck, TypeRecord};
 use crate::view::check_revision;
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
     directories, member, reserved,
 };
+use loader::Loads;
 use transaction::{Phase, Sequencer};
 
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
@@ -36,8 +37,7 @@ pub use transaction::{Transaction, TransactionEntry, TransactionIter, Transactio
 /// Writes block until they are durable, so async code should call them where it may block. Every read sees all writes
 /// that have returned.
 ///
-/// The store is closed when its last clone is dropped. Its directory stays locked until its views and watchers are
-/// dropped too.
+/// The store is closed when its last clone is dropped. [`Store::close`] says when its directory is unlocked.
 #[derive(Clone)]
 pub struct Store {
     member: Arc<Member>,
@@ -95,13 +95,19 @@ impl Store {
     }
 
     /// Closes the store for all clones, which return [`Error::Closed`] afterward. It waits for writes in progress,
-    /// writes a checkpoint ([unless the run was short](Options::lock_timeout)) and ends the background threads.
+    /// writes the last puts of open loaders and a checkpoint ([unless the run was short](Options::lock_timeout)), ends
+    /// the background threads, and unlocks the directory.
+    ///
+    /// Only what still reads the mapped database keeps the lock, until it is dropped or has finished: a [`View`], also
+    /// that of an iterator or a transaction, and a [`Watcher`] whose remaining events need the history.
     ///
     /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
     /// durability, unless [`Options::sync_writes`] is off.
     pub fn close(self) -> Result<()> {
         self.check_may_wait()?;
-        self.member.close()
+        self.member.shared.check_process()?;
+        let loaded = self.close_loads();
+        self.member.close().and(loaded)
     }
 
     /// For Graven's own tests and benchmarks. This is not part of the stable API.
@@ -116,14 +122,20 @@ impl Store {
     /// A copy of the value of a key. [`View::get`] borrows it instead.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        let key = key.as_ref();
+        self.get_in(key.as_ref(), None)
+    }
+
+    /// For a key of a table, `table` is its record.
+    #[inline]
+    fn get_in(&self, key: &[u8], table: Option<&TypeRecord>) -> Result<Option<Vec<u8>>> {
         let member = &self.member;
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
+        self.check_view(&view, table)?;
         let failed = |error| member.read_failed(error);
         let Some(item) = view.contents().get_for_value(key, 0).map_err(failed)? else { return Ok(None) };
         if item.head.lease != 0 && may_have_expired(&view) {
-            return self.get_unless_expired(key);
+            return self.get_unless_expired(key, table);
         }
         let mut buffer = Vec::new();
         let stored = item.read_key_value(&mut buffer).map_err(failed)?;
@@ -131,17 +143,31 @@ impl Store {
     }
 
     #[inline(never)]
-    fn get_unless_expired(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        Ok(self.view()?.get(key)?.map(<[u8]>::to_vec))
+    fn get_unless_expired(&self, key: &[u8], table: Option<&TypeRecord>) -> Result<Option<Vec<u8>>> {
+        let view = self.view()?;
+        self.check_view(view.stored(), table)?;
+        Ok(view.get(key)?.map(<[u8]>::to_vec))
+    }
+
+    /// Call it before reading the newest view.
+    #[inline]
+    fn check_view(&self, view: &engine::View, table: Option<&TypeRecord>) -> Result<()> {
+        self.member.check_still_open()?;
+        table.map_or(Ok(()), |record| record.check_at(&self.member.shared, view, view.revision()).map(drop))
     }
 
     /// Whether a key exists. This reads no value. Fails only if the store is closed or poisoned, or after a `fork`.
     #[inline]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let key = key.as_ref();
+        self.contains_in(key.as_ref(), None)
+    }
+
+    #[inline]
+    fn contains_in(&self, key: &[u8], table: Option<&TypeRecord>) -> Result<bool> {
         let member = &self.member;
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
+        self.check_view(&view, table)?;
         match view.contents().get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
             Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
             item => Ok(item.is_some()),
@@ -178,6 +204,7 @@ impl Store {
         let member = &self.member;
         member.check()?;
         let (view, expired) = member.current_view()?;
+        member.check_still_open()?;
         Ok(View::current(view, Arc::clone(&member.shared), expired))
     }
 
@@ -205,7 +232,9 @@ impl Store {
     #[inline]
     fn newest(&self) -> Result<engine::View> {
         self.member.check()?;
-        Ok(self.member.reader().view())
+        let view = self.member.reader().view();
+        self.member.check_still_open()?;
+        Ok(view)
     }
 }
 
@@ -234,7 +263,7 @@ impl Store {
     }
 
     /// `table` is as in [`Store::delete_keys`].
-    fn delete_range_in(&self, range: KeyRange, table: Option<&TypeRecord>) -> Result<u64> {
+    fn delete_range_in(&self, range: KeyRange, table: Option<&Arc<TypeRecord>>) -> Result<u64> {
         let range = range.validated()?;
         let records = self.count_records(&range.0)?;
         if records > 0 && !reserved::is_whole_store(&range.0) {
@@ -250,7 +279,7 @@ impl Store {
         Ok(self.delete_keys(&key, &range_end, table)?.saturating_sub(records))
     }
 
-    /// The number of checked tables whose records are in the range.
+    /// The number of tables whose records are in the range.
     fn count_records(&self, range: &engine::KeyRange) -> Result<u64> {
         reserved::within(range).map_or(Ok(0), |records| self.view()?.count_with_reserved(&records))
     }
@@ -293,14 +322,19 @@ impl Store {
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(self.path())?;
         if batch.records.is_empty() {
-            self.write_batch(conditions.as_ref(), batch)
+            self.write_batch(conditions.as_ref(), batch, Vec::new())
         } else {
             self.write_with_records(conditions.as_ref(), batch)
         }
     }
 
-    fn write_batch(&self, conditions: &[Condition], batch: &Batch) -> Result<Option<Revision>> {
-        let request = Request::batch(conditions, batch)?;
+    fn write_batch(
+        &self,
+        conditions: &[Condition],
+        batch: &Batch,
+        tables: Vec<TableCheck>,
+    ) -> Result<Option<Revision>> {
+        let request = Request::batch(conditions, batch)?.in_tables(tables);
         let Some(response) = self.commit(request)? else { return Ok(None) };
         let revision = response.revision;
         self.after_batch(revision, batch);
@@ -311,23 +345,27 @@ impl Store {
     pub fn sync(&self) -> Result<()> {
         self.check_may_wait()?;
         self.member.shared.check_process()?;
-        self.member.proposals.sync()
+        self.member.proposals.sync()?;
+        self.sequencer.loads.take_failure()
     }
 
-    /// Returns the number of deleted keys. `range_end` is as in etcd's requests. For the keys of a checked table,
+    /// Returns the number of deleted keys. `range_end` is as in etcd's requests. For the keys of a table,
     /// `table` is its record.
-    fn delete_keys(&self, key: &[u8], range_end: &[u8], table: Option<&TypeRecord>) -> Result<u64> {
+    fn delete_keys(&self, key: &[u8], range_end: &[u8], table: Option<&Arc<TypeRecord>>) -> Result<u64> {
         let deletion = Operation::Delete { key, range_end };
-        let response = match table {
-            Some(record) => self.write_one_with_record(deletion, record)?,
-            None => self.write_one(deletion)?,
-        };
-        Ok(response.live_deleted_keys())
+        match table {
+            Some(record) => self.delete_in_table(deletion, record),
+            None => Ok(self.write_one(deletion)?.live_deleted_keys()),
+        }
     }
 
     /// Writes one put or delete, and then compacts if the retention asks for that.
     fn write_one(&self, operation: Operation<'_>) -> Result<Response> {
-        let request = Request::single(operation)?;
+        self.write_one_in(operation, Vec::new())
+    }
+
+    fn write_one_in(&self, operation: Operation<'_>, tables: Vec<TableCheck>) -> Result<Response> {
+        let request = Request::single(operation)?.in_tables(tables);
         let bytes = request.size_bytes();
         let response = self.commit(request)?.expect("a request without conditions is always applied");
         self.after_operation(response.revision, operation, bytes);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use engine::KeyValueRef;
 
-use crate::member::{Expired, MemberState, oldest_revision};
+use crate::member::{Expired, Hold, MemberState, oldest_revision};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
@@ -22,8 +22,7 @@ use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revi
 /// yet. It keeps those that expire later.
 ///
 /// A value that is stored compressed is decompressed once, and the view keeps that copy until it is dropped. A clone
-/// starts without these copies. [`View::scan`] and [`View::keys`] keep none, so they read any amount with bounded
-/// memory.
+/// starts without these copies. [`View::scan`] and all calls that return copies keep none.
 ///
 /// ```
 /// # let dir = tempfile::tempdir()?;
@@ -42,7 +41,7 @@ use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revi
 pub struct View {
     view: engine::View,
     /// Holds the directory's lock, so that no other store overwrites the mapped pages.
-    member: Arc<MemberState>,
+    member: Hold,
     revision: Revision,
     /// Their keys are hidden. It is empty unless `revision` is the newest of `view`.
     expired: Expired,
@@ -51,12 +50,12 @@ pub struct View {
 impl View {
     #[inline]
     pub(crate) fn current(view: engine::View, member: Arc<MemberState>, expired: Expired) -> View {
-        View { revision: view.revision(), view, member, expired }
+        View { revision: view.revision(), view, member: Hold::new(member), expired }
     }
 
     /// It hides no key.
     pub(crate) fn of_history(view: engine::View, member: Arc<MemberState>, revision: Revision) -> View {
-        View { view, member, revision, expired: Expired::default() }
+        View { view, member: Hold::new(member), revision, expired: Expired::default() }
     }
 
     /// It also has the hidden keys.
@@ -108,6 +107,20 @@ impl View {
             Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
             Ok(stored) => Ok(self.unless_hidden(stored)?.map(Entry::from_stored)),
             Err(error) => Err(self.read_failed(error)),
+        }
+    }
+
+    /// Calls `read` with the value of a key. The view keeps no copy of it.
+    #[inline]
+    pub(crate) fn with_value<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
+        self.member.check_process()?;
+        self.member.expire_verifications();
+        let failed = |error| self.read_failed(error);
+        match self.view.contents().get_for_value(key, self.revision).map_err(failed)? {
+            Some(item) if !self.hides(item.head.lease).map_err(failed)? => {
+                Ok(Some(read(item.read_key_value(&mut Vec::new()).map_err(failed)?.value)))
+            }
+            _ => Ok(None),
         }
     }
 

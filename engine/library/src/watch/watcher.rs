@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::Event;
 use crate::hub::{Next, QueuedChange, Unread, WatchId};
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
-use crate::member::{MemberState, Parker, oldest_revision};
+use crate::member::{Hold, MemberState, Parker, oldest_revision};
 use crate::{Error, Result, Revision, reserved};
 
 /// Receives the changes of a range: each exactly once, in order, and as soon as readers see it. A change is then durable,
@@ -57,6 +57,8 @@ pub struct Watcher {
     buffer: VecDeque<QueuedChange>,
     /// The final error, and the revision that was reached before it.
     end: Option<(Error, Revision)>,
+    /// While the buffer has changes whose previous values are in the history.
+    hold: Option<Hold>,
 }
 
 enum Step {
@@ -73,6 +75,8 @@ impl Watcher {
         range: engine::KeyRange,
         after: Option<Revision>,
     ) -> Result<Watcher> {
+        let hold = Hold::new(Arc::clone(member));
+        hold.check_locked()?;
         let (id, unread) = member.hub.register(&range, after, member.reader().view().revision());
         let member = Arc::clone(member);
         let mut watcher = Watcher {
@@ -83,6 +87,7 @@ impl Watcher {
             hidden_bytes: 0,
             buffer: VecDeque::new(),
             end: None,
+            hold: None,
         };
         // A few writes to other keys since `after` must not leave an idle watcher behind.
         if let Some(unread) = unread {
@@ -100,6 +105,10 @@ impl Watcher {
     /// fails with [`Error::Compacted`] if the revision before an event is compacted by then.
     pub fn with_previous(mut self) -> Watcher {
         self.wants_previous = true;
+        if self.member.check_process().is_ok() {
+            self.hold = (!self.buffer.is_empty()).then(|| Hold::new(Arc::clone(&self.member)));
+            self.member.hub.set_wants_previous(self.id);
+        }
         self
     }
 
@@ -171,14 +180,16 @@ impl Watcher {
         if let Some((error, _)) = &self.end {
             return Err(error.clone());
         }
-        let step = self.try_step(waker);
+        let hold = Hold::new(Arc::clone(&self.member));
+        let step = self.try_step(waker, &hold);
+        self.hold = (self.wants_previous && !self.buffer.is_empty() && step.is_ok()).then_some(hold);
         if let Err(error) = &step {
             self.end = Some((error.clone(), self.revision()));
         }
         step
     }
 
-    fn try_step(&mut self, waker: Option<&Waker>) -> Result<Step> {
+    fn try_step(&mut self, waker: Option<&Waker>, hold: &Hold) -> Result<Step> {
         self.member.check_process()?;
         if self.buffer.is_empty() {
             match self.member.hub.next(self.id, waker.cloned()) {
@@ -191,6 +202,9 @@ impl Watcher {
         let Some(revision) = self.buffer.front().map(|change| change.revision) else {
             return Ok(Step::Again);
         };
+        if self.wants_previous {
+            hold.check_locked()?;
+        }
         let events = self.take_events(revision)?;
         Ok(if events.is_empty() { Step::Again } else { Step::Events(events) })
     }
@@ -300,6 +314,8 @@ impl Drop for Watcher {
     fn drop(&mut self) {
         // In the child of a `fork`, the hub's lock may be held forever.
         if self.member.check_process().is_ok() {
+            // Its end releases the lock of a closed store, if only this watcher has kept that.
+            let _hold = Hold::new(Arc::clone(&self.member));
             self.member.hub.unregister(&self.range, self.id);
         }
     }

@@ -25,6 +25,34 @@ fn a_load_is_written_in_batches_and_continues_after_invalid_puts() {
     assert!(values.eq((0..keys).map(value)));
 }
 
+#[test]
+fn every_end_of_a_load_writes_its_accepted_puts() {
+    let (dir, store) = new_store(&small());
+    store.loader().put("dropped", "").unwrap();
+    store.load(|loader| loader.put("finished", "")).unwrap();
+    assert_eq!(store.load(|loader| loader.put("failed", "").and(loader.put("", ""))), Err(Error::EmptyKey));
+    let mut open = store.loader();
+    open.put("open", "").unwrap();
+    store.close().unwrap();
+    assert_eq!(open.put("late", ""), Err(Error::Closed));
+
+    let store = small().read_only(true).open(&dir).unwrap();
+    assert_eq!(store.view().unwrap().count(..), Ok(4));
+    assert!(matches!(store.loader().put("k", ""), Err(Error::ReadOnly { .. })));
+}
+
+#[test]
+fn the_error_of_a_dropped_loader_is_returned_once() {
+    let (_dir, store) = new_store(&small());
+    // The closure of a transaction cannot write through the store.
+    let lose_a_put = || store.transaction(|_| store.loader().put("k", "")).unwrap();
+    lose_a_put();
+    assert!(matches!(store.sync(), Err(Error::InvalidArgument { .. })));
+    assert_eq!(store.sync(), Ok(()));
+    lose_a_put();
+    assert!(matches!(store.close(), Err(Error::InvalidArgument { .. })));
+}
+
 /// Each put may copy a page of 4 KiB, and writes wait only between batches, at half of the limit.
 #[test]
 fn a_batch_of_a_load_fits_into_the_memory_limit() {

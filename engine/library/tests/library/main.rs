@@ -6,6 +6,7 @@ mod beyond_memory;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod btrfs;
 mod clearing;
+mod closing;
 mod cores;
 mod disk_faults;
 mod errors;

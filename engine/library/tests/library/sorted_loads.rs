@@ -92,13 +92,13 @@ fn a_load_in_random_order_does_not_write_a_leaf_for_each_put() {
 }
 
 #[test]
-fn a_watcher_sees_each_sorted_batch_and_a_dropped_loader_leaves_the_first_puts() {
+fn a_watcher_sees_each_sorted_batch_and_a_dropped_loader_writes_the_rest() {
     let (_dir, store) = new_store(&with_little_memory(small()));
     let mut watcher = store.watch(..).unwrap();
     let mut loader = store.loader();
     (0..12_000).for_each(|number| put(&mut loader, number).unwrap());
     drop(loader);
-    assert!((7_000..12_000).contains(&stored_puts(&store)));
+    assert_eq!(stored_puts(&store), 12_000);
 
     let mut copy = BTreeMap::new();
     while let Some(events) = watcher.try_recv().unwrap() {

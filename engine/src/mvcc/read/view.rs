@@ -276,6 +276,15 @@ impl Reader {
         newest.txn().is_of_same_tree(view.txn()).then_some(newest)
     }
 
+    /// Whether any view exists. It is also true until the store is dropped.
+    pub fn has_views(&self) -> bool {
+        let Current { original, copies } = &*self.newest.current();
+        let tree = &original.txn.view;
+        copies.iter().chain([original]).any(|published| Arc::strong_count(published) > 1)
+            || Arc::strong_count(tree) > copies.len() + 1
+            || Arc::strong_count(&tree.pager) > 1
+    }
+
     /// Whether a requested defragmentation is running, which waits for older views.
     pub fn is_erasing(&self) -> bool {
         self.newest.is_erasing.load(Ordering::Relaxed)

@@ -257,6 +257,14 @@ impl DataDir {
         Ok(())
     }
 
+    /// Releases all locks before this value is dropped. No file of the directory may be used afterward.
+    pub fn unlock(&self) {
+        let outside = self.outside_locks.iter().map(Deref::deref);
+        for file in outside.chain([self.member.file()]).chain(self.open_markers()) {
+            drop(HeldLock(file));
+        }
+    }
+
     /// The locked `member/`.
     pub fn member(&self) -> &Arc<Directory> {
         &self.member

@@ -30,6 +30,9 @@ impl Committer {
         {
             return Ok(Some(Outcome::Skipped));
         }
+        if let Some(refusal) = self.check_table_types(entry)? {
+            return Ok(Some(Outcome::Rejected(refusal)));
+        }
         if !self.has_live_leases(entry, &expired)? {
             return Ok(Some(Outcome::Rejected(Error::LeaseNotFound)));
         }

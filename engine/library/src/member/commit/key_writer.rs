@@ -36,6 +36,8 @@ pub struct KeyWriter<'scope, 'env> {
     thread: Option<ScopedJoinHandle<'scope, ExtentResult>>,
     /// About the most memory that the writes since the last check have taken.
     unchecked_bytes: usize,
+    /// The changes spill at this size, or at the committer's limit.
+    max_bytes: usize,
     error: Option<Error>,
 }
 
@@ -46,8 +48,14 @@ impl Committer {
         call: impl FnOnce(&mut KeyWriter<'_, '_>) -> T,
     ) -> Result<T, Error> {
         thread::scope(|scope| {
-            let mut writer =
-                KeyWriter { committer: self, scope, thread: None, unchecked_bytes: 0, error: None };
+            let mut writer = KeyWriter {
+                committer: self,
+                scope,
+                thread: None,
+                unchecked_bytes: 0,
+                max_bytes: usize::MAX,
+                error: None,
+            };
             writer.begin_earlier_extents()?;
             let result = call(&mut writer);
             writer.finish().map(|()| result)
@@ -56,6 +64,10 @@ impl Committer {
 }
 
 impl KeyWriter<'_, '_> {
+    pub(crate) fn limit_memory(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+    }
+
     /// Sets a key, and attaches it to `lease`, or to none if that is 0. A provisional lease becomes a new one.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
         self.unless_failed(|writer| {
@@ -174,11 +186,13 @@ impl KeyWriter<'_, '_> {
         // Closing waits for the call of the committer.
         self.committer.shared.check()?;
 
-        let limit = self.committer.max_exclusive_bytes();
+        let limit = self.committer.max_exclusive_bytes().min(self.max_bytes);
         let backlog = self.committer.machine.state().store().checkpoint_backlog();
         if backlog.dirty_bytes >= limit {
             self.wait_for_extents()?;
-            self.committer.spill_if_needed()?;
+            if self.committer.machine.state().store().checkpoint_backlog().dirty_bytes >= limit {
+                self.committer.write_database(engine::Store::spill)?;
+            }
         } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_EXTENT_BYTES) {
             self.wait_for_extents()?;
             self.begin_extents()?;

@@ -52,6 +52,7 @@ impl Committer {
             return Err(self.no_space_in_database());
         }
         store.begin_exclusive();
+        self.types_epoch = super::table_types::new_epoch();
         Ok(())
     }
 
@@ -81,14 +82,6 @@ impl Committer {
     pub(super) fn max_exclusive_bytes(&self) -> usize {
         let state = self.machine.state();
         state.maintainer().max_dirty_bytes(state.store()) / 2
-    }
-
-    /// Spills if the changes have filled their memory.
-    pub(super) fn spill_if_needed(&mut self) -> Result<(), Error> {
-        if self.machine.state().store().checkpoint_backlog().dirty_bytes < self.max_exclusive_bytes() {
-            return Ok(());
-        }
-        self.write_database(Store::spill)
     }
 
     /// Makes the exclusive write durable and visible, and returns its revision. After [`Error::NoSpace`] it may still

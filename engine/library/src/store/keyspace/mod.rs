@@ -11,7 +11,9 @@ use engine::End;
 
 use super::Store;
 use crate::member::MemberState;
-use crate::{Batch, Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher};
+use crate::{
+    Batch, Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher, reserved,
+};
 
 pub use transaction::TransactionKeyspace;
 
@@ -54,6 +56,7 @@ impl Store {
                 format!("the name of a keyspace must not be empty or contain {SEPARATOR}, but is {name:?}");
             return Err(Error::InvalidArgument { reason });
         }
+        reserved::reject(name.as_bytes())?;
         self.member.check()?;
         Ok(Keyspace { store: self.clone(), prefix: format!("{name}{SEPARATOR}") })
     }
@@ -223,7 +226,7 @@ impl Keyspace {
     }
 
     /// The length of the prefix. Fails unless the keyspace belongs to the store of this member.
-    fn prefix_bytes_in(&self, member: &Arc<MemberState>) -> Result<usize> {
+    pub(super) fn prefix_bytes_in(&self, member: &Arc<MemberState>) -> Result<usize> {
         if !Arc::ptr_eq(member, &self.store.member.shared) {
             return Err(Error::WrongStore {
                 keyspace: self.name().into(),

@@ -1,16 +1,10 @@
 //! A table within a batch or a load.
-//!
-//! A batch or a deletion of checked tables has the condition that their records are as they were just read. So a write
-//! that has waited for a migration fails, and of two first puts with different types only one succeeds.
 
 use std::time::Duration;
 
 use super::range::encode_range;
 use super::{AsKey, AsValue, Key, Table, TableRange, Value};
-use crate::member::{Request, Response};
-use crate::operation::Operation;
-use crate::type_record::{TypeRecord, TypeRecords};
-use crate::{Batch, BatchKeyspace, Condition, LeaseId, Loader, Result, Revision, Store};
+use crate::{Batch, BatchKeyspace, LeaseId, Loader, Result};
 
 /// A [`Table`] within a [`Batch`]. Its methods are those of the batch, with the table's types. One that fails adds
 /// nothing.
@@ -81,9 +75,9 @@ impl<K: Key, V: Value> BatchTable<'_, K, V> {
         Ok(self)
     }
 
-    /// For a write. The batch then depends on the record of a checked table.
+    /// For a write. The batch then depends on the table's record.
     fn keyspace(&mut self) -> BatchKeyspace<'_> {
-        self.batch.records.add(self.table.record.as_ref());
+        self.batch.records.add(&self.table.record);
         self.batch.keyspace(&self.table.keyspace)
     }
 }
@@ -117,100 +111,19 @@ impl Loader {
 impl<K: Key, V: Value> LoaderTable<'_, K, V> {
     /// See [`Loader::put`].
     pub fn put(&mut self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<()> {
-        self.add(key, value, |loader, key, value| loader.put(key, value))
+        self.add(key, value, 0)
     }
 
     /// See [`Loader::put_with_ttl`].
     pub fn put_with_ttl(&mut self, key: impl AsKey<K>, value: impl AsValue<V>, ttl: Duration) -> Result<()> {
-        self.add(key, value, |loader, key, value| loader.put_with_ttl(key, value, ttl))
+        self.add(key, value, LeaseId::provisional(ttl)?.get())
     }
 
-    /// Calls `put` with the store's key and the encoded value.
-    fn add(
-        &mut self,
-        key: impl AsKey<K>,
-        value: impl AsValue<V>,
-        put: impl FnOnce(&mut Loader, &[u8], &[u8]) -> Result<()>,
-    ) -> Result<()> {
+    /// `lease` is 0 for none.
+    fn add(&mut self, key: impl AsKey<K>, value: impl AsValue<V>, lease: i64) -> Result<()> {
         let Table { keyspace, codec, record } = self.table;
         keyspace.check_store(&self.loader.store)?;
         let (key, value) = codec.encode_pair(key, &value)?;
-        put(self.loader, &keyspace.key(&key), &value)?;
-        // Only now, because the put may have written the earlier ones and removed their records from the loader.
-        self.loader.records.add(record.as_ref());
-        Ok(())
-    }
-}
-
-impl Store {
-    /// [`Store::write_if`] for a batch with checked tables. It adds their missing records, unless it only deletes.
-    pub(in crate::store) fn write_with_records(
-        &self,
-        conditions: &[Condition],
-        batch: &Batch,
-    ) -> Result<Option<Revision>> {
-        let mut revisions = self.record_revisions(&batch.records)?;
-        loop {
-            let mut all_conditions = conditions.to_vec();
-            let mut with_records = None;
-            for (record, revision) in batch.records.0.iter().zip(&revisions) {
-                all_conditions.push(Condition::mod_revision(&record.key, *revision));
-                // A batch that empties the store deletes the record too.
-                if batch.has_put && (*revision == 0 || batch.has_unbounded_delete) {
-                    with_records.get_or_insert_with(|| batch.clone()).put(&record.key, &record.value);
-                }
-            }
-            if let Some(revision) =
-                self.write_batch(&all_conditions, with_records.as_ref().unwrap_or(batch))?
-            {
-                return Ok(Some(revision));
-            }
-
-            let expected = std::mem::replace(&mut revisions, self.record_revisions(&batch.records)?);
-            if revisions == expected && !conditions.is_empty() {
-                return Ok(None);
-            }
-        }
-    }
-
-    /// [`Store::write_one`] for a deletion in a checked table. It adds no record.
-    pub(in crate::store) fn write_one_with_record(
-        &self,
-        deletion: Operation<'_>,
-        record: &TypeRecord,
-    ) -> Result<Response> {
-        loop {
-            let unchanged = Condition::mod_revision(&record.key, self.record_revision(record)?);
-            let request = Request::single(deletion)?.if_true(&unchanged);
-            let bytes = request.size_bytes();
-            if let Some(response) = self.commit(request)? {
-                self.after_operation(response.revision, deletion, bytes);
-                return Ok(response);
-            }
-        }
-    }
-
-    /// Whether the store has all these records. Fails if it has other types for one.
-    pub(in crate::store) fn has_records(&self, records: &TypeRecords) -> Result<bool> {
-        Ok(self.record_revisions(records)?.iter().all(|revision| *revision > 0))
-    }
-
-    /// The mod revision of each record, or 0. Fails if a table has other types in the store, or earlier in the list.
-    fn record_revisions(&self, TypeRecords(records): &TypeRecords) -> Result<Vec<Revision>> {
-        let mut revisions = Vec::with_capacity(records.len());
-        for (index, record) in records.iter().enumerate() {
-            revisions.push(self.record_revision(record)?);
-            let earlier = records[..index].iter().find(|other| other.key == record.key);
-            record.is_stored(earlier.map(|other| &other.value[..]))?;
-        }
-        Ok(revisions)
-    }
-
-    /// The mod revision of a record, or 0. Fails if the table has other types in the store.
-    pub(super) fn record_revision(&self, record: &TypeRecord) -> Result<Revision> {
-        let view = self.view()?;
-        let entry = view.entry(&record.key)?;
-        record.is_stored(entry.map(|entry| entry.value))?;
-        Ok(entry.map_or(0, |entry| entry.mod_revision))
+        self.loader.add((&keyspace.key(&key), &value, lease), Some(record))
     }
 }

@@ -18,7 +18,7 @@ const SAMPLED_KEYS: usize = 64;
 pub struct InspectedKeyspace {
     /// `None` for the keys that are in no keyspace.
     pub name: Option<String>,
-    /// The types that a checked table has recorded.
+    /// The types that a table has recorded.
     pub types: Option<String>,
     /// The number of keys.
     pub keys: u64,

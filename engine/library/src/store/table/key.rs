@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::tuple::{Decoder, Encoder, Integer, Malformed};
-use super::value::{ValueError, short_type_name};
+use super::value::{ValueError, type_path};
 
 /// The type of a [`Table`](crate::Table)'s keys: an integer, a float, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]`,
 /// [`Uuid`], an `Option` of a key type, a tuple of up to eight key types, or a type that implements [`FromTuple`]. Each
@@ -20,7 +20,8 @@ use super::value::{ValueError, short_type_name};
 /// ```
 ///
 /// `Some(x)` is stored as `x`, or as `(x,)` if `x` is an `Option` too. All integer types have the same encoding, so a
-/// table can change from `u32` to `i64` and keep its entries. Each key has one encoding, which is that of
+/// table can [change](crate::TransactionTable::record_types) from `u32` to `i64` and keep its entries.
+/// Each key has one encoding, which is that of
 /// FoundationDB's Python package. Any other is an [`Error::Decode`](crate::Error::Decode). That package writes
 /// `u64::MAX` with a byte for its length. Go's package does not, so a table rejects that key from Go.
 #[diagnostic::on_unimplemented(
@@ -114,10 +115,10 @@ pub trait FromTuple: AsKey<Self, Tuple: Key> + Sized {
     /// fails with [`Error::Decode`](crate::Error::Decode).
     fn from_tuple(tuple: Self::Tuple) -> Result<Self, ValueError>;
 
-    /// The name that a [checked](crate::TableDefinition::checked) table records, together with the type of the tuple.
-    /// The default is the type's name without its module. Return the old name if you rename the type.
+    /// The name that a table records, together with the type of the tuple. The default is the type's path within its
+    /// crate. Return the old name if you rename or move the type.
     fn key_name() -> String {
-        short_type_name::<Self>()
+        type_path::<Self>()
     }
 }
 

@@ -9,15 +9,17 @@
 //! ```
 //!
 //! `tuple.rs` has that encoding, and `key.rs` maps Rust's types to it. Any writer can put other bytes into the keyspace.
-//! They are no corruption of the store, so they fail only the call that reads them. A checked table also records its
-//! types (`crate::type_record`), and its writes depend on that record (`batch.rs`).
+//! They are no corruption of the store, so they fail only the call that reads them. A table also records its types
+//! (`crate::type_record`), and each read and write checks that record (`records.rs`).
 
 mod batch;
 mod inspect;
 #[cfg(feature = "serde")]
 mod json;
 mod key;
+mod migrate;
 mod range;
+mod records;
 mod text;
 mod transaction;
 mod tuple;
@@ -33,8 +35,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Keyspace, Store};
+use crate::operation::Operation;
 use crate::type_record::TypeRecord;
-use crate::{Batch, Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
+use crate::{Error, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View};
 use range::encode_range;
 use value::short_type_name;
 
@@ -52,34 +55,13 @@ pub use watch::{TableEvent, TableWatcher};
 /// The name and the types of a [`Table`], for a `const`.
 pub struct TableDefinition<K, V> {
     name: &'static str,
-    is_checked: bool,
     types: PhantomData<fn() -> (K, V)>,
 }
 
 impl<K: Key, V: Value> TableDefinition<K, V> {
     /// The name is that of the table's [`Keyspace`]. For a name that is known only at run time, use [`Table::new`].
     pub const fn new(name: &'static str) -> TableDefinition<K, V> {
-        TableDefinition { name, is_checked: false, types: PhantomData }
-    }
-
-    /// Makes the table record the names of its types, atomically with its next put. From then on, [`Store::table`]
-    /// fails with [`Error::WrongType`] for any definition with other types. So do the writes of a checked table that is
-    /// open already. Reads do not look at the record.
-    ///
-    /// The record stays when the table is emptied. [`TransactionTable::record_types`] replaces it, for a migration.
-    ///
-    /// ```
-    /// use graven::{Error, TableDefinition};
-    ///
-    /// const BALANCES: TableDefinition<String, u64> = TableDefinition::new("balances").checked();
-    /// # let store = graven::Store::temporary()?;
-    /// store.table(BALANCES)?.put("ada", 100)?;
-    /// let signed = store.table(TableDefinition::<String, i64>::new("balances"));
-    /// assert!(matches!(signed, Err(Error::WrongType { .. })));
-    /// # Ok::<(), Error>(())
-    /// ```
-    pub const fn checked(self) -> TableDefinition<K, V> {
-        TableDefinition { is_checked: true, ..self }
+        TableDefinition { name, types: PhantomData }
     }
 }
 
@@ -100,8 +82,10 @@ impl<K, V> fmt::Debug for TableDefinition<K, V> {
 /// A [`Keyspace`] whose keys have the type [`K`](Key), and whose values have the type [`V`](Value). Views,
 /// transactions, batches and loaders have `table` too.
 ///
-/// Only a [checked](TableDefinition::checked) table stores its types. A read of bytes that do not decode fails with
-/// [`Error::Decode`], and the store stays usable. The other errors are those of the store's methods.
+/// A table records the [names](Value::recorded_name) of its types with its first put, and keeps them when it is emptied.
+/// From then on, each read and write with other types fails with [`Error::WrongType`], until [`Store::migrate`] changes
+/// them. A read of bytes that do not decode fails with [`Error::Decode`], and the store stays usable.
+/// The other errors are those of the store's methods.
 ///
 /// ```
 /// use graven::TableDefinition;
@@ -124,20 +108,20 @@ impl<K, V> fmt::Debug for TableDefinition<K, V> {
 pub struct Table<K, V> {
     keyspace: Keyspace,
     codec: Codec<K, V>,
-    /// Only in a checked table.
-    record: Option<Arc<TypeRecord>>,
+    record: Arc<TypeRecord>,
 }
 
 /// # Tables
 impl Store {
     /// The table with this definition. It needs no creation, and like a clone it keeps the store open. Fails with
     /// [`Error::InvalidArgument`] if the name is empty or contains `/`, and with [`Error::WrongType`] if the table has
-    /// recorded other types. A table that has a record is [checked](TableDefinition::checked) with any definition.
+    /// recorded other types.
+    ///
+    /// A table of release 0.6.0 or earlier may have no record, and gets it with its first write. Until then this fails
+    /// with [`Error::Decode`] if neither its first nor its last entry has these types.
     pub fn table<K: Key, V: Value>(&self, definition: TableDefinition<K, V>) -> Result<Table<K, V>> {
-        let table = Table::new(self.keyspace(definition.name)?);
-        if definition.is_checked || self.contains(reserved::record_key(definition.name))? {
-            return table.checked();
-        }
+        let table = Table::unopened(self.keyspace(definition.name)?, None);
+        table.check_opening()?;
         Ok(table)
     }
 }
@@ -146,29 +130,24 @@ impl Store {
 impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::get`].
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
-        let key = self.codec.encode_key(key);
-        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
-        self.codec.decode_value(&key, &value).map(Some)
+        let key = self.key(key);
+        let Some(value) = self.keyspace.store().get_in(&key, Some(&self.record))? else { return Ok(None) };
+        self.codec.decode_value(&key[self.codec.prefix.len()..], &value).map(Some)
     }
 
     /// See [`Store::contains`].
     pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
-        self.keyspace.contains(self.codec.encode_key(key))
+        self.keyspace.store().contains_in(&self.key(key), Some(&self.record))
     }
 
     /// The lease of a key. `None` if it has none, or does not exist.
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
-        let mut entries = self.keyspace.range(KeyRange::key(self.codec.encode_key(key)))?;
-        Ok(entries.next().transpose()?.and_then(|entry| entry.lease))
+        self.view()?.table(self).lease(key)
     }
 
     /// The keys and values of a range. See [`Store::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<OwnedIter, K, V>> {
-        let entries = self.keyspace.range(encode_range(range))?;
-        Ok(TableIter::new(entries, &self.codec, |codec, entry| {
-            let entry = entry?;
-            codec.decode_pair(&entry.key, &entry.value)
-        }))
+        Ok(self.decoded(self.entries(range)?))
     }
 
     /// The keys and values of [`TableRange::prefix`].
@@ -178,13 +157,34 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// See [`Store::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> Result<TableIter<Keys, K, V, K>> {
-        let keys = self.keyspace.keys(encode_range(range))?;
+        let keys = Keys::new(self.entries(range)?);
         Ok(TableIter::new(keys, &self.codec, |codec, key| codec.decode_key(&key?)))
     }
 
     /// See [`Keyspace::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range))
+        self.view()?.count(self.key_range(range))
+    }
+
+    /// A view in which the table has its types.
+    fn view(&self) -> Result<View> {
+        let view = self.keyspace.store().view()?;
+        self.record.check(&view)?;
+        Ok(view)
+    }
+
+    fn entries(&self, range: impl Into<TableRange<K>>) -> Result<OwnedIter> {
+        Ok(self
+            .view()?
+            .into_range(self.key_range(range).validated()?)
+            .without_prefix(self.codec.prefix.len()))
+    }
+
+    fn decoded(&self, entries: OwnedIter) -> TableIter<OwnedIter, K, V> {
+        TableIter::new(entries, &self.codec, |codec, entry| {
+            let entry = entry?;
+            codec.decode_pair(&entry.key, &entry.value)
+        })
     }
 }
 
@@ -192,11 +192,7 @@ impl<K: Key, V: Value> Table<K, V> {
 impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::put`].
     pub fn put(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
-        let (key, value) = self.codec.encode_pair(key, &value)?;
-        if self.record.is_some() {
-            return self.write(|batch| batch.put(self.keyspace.key(&key), value));
-        }
-        self.keyspace.put(key, value)
+        self.write(key, value, 0)
     }
 
     /// See [`Store::put_with_lease`].
@@ -206,11 +202,7 @@ impl<K: Key, V: Value> Table<K, V> {
         value: impl AsValue<V>,
         lease: LeaseId,
     ) -> Result<Revision> {
-        let (key, value) = self.codec.encode_pair(key, &value)?;
-        if self.record.is_some() {
-            return self.write(|batch| batch.put_with_lease(self.keyspace.key(&key), value, lease));
-        }
-        self.keyspace.put_with_lease(key, value, lease)
+        self.write(key, value, lease.get())
     }
 
     /// See [`Store::put_with_ttl`].
@@ -226,46 +218,42 @@ impl<K: Key, V: Value> Table<K, V> {
     /// See [`Store::put_keeping_lease`].
     pub fn put_keeping_lease(&self, key: impl AsKey<K>, value: impl AsValue<V>) -> Result<Revision> {
         let (key, value) = self.codec.encode_pair(key, &value)?;
-        self.keyspace.store().write_keeping_lease(&self.keyspace.key(&key), &value, self.record.as_ref())
+        self.keyspace.store().write_keeping_lease(&self.keyspace.key(&key), &value, Some(&self.record))
     }
 
     /// See [`Store::delete`].
     pub fn delete(&self, key: impl AsKey<K>) -> Result<bool> {
-        let deleted = self.keyspace.store().delete_keys(&self.key(key), b"", self.record.as_deref())?;
+        let deleted = self.keyspace.store().delete_keys(&self.key(key), b"", Some(&self.record))?;
         Ok(deleted > 0)
     }
 
     /// See [`Store::delete_range`].
     pub fn delete_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.store().delete_range_in(self.key_range(range), self.record.as_deref())
+        self.keyspace.store().delete_range_in(self.key_range(range), Some(&self.record))
     }
 
     /// See [`Store::clear_range`]. It is not atomic.
     pub fn clear_range(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.store().clear_range_in(self.key_range(range), self.record.as_deref())
+        self.keyspace.store().clear_range_in(self.key_range(range), Some(&self.record))
     }
 
-    /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode. The record of a checked
+    /// See [`Keyspace::clear`]. It is not atomic, and also deletes keys that do not decode. The record of the
     /// table's types stays.
     pub fn clear(&self) -> Result<u64> {
         self.clear_range(..)
     }
 
-    fn new_record(&self) -> TypeRecord {
-        TypeRecord::new(self.keyspace.name(), &K::recorded_key_name(&[]), &V::recorded_name())
-    }
-
-    /// Writes a batch that depends on the table's record. `add` must use the store's keys.
-    fn write(&self, add: impl FnOnce(&mut Batch) -> &mut Batch) -> Result<Revision> {
-        let mut batch = Batch::new();
-        batch.records.add(self.record.as_ref());
-        self.keyspace.store().write(add(&mut batch))
+    /// `lease` is 0 for none.
+    fn write(&self, key: impl AsKey<K>, value: impl AsValue<V>, lease: i64) -> Result<Revision> {
+        let (key, value) = self.codec.encode_pair(key, &value)?;
+        let put = Operation::Put { key: &self.keyspace.key(key), value: &value, lease };
+        self.keyspace.store().put_in_table(put, &self.record)
     }
 }
 
 /// # Calls without types
 impl<K: Key, V: Value> Table<K, V> {
-    /// Gives a keyspace types, and ignores any that it has recorded.
+    /// A table whose name is known only at run time. Where [`Store::table`] would fail, its reads and writes do.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -274,23 +262,26 @@ impl<K: Key, V: Value> Table<K, V> {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn new(keyspace: Keyspace) -> Table<K, V> {
-        Table { codec: Codec::new(&keyspace), keyspace, record: None }
-    }
-
-    /// Like [`TableDefinition::checked`], for a name that is known only at run time. Fails with [`Error::WrongType`] if
-    /// the table has recorded other types. If it has no record, and neither its first nor its last entry has these
-    /// types, the call fails with [`Error::Decode`].
-    pub fn checked(self) -> Result<Table<K, V>> {
-        let record = self.new_record();
-        if self.keyspace.store().record_revision(&record)? == 0 {
-            self.decode_first_or_last()?;
+        let table = Table::unopened(keyspace, None);
+        match table.check_opening() {
+            Err(misfit @ Error::Decode { .. }) => Table::unopened(table.keyspace, Some(misfit)),
+            // Each call meets any other error again.
+            _ => table,
         }
-        Ok(Table { record: Some(Arc::new(record)), ..self })
     }
 
-    /// A record of wrong types would lock out the right ones.
-    fn decode_first_or_last(&self) -> Result<()> {
-        let mut entries = self.range(..)?;
+    fn unopened(keyspace: Keyspace, misfit: Option<Error>) -> Table<K, V> {
+        let mut record = TypeRecord::new(keyspace.name(), &K::recorded_key_name(&[]), &V::recorded_name());
+        record.misfit = misfit;
+        Table { codec: Codec::new(&keyspace), keyspace, record: Arc::new(record) }
+    }
+
+    fn check_opening(&self) -> Result<()> {
+        let view = self.view()?;
+        if self.record.check(&view)? || view.contains(&self.record.key)? {
+            return Ok(());
+        }
+        let mut entries = view.table(self).range(..);
         match entries.next() {
             Some(Err(error)) if !matches!(entries.next_back(), Some(Ok(_))) => Err(error),
             _ => Ok(()),
@@ -327,7 +318,7 @@ impl<K: Key, V: Value> Table<K, V> {
 
 impl<K, V> Clone for Table<K, V> {
     fn clone(&self) -> Table<K, V> {
-        Table { keyspace: self.keyspace.clone(), codec: self.codec.clone(), record: self.record.clone() }
+        Table { keyspace: self.keyspace.clone(), codec: self.codec.clone(), record: Arc::clone(&self.record) }
     }
 }
 

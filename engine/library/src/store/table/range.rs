@@ -5,9 +5,12 @@ use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 use std::{fmt, ops};
 
+use engine::End;
+
 use super::Codec;
-use super::key::{FromTuple, KeyPrefix, encode};
+use super::key::{AsKey, FromTuple, KeyPrefix, encode};
 use super::tuple::above_elements;
+use crate::key_range::successor;
 use crate::{KeyRange, Result};
 
 /// A range of a [`Table`](crate::Table)'s keys.
@@ -62,6 +65,32 @@ impl<K> TableRange<K> {
         K: FromTuple,
     {
         TableRange::from_encoded(range.into().encoded)
+    }
+
+    /// The part of this range above a key, for reading it page by page.
+    ///
+    /// ```
+    /// use graven::{TableDefinition, TableRange};
+    ///
+    /// # let store = graven::Store::temporary()?;
+    /// let orders = store.table(TableDefinition::<(String, u32), f64>::new("orders"))?;
+    /// # (0..25).try_for_each(|number| orders.put(("ada", number), 9.5).map(drop))?;
+    /// let mut rest = TableRange::prefix(("ada",));
+    /// loop {
+    ///     let page = orders.range(rest.clone())?.take(10).collect::<Result<Vec<_>, _>>()?;
+    ///     let Some((last, _)) = page.last() else { break };
+    ///     rest = rest.after(last);
+    /// }
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn after(self, key: impl AsKey<K>) -> TableRange<K> {
+        if self.encoded.has_nan() {
+            return self;
+        }
+        let engine::KeyRange { start, end } = self.encoded.0;
+        let start = start.max(successor(&encode::<K>(&key).finish()));
+        let end = if let End::Before(end) = end { Bound::Excluded(end) } else { Bound::Unbounded };
+        TableRange::from_encoded(KeyRange::from((Bound::Included(start), end)))
     }
 
     fn from_bounds<P: KeyPrefix<K>>(bounds: impl RangeBounds<P>) -> TableRange<K> {

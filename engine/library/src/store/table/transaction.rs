@@ -1,12 +1,10 @@
 //! A table within a transaction.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::range::encode_range;
 use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
-use crate::type_record::TypeRecord;
 use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, TransactionKeyspace};
 
 /// A [`Table`] within a [`Transaction`]. Its methods are those of the transaction, with the table's types.
@@ -53,7 +51,7 @@ impl Transaction {
 impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
     /// See [`Transaction::range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionIter<'t>, K, V> {
-        let entries = self.keyspace.range(encode_range(range));
+        let entries = self.entries(range);
         TableIter::new(entries, &self.table.codec, |codec, pair| {
             let (key, value) = pair?;
             codec.decode_pair(&key, &value)
@@ -67,14 +65,20 @@ impl<'t, K: Key, V: Value> TransactionTable<'t, K, V> {
 
     /// See [`Transaction::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<TransactionKeys<'t>, K, V, K> {
-        let keys = self.keyspace.keys(encode_range(range));
+        let keys = TransactionKeys::new(self.entries(range));
         TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?))
+    }
+
+    fn entries(&self, range: impl Into<TableRange<K>>) -> TransactionIter<'t> {
+        let prefix_bytes = self.check_read().map(|()| self.table.codec.prefix.len());
+        self.txn.range(self.table.key_range(range)).without_prefix(prefix_bytes)
     }
 }
 
 impl<K: Key, V: Value> TransactionTable<'_, K, V> {
     /// See [`Transaction::get`].
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
+        self.check_read()?;
         let key = self.table.codec.encode_key(key);
         let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
         self.table.codec.decode_value(&key, &value).map(Some)
@@ -82,17 +86,20 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
 
     /// See [`Transaction::contains`].
     pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
+        self.check_read()?;
         self.keyspace.contains(self.table.codec.encode_key(key))
     }
 
     /// See [`Table::lease`].
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
+        self.check_read()?;
         let entry = self.keyspace.entry(self.table.codec.encode_key(key))?;
         Ok(entry.and_then(|entry| entry.lease))
     }
 
     /// See [`Transaction::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
+        self.check_read()?;
         self.keyspace.count(encode_range(range))
     }
 
@@ -137,85 +144,58 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
         self.keyspace.delete_range(encode_range(range))
     }
 
-    /// Records this table's types in place of any others, also if the table is not [checked](Table::checked). The
-    /// entries do not change. Checked tables with the earlier types can no longer write after the commit.
-    ///
-    /// This migrates a table of any size in one transaction:
+    /// Records this table's types in place of any others, and leaves its entries as they are. That suits a type that has
+    /// only a new name or module, and integer keys of another width. [`Store::migrate`](crate::Store::migrate) converts
+    /// the entries.
     ///
     /// ```
     /// use graven::{Table, TableDefinition};
     ///
-    /// const OLD: TableDefinition<u32, u32> = TableDefinition::new("prices").checked();
-    /// const NEW: TableDefinition<String, f64> = TableDefinition::new("prices").checked();
     /// # let store = graven::Store::temporary()?;
-    /// # store.table(OLD)?.put(7, 250)?;
-    /// let old = store.table(OLD)?;
-    /// let new = Table::<String, f64>::new(old.keyspace().clone());
-    ///
-    /// let txn = store.begin_exclusive()?;
-    /// txn.table(&new).record_types()?;
-    /// txn.table(&new).delete_range(..)?;
-    /// // This reads outside the transaction, where nothing changes until the commit.
-    /// for entry in old.range(..)? {
-    ///     let (id, cents) = entry?;
-    ///     txn.table(&new).put(format!("item-{id}"), f64::from(cents) / 100.0)?;
-    /// }
-    /// txn.commit()?;
-    /// assert_eq!(store.table(NEW)?.get("item-7")?, Some(2.5));
+    /// store.table(TableDefinition::<u32, String>::new("names"))?.put(7, "Ada")?;
+    /// let names = Table::<u64, String>::new(store.keyspace("names")?);
+    /// store.transaction(|txn| txn.table(&names).record_types())?;
+    /// assert_eq!(names.get(7)?.unwrap(), "Ada");
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn record_types(&mut self) -> Result<()> {
-        let record = self.table.new_record();
-        self.replace_record(&record, Some(&record.value))
+        self.replace_record(Some(&self.table.record.value))
     }
 
     /// Removes the record of the table's types, whichever they are. With `delete_range(..)` nothing remains of the
     /// table.
     pub fn forget_types(&mut self) -> Result<()> {
-        self.replace_record(&self.table.new_record(), None)
+        self.replace_record(None)
     }
 
-    fn replace_record(&self, record: &TypeRecord, value: Option<&[u8]>) -> Result<()> {
-        self.txn.fail_on_error(self.table.keyspace.check_store(self.txn.store()))?;
-        self.txn.with_recorded_tables(Vec::clear);
-        self.txn.write_key(&record.key, value, None)
+    fn replace_record(&self, value: Option<&[u8]>) -> Result<()> {
+        self.txn.fail_on_error(self.check_store())?;
+        self.txn.replace_record(&self.table.record.key, value)
     }
 
-    /// Every put calls this. It encodes the key and the value, and records the types of a checked table.
+    /// Every put calls this. It encodes the key and the value, and records the table's types.
     fn prepare_put<'v>(
         &self,
         key: impl AsKey<K>,
         value: &'v impl AsValue<V>,
     ) -> Result<(Vec<u8>, Cow<'v, [u8]>)> {
         let pair = self.txn.fail_on_error(self.table.codec.encode_pair(key, value))?;
-        if let Some(record) = self.missing_record()? {
-            self.txn.write_key(&record.key, Some(&record.value), None)?;
-            self.txn.with_recorded_tables(|tables| tables.push(Arc::clone(record)));
-        }
-        Ok(pair)
+        let recorded = self.check_store().and_then(|()| self.txn.before_table_put(&self.table.record));
+        self.txn.fail_on_error(recorded.map(|()| pair))
     }
 
-    /// A deletion records nothing, because a full disk rejects puts.
     fn prepare_deletion(&self) -> Result<()> {
-        self.missing_record().map(drop)
+        self.txn.fail_on_error(
+            self.check_store().and_then(|()| self.txn.before_table_deletion(&self.table.record)),
+        )
     }
 
-    /// The record of a checked table, unless the transaction sees it. Other types fail the transaction.
-    ///
-    /// The record counts as read, so a migration before the commit is a conflict.
-    fn missing_record(&self) -> Result<Option<&Arc<TypeRecord>>> {
-        let Some(record) = &self.table.record else { return Ok(None) };
-        // A read before each put would be slow, and would end a series of ascending puts.
-        if self.txn.with_recorded_tables(|tables| tables.contains(record)) {
-            return Ok(None);
-        }
-        let stored =
-            self.table.keyspace.check_store(self.txn.store()).and_then(|()| self.txn.get(&record.key));
-        let is_stored =
-            self.txn.fail_on_error(stored.and_then(|stored| record.is_stored(stored.as_deref())))?;
-        if is_stored {
-            self.txn.with_recorded_tables(|tables| tables.push(Arc::clone(record)));
-        }
-        Ok((!is_stored).then_some(record))
+    fn check_read(&self) -> Result<()> {
+        self.check_store()?;
+        self.txn.check_types(&self.table.record)
+    }
+
+    fn check_store(&self) -> Result<()> {
+        self.table.keyspace.check_store(self.txn.store())
     }
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::key::Uuid;
 use super::key::{self, FromTuple, Key};
+use crate::type_record::{map_paths, without_modules};
 
 /// Why a [`Value`] or a [`FromTuple`] could not be converted. `?` converts any error to it, and `into` converts a
 /// string.
@@ -47,11 +48,11 @@ pub trait Value: Sized {
     /// The reverse of [`Value::encode`]. After an error, the read fails with [`Error::Decode`](crate::Error::Decode).
     fn decode(bytes: &[u8]) -> Result<Self, ValueError>;
 
-    /// The name that a [checked](crate::TableDefinition::checked) table records. The default is the type's name without
-    /// modules, such as `Json<User>`. Return the old name if you rename the type, and a new one if you change its
+    /// The name that a table records. The default is the type's path within its crate, such as
+    /// `Json<crate::v1::User>`. Return the old name if you rename or move the type, and a new one if you change its
     /// format.
     fn recorded_name() -> String {
-        short_type_name::<Self>()
+        type_path::<Self>()
     }
 }
 
@@ -81,15 +82,22 @@ impl BorrowedValue for Vec<u8> {
     }
 }
 
-/// The name of a type without modules and lifetimes, which differ between versions of a program and of Rust.
+/// The crates whose modules may change with a release of Rust or of Graven.
+const CRATES_WITHOUT_PATHS: [&str; 4] = ["alloc", "core", "std", "graven"];
+
+/// The name of a type without lifetimes, and with `crate` for the name of its crate, which differs between the programs
+/// that use one store.
+pub(super) fn type_path<T>() -> String {
+    let name = std::any::type_name::<T>().replace("'_, ", "").replace("<'_>", "");
+    map_paths(&name, |path| match path.split_once("::") {
+        Some((first, _)) if CRATES_WITHOUT_PATHS.contains(&first) => without_modules(path),
+        Some((first, rest)) if !first.is_empty() => format!("crate::{rest}"),
+        _ => path.to_owned(),
+    })
+}
+
 pub(super) fn short_type_name<T>() -> String {
-    let is_in_name = |letter: char| letter.is_alphanumeric() || "_{}".contains(letter);
-    let mut short = String::new();
-    for part in std::any::type_name::<T>().split("::") {
-        short.truncate(short.trim_end_matches(is_in_name).len());
-        short.push_str(part);
-    }
-    short.replace("'_, ", "").replace("<'_>", "")
+    without_modules(&type_path::<T>())
 }
 
 /// A form in which puts take a value of the type `V`: the value, a reference to it, `&str` for a `String`, or a reference

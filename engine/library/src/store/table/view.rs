@@ -1,66 +1,77 @@
 //! A table within a view.
 
-use super::range::encode_range;
-use super::{AsKey, BorrowedValue, Codec, Key, KeyPrefix, Table, TableIter, TableRange, Value};
-use crate::{Iter, Keys, LeaseId, Result, View, ViewKeyspace};
+use super::{AsKey, BorrowedValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
+use crate::{Iter, Keys, LeaseId, OwnedIter, Result, View};
 
-/// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision.
+/// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision and with the types of
+/// that revision. Only those that borrow values make the view keep decompressed copies.
 #[derive(Debug)]
 pub struct ViewTable<'v, K, V> {
-    keyspace: ViewKeyspace<'v>,
-    codec: &'v Codec<K, V>,
+    view: &'v View,
+    table: &'v Table<K, V>,
 }
 
 impl View {
     /// Reads a table at this view's revision. With a table of another store, every call fails with
     /// [`Error::WrongStore`](crate::Error::WrongStore).
     pub fn table<'v, K: Key, V: Value>(&'v self, table: &'v Table<K, V>) -> ViewTable<'v, K, V> {
-        ViewTable { keyspace: self.keyspace(&table.keyspace), codec: &table.codec }
+        ViewTable { view: self, table }
     }
 }
 
-impl<'v, K: Key, V: Value> ViewTable<'v, K, V> {
+impl<K: Key, V: Value> ViewTable<'_, K, V> {
     /// See [`View::get`].
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
-        let key = self.codec.encode_key(key);
-        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
-        self.codec.decode_value(&key, value).map(Some)
+        let prefix_bytes = self.check()?;
+        let key = self.table.key(key);
+        let decode = |value: &[u8]| self.table.codec.decode_value(&key[prefix_bytes..], value);
+        self.view.with_value(&key, decode)?.transpose()
     }
 
     /// See [`View::contains`].
     pub fn contains(&self, key: impl AsKey<K>) -> Result<bool> {
-        self.keyspace.contains(self.codec.encode_key(key))
+        self.check()?;
+        self.view.contains(self.table.key(key))
     }
 
     /// See [`Table::lease`].
     pub fn lease(&self, key: impl AsKey<K>) -> Result<Option<LeaseId>> {
-        let entry = self.keyspace.entry(self.codec.encode_key(key))?;
-        Ok(entry.and_then(|entry| entry.lease))
+        self.check()?;
+        Ok(self.view.head(&self.table.key(key))?.and_then(|head| LeaseId::new(head.lease)))
     }
 
-    /// The keys and values of a range. See [`View::range`].
-    pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<Iter<'v>, K, V> {
-        let entries = self.keyspace.range(encode_range(range));
-        TableIter::new(entries, self.codec, |codec, entry| {
-            let entry = entry?;
-            codec.decode_pair(entry.key, entry.value)
+    /// The keys and values of a range. See [`View::into_range`].
+    pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<OwnedIter, K, V> {
+        let entries = self.view.clone().into_range(self.table.key_range(range));
+        self.table.decoded(match self.check() {
+            Ok(prefix_bytes) => entries.without_prefix(prefix_bytes),
+            Err(error) => entries.failing(error),
         })
     }
 
     /// The keys and values of [`TableRange::prefix`].
-    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<Iter<'v>, K, V> {
+    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> TableIter<OwnedIter, K, V> {
         self.range(TableRange::prefix(prefix))
     }
 
     /// See [`View::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<Keys, K, V, K> {
-        let keys = self.keyspace.keys(encode_range(range));
-        TableIter::new(keys, self.codec, |codec, key| codec.decode_key(&key?))
+        let keys = self.view.keys(self.table.key_range(range)).without_prefix(self.check());
+        TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?))
     }
 
     /// See [`View::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
-        self.keyspace.count(encode_range(range))
+        self.check()?;
+        self.view.count(self.table.key_range(range))
+    }
+
+    /// Fails for another store or other types. Returns the length of the table's prefix.
+    #[inline]
+    fn check(&self) -> Result<usize> {
+        let prefix_bytes = self.table.keyspace.prefix_bytes_in(self.view.member())?;
+        self.table.record.check(self.view)?;
+        Ok(prefix_bytes)
     }
 }
 
@@ -77,9 +88,10 @@ impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn get_borrowed(&self, key: impl AsKey<K>) -> Result<Option<V::Borrowed<'v>>> {
-        let key = self.codec.encode_key(key);
-        let Some(value) = self.keyspace.get(&key)? else { return Ok(None) };
-        self.codec.borrow_value(&key, value).map(Some)
+        let prefix_bytes = self.check()?;
+        let key = self.table.key(key);
+        let Some(value) = self.view.get(&key)? else { return Ok(None) };
+        self.table.codec.borrow_value(&key[prefix_bytes..], value).map(Some)
     }
 
     /// Like [`ViewTable::range`], but the values are borrowed from the view.
@@ -87,8 +99,8 @@ impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
         &self,
         range: impl Into<TableRange<K>>,
     ) -> TableIter<Iter<'v>, K, V, (K, V::Borrowed<'v>)> {
-        let entries = self.keyspace.range(encode_range(range));
-        TableIter::new(entries, self.codec, |codec, entry| {
+        let entries = self.view.range(self.table.key_range(range)).without_prefix(self.check());
+        TableIter::new(entries, &self.table.codec, |codec, entry| {
             let entry = entry?;
             Ok((codec.decode_key(entry.key)?, codec.borrow_value(entry.key, entry.value)?))
         })

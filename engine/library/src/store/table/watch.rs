@@ -1,11 +1,15 @@
 //! Watches of a table.
 
+use std::fmt;
 use std::iter::FusedIterator;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::{Codec, Key, Table, TableRange, Value, encode_range};
-use crate::{Event, Result, Revision, Watcher};
+use crate::member::{Hold, MemberState, oldest_revision};
+use crate::type_record::TypeRecord;
+use crate::{Error, Event, Result, Revision, Watcher};
 
 /// # Watches
 impl<K: Key, V: Value> Table<K, V> {
@@ -29,7 +33,7 @@ impl<K: Key, V: Value> Table<K, V> {
     /// ```
     pub fn watch(&self, range: impl Into<TableRange<K>>) -> Result<TableWatcher<K, V>> {
         let watcher = self.keyspace.watch(encode_range(range))?;
-        Ok(TableWatcher { watcher, codec: self.codec.clone() })
+        self.typed(watcher)
     }
 
     /// See [`Store::watch_after`](crate::Store::watch_after).
@@ -39,41 +43,57 @@ impl<K: Key, V: Value> Table<K, V> {
         revision: Revision,
     ) -> Result<TableWatcher<K, V>> {
         let watcher = self.keyspace.watch_after(encode_range(range), revision)?;
-        Ok(TableWatcher { watcher, codec: self.codec.clone() })
+        self.record.check(&self.keyspace.store().view_at(revision)?)?;
+        self.typed(watcher)
+    }
+
+    fn typed(&self, watcher: Watcher) -> Result<TableWatcher<K, V>> {
+        let member = Arc::clone(self.view()?.member());
+        Ok(TableWatcher {
+            watcher,
+            codec: self.codec.clone(),
+            member,
+            record: Arc::clone(&self.record),
+            end: None,
+        })
     }
 }
 
 /// A [`Watcher`] of a [`Table`], with the same promises and errors. An event is decoded only when it is read, so bytes
-/// that do not decode neither end the watch nor hide the other events of their revision.
-#[derive(Debug)]
+/// that do not decode neither end the watch nor hide the other events of their revision. Once the table has other
+/// types, the watch ends with [`Error::WrongType`] in place of its next events.
 #[must_use = "dropping a watcher ends its watch"]
 pub struct TableWatcher<K, V> {
     watcher: Watcher,
     codec: Codec<K, V>,
+    member: Arc<MemberState>,
+    record: Arc<TypeRecord>,
+    /// The error of a check of the types, and the revision that was reached before it.
+    end: Option<(Error, Revision)>,
 }
 
 impl<K, V> TableWatcher<K, V> {
     /// See [`Watcher::with_previous`].
     pub fn with_previous(self) -> TableWatcher<K, V> {
-        TableWatcher { watcher: self.watcher.with_previous(), codec: self.codec }
+        TableWatcher { watcher: self.watcher.with_previous(), ..self }
     }
 
     /// See [`Watcher::recv`].
     pub fn recv(&mut self) -> Result<Vec<TableEvent<K, V>>> {
-        let events = self.watcher.recv()?;
-        Ok(self.with_types(events))
+        let events = self.untyped()?.recv()?;
+        self.with_types(events)
     }
 
     /// See [`Watcher::recv_timeout`].
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Vec<TableEvent<K, V>>>> {
-        let events = self.watcher.recv_timeout(timeout)?;
-        Ok(events.map(|events| self.with_types(events)))
+        let events = self.untyped()?.recv_timeout(timeout)?;
+        events.map(|events| self.with_types(events)).transpose()
     }
 
     /// See [`Watcher::try_recv`].
     pub fn try_recv(&mut self) -> Result<Option<Vec<TableEvent<K, V>>>> {
-        let events = self.watcher.try_recv()?;
-        Ok(events.map(|events| self.with_types(events)))
+        let events = self.untyped()?.try_recv()?;
+        events.map(|events| self.with_types(events)).transpose()
     }
 
     /// See [`Watcher::recv_async`].
@@ -83,16 +103,45 @@ impl<K, V> TableWatcher<K, V> {
 
     /// See [`Watcher::poll_recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<TableEvent<K, V>>>> {
-        self.watcher.poll_recv(context).map_ok(|events| self.with_types(events))
+        self.untyped()?.poll_recv(context).map(|events| self.with_types(events?))
     }
 
     /// See [`Watcher::revision`].
     pub fn revision(&self) -> Revision {
-        self.watcher.revision()
+        self.end.as_ref().map_or_else(|| self.watcher.revision(), |(_, reached)| *reached)
     }
 
-    fn with_types(&self, events: Vec<Event>) -> Vec<TableEvent<K, V>> {
-        events.into_iter().map(|event| TableEvent { event, codec: self.codec.clone() }).collect()
+    fn untyped(&mut self) -> Result<&mut Watcher> {
+        match &self.end {
+            Some((error, _)) => Err(error.clone()),
+            None => Ok(&mut self.watcher),
+        }
+    }
+
+    fn with_types(&mut self, events: Vec<Event>) -> Result<Vec<TableEvent<K, V>>> {
+        let revision = events[0].revision();
+        self.check_types(revision).inspect_err(|error| self.end = Some((error.clone(), revision - 1)))?;
+        Ok(events.into_iter().map(|event| TableEvent { event, codec: self.codec.clone() }).collect())
+    }
+
+    fn check_types(&self, revision: Revision) -> Result<()> {
+        let hold = Hold::new(Arc::clone(&self.member));
+        if hold.check_locked().is_err() {
+            return self.record.is_stored(hold.last_record(&self.record.key)).map(drop);
+        }
+        let view = hold.reader().view();
+        self.record.check_at(&hold, &view, view.revision())?;
+        // The table may have had other types in between.
+        if revision < view.revision() {
+            self.record.look_up(&hold, &view, revision.max(oldest_revision(&view)))?;
+        }
+        Ok(())
+    }
+}
+
+impl<K, V> fmt::Debug for TableWatcher<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableWatcher").field("watcher", &self.watcher).field("types", &self.codec).finish()
     }
 }
 
@@ -100,8 +149,8 @@ impl<K, V> Iterator for TableWatcher<K, V> {
     type Item = Result<Vec<TableEvent<K, V>>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let received = self.watcher.next()?;
-        Some(received.map(|events| self.with_types(events)))
+        let received = self.untyped().ok()?.next()?;
+        Some(received.and_then(|events| self.with_types(events)))
     }
 }
 

@@ -15,7 +15,7 @@ use super::reads::Reads;
 use super::turns::{Turn, Turns};
 use super::{Mode, State, Transaction, exclusive_commit};
 use crate::member::{self, Request};
-use crate::store::Store;
+use crate::store::{Loads, Store};
 use crate::{Batch, Condition, Error, Result, Revision};
 
 /// A larger transaction keeps its turn until it is durable. Otherwise its values would stay in memory until the next.
@@ -34,6 +34,7 @@ pub(in crate::store) struct Sequencer {
     pub(super) owner: OwningThread,
     /// A transaction whose writes need more memory becomes exclusive.
     pub(super) buffer_bytes: usize,
+    pub(in crate::store) loads: Loads,
 }
 
 /// An entry of [`IN_CLOSURE`].
@@ -54,6 +55,7 @@ impl Sequencer {
             turns: Turns::default(),
             owner: OwningThread::new(deadlock_timeout),
             buffer_bytes,
+            loads: Loads::default(),
         }
     }
 

@@ -39,6 +39,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         txn.fits_into_log(&state)
     };
     let store = txn.store.clone();
+    let max_changed_bytes = txn.max_buffer_bytes.saturating_mul(3);
     // This drops the views, which would keep the pages that the commit replaces.
     let State { mode, writes, sorted_files, ascending, .. } = txn.into_state();
     let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
@@ -57,6 +58,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     let revision = ownership.end(|mut writer| {
         let mut sorted_files = sorted_files.into_merge()?;
         let written = writer.write_keys(|keys| {
+            keys.limit_memory(max_changed_bytes);
             applied.delete_ranges(keys, &writes)?;
             applied.write_keys(keys, &writes, &mut sorted_files)
         });

@@ -107,7 +107,7 @@ impl Transaction {
     }
 
     pub(super) fn buffer_bytes(&self) -> usize {
-        self.store.sequencer.buffer_bytes
+        self.store.sequencer.buffer_bytes.min(self.max_buffer_bytes)
     }
 
     /// Fails with [`Error::Conflict`] if what the transaction has read is no longer current.

@@ -42,6 +42,7 @@ mod range_deletion_tests;
 mod range_set;
 mod reads;
 mod sorted_files;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -54,7 +55,7 @@ use bytes::Bytes;
 use engine::End;
 
 use super::Store;
-use crate::type_record::TypeRecord;
+use crate::type_record::TypeRecords;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 pub(super) use commit::Sequencer;
 use cursor::Cursors;
@@ -67,6 +68,7 @@ pub(super) use phases::Phase;
 use range_set::{RangeSet, half_open};
 use reads::Reads;
 use sorted_files::SortedFiles;
+use tables::Tables;
 use writes::{Write, Writes};
 
 /// About the memory of an entry of a map beyond its bytes: its handles, its share of a node, and its allocations.
@@ -89,6 +91,8 @@ pub struct Transaction {
     exclusive_view: OnceLock<Box<View>>,
     /// Between the view and the own writes. Only in an attempt within a turn.
     pending: Option<Arc<PendingValues>>,
+    /// A lower limit for its buffer than the store's, which also limits the memory of its commit.
+    max_buffer_bytes: usize,
     /// A lock rather than a cell, because a `TransactionKeyspace` writes through a shared reference, and is `Send`.
     /// Boxed, because a debug build keeps many copies of a transaction on the caller's stack.
     state: Box<Mutex<State>>,
@@ -109,8 +113,7 @@ struct State {
     /// The last counted ranges, with their counts after the own writes.
     counts: Vec<(engine::KeyRange, u64)>,
     has_put: bool,
-    /// The checked tables whose records the transaction has read or written.
-    recorded_tables: Vec<Arc<TypeRecord>>,
+    tables: Tables,
     failure: Option<Error>,
 }
 
@@ -162,7 +165,14 @@ impl Store {
         &self,
         mut body: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        commit::run(self, &mut body)
+        let mut unrecorded = TypeRecords::default();
+        let value = commit::run(self, &mut |txn: &mut Transaction| {
+            let result = body(txn);
+            unrecorded = txn.take_unrecorded_tables();
+            result
+        })?;
+        self.record_after_deletion(unrecorded.iter());
+        Ok(value)
     }
 
     /// Begins a transaction, which ends with [`Transaction::commit`] or when it is dropped. It never blocks another
@@ -189,6 +199,7 @@ impl Store {
             first_view: self.view()?,
             exclusive_view: OnceLock::new(),
             pending: None,
+            max_buffer_bytes: usize::MAX,
             state: Box::new(Mutex::new(State { mode, reads, ..State::default() })),
         })
     }
@@ -256,19 +267,30 @@ impl Transaction {
     /// it was at the beginning. A transaction without writes has no conflict, and returns the revision that it has read.
     /// An exclusive transaction has no conflict either.
     pub fn commit(self) -> Result<Revision> {
-        commit::commit(self)
+        let unrecorded = self.take_unrecorded_tables();
+        if unrecorded.is_empty() {
+            return commit::commit(self);
+        }
+        let store = self.store.clone();
+        commit::commit(self).inspect(|_| store.record_after_deletion(unrecorded.iter()))
     }
 
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
 
-    pub(super) fn with_recorded_tables<T>(&self, call: impl FnOnce(&mut Vec<Arc<TypeRecord>>) -> T) -> T {
-        call(&mut self.state().recorded_tables)
+    /// Call it before the first write.
+    pub(super) fn with_buffer_bytes(self, max_buffer_bytes: usize) -> Transaction {
+        Transaction { max_buffer_bytes, ..self }
     }
 
     /// Puts a key, or deletes it if there is no value.
     pub(super) fn write_key(&self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
+        self.fail_on_error(reserved::reject(key))?;
+        self.write_any_key(key, value, lease)
+    }
+
+    fn write_any_key(&self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
         self.write(|state| {
             // The update of a count is a read.
             let is_plain_put = value.is_some() && lease.is_none() && state.counts.is_empty();
@@ -300,7 +322,7 @@ impl Transaction {
             self.end_ascending_puts(state)?;
             self.update_counts(state, &range, 0)?;
             if reserved::within(&range).is_some() {
-                state.recorded_tables.clear();
+                state.tables.forget();
             }
             state.writes.delete_range(range)?;
             self.make_room(state)
@@ -322,7 +344,7 @@ impl Transaction {
     }
 
     /// The view below the pending and the own writes. It changes only when the transaction becomes exclusive.
-    fn view(&self) -> &View {
+    pub(super) fn view(&self) -> &View {
         match self.exclusive_view.get() {
             Some(view) => view,
             None => &self.first_view,

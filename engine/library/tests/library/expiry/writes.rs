@@ -86,7 +86,7 @@ fn every_write_gives_each_key_its_own_lease_which_survives_a_power_cut() {
 }
 
 #[test]
-fn every_put_of_a_checked_table_has_a_ttl_and_records_the_types() {
+fn every_put_of_a_table_has_a_ttl_and_records_the_types() {
     type Put = fn(&Store, &Table<u8, u8>) -> graven::Result<()>;
     let puts: [Put; 4] = [
         |_, table| table.put_with_ttl(1, 2, HOUR).map(drop),
@@ -105,12 +105,12 @@ fn every_put_of_a_checked_table_has_a_ttl_and_records_the_types() {
     for put in puts {
         let clocks = Clocks::new();
         let (_dir, store) = new_store(&clocks.add_to(small()));
-        let table = store.table(TableDefinition::new("table").checked()).unwrap();
+        let table = store.table(TableDefinition::new("table")).unwrap();
         put(&store, &table).unwrap();
         assert_eq!(table.get(1), Ok(Some(2)));
         clocks.advance(HOUR);
         assert_eq!((table.get(1), table.count(..)), (Ok(None), Ok(0)));
-        assert!(store.table(TableDefinition::<u8, String>::new("table").checked()).is_err());
+        assert!(store.table(TableDefinition::<u8, String>::new("table")).is_err());
     }
 }
 

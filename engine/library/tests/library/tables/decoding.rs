@@ -197,6 +197,7 @@ fn a_read_of_other_bytes_names_the_key_and_leaves_the_store_usable() {
 fn values_have_their_documented_bytes_and_reject_others() {
     fn check<V: Value + Debug + PartialEq>(store: &Store, value: V, bytes: &[u8], rejected: &[&[u8]]) {
         let table = table::<u8, V>(store);
+        store.delete_range(..).unwrap();
         table.put(0, &value).unwrap();
         assert_eq!(store.get(table.key(0)).unwrap().unwrap(), bytes);
         assert_eq!(table.get(0).unwrap(), Some(value));
@@ -292,9 +293,14 @@ fn a_recursive_type_has_a_limit_for_its_depth_and_a_name() {
     }
 
     lists.clear().unwrap();
-    let lists = lists.checked().unwrap();
     lists.put(nested(64), nested(64)).unwrap();
     assert_eq!(lists.range(..).unwrap().next_back(), Some(Ok((nested(64), nested(64)))));
-    let error = table::<u8, u8>(&store).checked().unwrap_err();
-    assert!(error.to_string().contains("<List as (Option<List>,), List as"), "{error}");
+    let error = table::<u8, u8>(&store).get(0).unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .replace("crate::tables::decoding::", "")
+            .contains("<List as (Option<List>,), List as"),
+        "{error}"
+    );
 }

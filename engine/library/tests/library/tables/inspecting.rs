@@ -24,7 +24,7 @@ fn keyspaces_are_listed_with_their_types_counts_and_bytes() {
     {
         store.put(key, value).unwrap();
     }
-    let emptied = store.table(TableDefinition::<u8, f64>::new("emptied").checked()).unwrap();
+    let emptied = store.table(TableDefinition::<u8, f64>::new("emptied")).unwrap();
     emptied.put(1, 1.0).unwrap();
     emptied.clear().unwrap();
 
@@ -47,7 +47,7 @@ fn keyspaces_are_listed_with_their_types_counts_and_bytes() {
 fn keys_are_decoded_and_escaped_and_each_is_a_valid_bound() {
     type Key = (String, Vec<u8>, i128, (f32, f64, Option<bool>), Option<Uuid>);
     let (_dir, store) = new_store(&small());
-    let table = store.table(TableDefinition::<Key, i16>::new("t").checked()).unwrap();
+    let table = store.table(TableDefinition::<Key, i16>::new("t")).unwrap();
     table.put(("\x1b\",)\u{202e}\u{e9}\0", b"\xff'\n", i128::MIN, (2.0, -1e300, None), None), -2).unwrap();
     table.put(("z", b"", 0, (f32::INFINITY, -0.0, Some(true)), Some(Uuid([0xab; 16]))), 3).unwrap();
     table.keyspace().put(b"\xfe\x07", "odd").unwrap();
@@ -72,7 +72,7 @@ fn a_bound_of_a_table_needs_no_parentheses() {
         numbers.put(number, ()).unwrap();
     }
     let only = |keyspace, bound| lines(&store, keyspace, Some(bound), Some(bound));
-    assert_eq!(only("numbers", "2.5").unwrap(), [r#"(2.5,) = """#]);
+    assert_eq!(only("numbers", "2.5").unwrap(), ["(2.5,) = ()"]);
     for bound in ["b", r#""b""#, r#""b", 1"#] {
         assert_eq!(only("jobs", bound).unwrap(), [r#"("b", 1) = """#]);
     }
@@ -87,7 +87,7 @@ fn a_bound_of_a_table_needs_no_parentheses() {
 fn a_table_without_a_record_is_decoded_and_a_plain_keyspace_is_not() {
     let (_dir, store) = new_store(&small());
     for key in [("a", 1), ("b", -1), ("b", 2), ("b\0", 0)] {
-        store.table(JOBS).unwrap().put(key, "x").unwrap();
+        store.put(store.table(JOBS).unwrap().key(key), "x").unwrap();
     }
     let of_b = lines(&store, "jobs", Some(r#"("b")"#), Some(r#"( "b", )"#)).unwrap();
     assert_eq!(of_b, [r#"("b", -1) = "x""#, r#"("b", 2) = "x""#]);
@@ -127,7 +127,7 @@ fn bad_bounds_and_deep_keys_are_harmless() {
     }
 
     store.delete("t/").unwrap();
-    let table = store.table(TableDefinition::<u8, ()>::new("t").checked()).unwrap();
+    let table = store.table(TableDefinition::<u8, ()>::new("t")).unwrap();
     table.put(0, ()).unwrap();
     table.keyspace().put([5; 100_000], "").unwrap();
     assert!(lines(&store, "t", None, None).unwrap()[0].starts_with("\"\\u{5}"));

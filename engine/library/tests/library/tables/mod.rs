@@ -1,10 +1,11 @@
 //! Tables in stores, views, transactions and watches.
 
-mod checked;
 mod decoding;
 mod inspecting;
+mod migrations;
 mod own_types;
 mod ranges;
+mod recorded_types;
 mod vectors;
 
 use std::rc::Rc;
@@ -56,6 +57,7 @@ fn calls_take_owned_and_borrowed_forms_without_annotations() {
     drop((jobs, files));
     let store = small().open(&dir).unwrap();
     let files: Table<i128, Vec<u8>> = Table::new(store.keyspace("files").unwrap());
+    store.transaction(|txn| txn.table(&files).record_types()).unwrap();
     assert_eq!(files.get(256).unwrap().unwrap(), b"slice");
 }
 
@@ -172,6 +174,18 @@ fn keys_are_found_listed_and_cleared_without_decoding_their_values() {
     assert_eq!(jobs.clear_range(TableRange::prefix(("a",))), Ok(2));
     assert_eq!(jobs.clear(), Ok(2));
     assert_eq!(store.view().unwrap().count(..), Ok(0));
+}
+
+#[test]
+fn a_prefix_is_read_page_by_page() {
+    let (_dir, store) = new_store(&small());
+    let jobs = store.table(JOBS).unwrap();
+    for key in [("a", 9), ("b", -1), ("b", 0), ("b", 256), ("b\0", 0)] {
+        jobs.put(key, "").unwrap();
+    }
+    let after = |key: (&str, i32)| jobs.count(TableRange::prefix(("b",)).after(key)).unwrap();
+    assert_eq!([("a", 0), ("b", -1), ("b", 1), ("b", 256), ("c", 0)].map(after), [3, 2, 1, 0, 0]);
+    assert_eq!(jobs.count(TableRange::from(..).after(("b", 0))), Ok(2));
 }
 
 #[test]

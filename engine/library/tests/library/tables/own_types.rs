@@ -74,11 +74,13 @@ fn own_types_are_keys_and_values_with_the_bytes_of_their_tuples() {
     assert_eq!(owners.count(TableRange::of_tuples(..(1, Some(UserId(10))))), Ok(2));
 
     let tuples = table::<(u8, Option<u64>), (u8, Option<u64>)>(&store);
+    store.transaction(|txn| txn.table(&tuples).record_types()).unwrap();
     assert_eq!(tuples.get((1, Some(9))), Ok(Some((1, Some(9)))));
     let nested = table::<(Owner, UserId), ()>(&store);
     assert_eq!(nested.key((Owner::Nobody, UserId(1))), b"t/\x05\x14\0\xff\0\x15\x01");
 
     tuples.put((2, None), (0, None)).unwrap();
+    store.transaction(|txn| txn.table(&owners).record_types()).unwrap();
     let error = owners.range(..).unwrap().next_back().unwrap().unwrap_err();
     assert!(matches!(&error, Error::Decode { reason, .. } if reason.ends_with("unknown variant")), "{error}");
 }

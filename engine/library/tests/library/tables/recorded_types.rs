@@ -16,12 +16,12 @@ use crate::setup::{contents, new_store, small};
 
 type Counts = Table<u32, u64>;
 
-const COUNTS: TableDefinition<u32, u64> = TableDefinition::new("counts").checked();
-const SIGNED: TableDefinition<u32, i64> = TableDefinition::new("counts").checked();
+const COUNTS: TableDefinition<u32, u64> = TableDefinition::new("counts");
+const SIGNED: TableDefinition<u32, i64> = TableDefinition::new("counts");
 const NAMED: TableDefinition<String, String> = TableDefinition::new("counts");
 
 #[track_caller]
-fn assert_wrong_type<T: Debug>(result: graven::Result<T>) {
+pub(super) fn assert_wrong_type<T: Debug>(result: graven::Result<T>) {
     assert!(matches!(result, Err(Error::WrongType { .. })), "{result:?}");
 }
 
@@ -86,23 +86,20 @@ fn the_record_survives_clearing_reopening_and_a_backup_and_the_error_names_both_
             message.starts_with("the table \"counts\" has the types <u32, u64>, not <String, String>"),
             "{message}"
         );
-        assert_wrong_type(Table::<u32, i64>::new(store.keyspace("counts").unwrap()).checked());
+        assert_wrong_type(Table::<u32, i64>::new(store.keyspace("counts").unwrap()).get(1));
         store.table(COUNTS).unwrap();
     }
 }
 
 #[test]
-fn a_table_without_a_record_takes_any_types_until_a_checked_put() {
+fn a_table_without_a_record_takes_any_types_until_a_put() {
     let (_dir, store) = new_store(&small());
-    store.table(TableDefinition::<u8, u64>::new("counts")).unwrap().put(1, 5).unwrap();
     let counts = store.table(COUNTS).unwrap();
+    store.put(counts.key(1), 5_u64.to_be_bytes()).unwrap();
     assert_eq!(counts.get(1), Ok(Some(5)));
 
-    // Deletions, false conditions and dropped transactions record nothing.
+    // False conditions and dropped transactions record nothing.
     let mut batch = Batch::new();
-    batch.table(&counts).delete(2);
-    store.write(&batch).unwrap();
-    store.transaction(|txn| txn.table(&counts).delete(2)).unwrap();
     batch.table(&counts).put(2, 0).unwrap();
     assert_eq!(store.write_if([Condition::exists("absent")], &batch), Ok(None));
     store.begin().unwrap().table(&counts).put(2, 0).unwrap();
@@ -113,7 +110,7 @@ fn a_table_without_a_record_takes_any_types_until_a_checked_put() {
     assert_wrong_type(
         store.transaction(|txn| txn.table(&counts).put(2, 0).and_then(|()| txn.table(&signed).put(3, 0))),
     );
-    store.table(NAMED).unwrap();
+    store.table(SIGNED).unwrap();
 
     counts.put(2, 0).unwrap();
     assert_wrong_type(store.table(NAMED));
@@ -140,7 +137,7 @@ fn no_range_count_condition_or_watch_has_the_record() {
     let only_record = [Condition::empty(..), Condition::none_newer_than(.., 1)];
     assert!(store.write_if(&only_record, Batch::new().put("\0", "")).unwrap().is_some());
     assert_eq!(store.write_if([Condition::empty(..)], &Batch::new()), Ok(None));
-    store.table(TableDefinition::<u8, ()>::new("other").checked()).unwrap().put(0, ()).unwrap();
+    store.table(TableDefinition::<u8, ()>::new("other")).unwrap().put(0, ()).unwrap();
 
     // These keys are below and above the records.
     let keys = [b"\0".to_vec(), b"other/\x14".to_vec()];
@@ -205,7 +202,7 @@ fn a_load_that_is_sorted_records_the_types_and_respects_a_record() {
         Ok(loader)
     };
     let counts = store.table(COUNTS).unwrap();
-    load(&Table::new(counts.keyspace().clone()), 1).and_then(graven::Loader::finish).unwrap();
+    load(&counts, 1).and_then(graven::Loader::finish).unwrap();
 
     // These puts are scattered over the existing keys.
     let unfinished = load(&counts, 7919).unwrap();
@@ -223,8 +220,8 @@ fn of_two_first_puts_with_different_types_one_fails() {
     let (_dir, store) = new_store(&small());
     for round in 0..harness::test_size::sized(20, 500) {
         let keyspace = store.keyspace(&format!("t{round}")).unwrap();
-        let unsigned = Table::<u8, u8>::new(keyspace.clone()).checked().unwrap();
-        let signed = Table::<u8, i8>::new(keyspace.clone()).checked().unwrap();
+        let unsigned = Table::<u8, u8>::new(keyspace.clone());
+        let signed = Table::<u8, i8>::new(keyspace.clone());
         let start = Barrier::new(2);
         let results = std::thread::scope(|scope| {
             let other = scope.spawn(|| {
@@ -289,6 +286,7 @@ impl<T> Value for Wrapper<'_, T> {
 
 #[test]
 fn the_recorded_names_do_not_change() {
+    const ID: &str = "crate::tables::own_types::UserId";
     fn names<K: Key, V: Value>(store: &Store) -> String {
         match store.table(TableDefinition::<K, V>::new("counts")) {
             Err(Error::WrongType { given, .. }) => given.into(),
@@ -301,10 +299,10 @@ fn the_recorded_names_do_not_change() {
     assert_eq!(store.get("\0graven.table-types:counts").unwrap().unwrap(), b"u32\nu64");
     assert_eq!(names::<(bool, (f32,), Option<Uuid>), ()>(&store), "<(bool, (f32,), Option<Uuid>), ()>");
     assert_eq!(names::<[u8; 3], Vec<u8>>(&store), "<[u8; 3], Vec<u8>>");
-    assert_eq!(names::<UserId, (UserId, f64)>(&store), "<UserId as u64, (UserId as u64, f64)>");
+    assert_eq!(names::<UserId, (UserId, f64)>(&store), format!("<{ID} as u64, ({ID} as u64, f64)>"));
     assert_eq!(
         names::<i8, Wrapper<'_, (String, Vec<UserId>)>>(&store),
-        "<i8, Wrapper<(String, Vec<UserId>)>>"
+        format!("<i8, crate::tables::recorded_types::Wrapper<(String, Vec<{ID}>)>>")
     );
 }
 
@@ -326,7 +324,7 @@ fn a_record_in_a_read_range_neither_hides_nor_causes_a_conflict() {
 
     store.put("a", "").unwrap();
     let txn = read_and_write();
-    store.table(TableDefinition::<u8, ()>::new("other").checked()).unwrap().put(0, ()).unwrap();
+    store.table(TableDefinition::<u8, ()>::new("other")).unwrap().put(0, ()).unwrap();
     txn.commit().unwrap();
 }
 
@@ -391,33 +389,124 @@ fn only_the_deletion_of_the_whole_store_removes_the_records() {
 fn types_that_the_entries_do_not_have_are_not_recorded() {
     let (_dir, store) = new_store(&small());
     let named = store.table(NAMED).unwrap();
-    named.put("ada", "1").unwrap();
-    named.put("bob", "2").unwrap();
+    store.write(Batch::new().put(named.key("ada"), "1").put(named.key("bob"), "2")).unwrap();
     assert!(matches!(store.table(COUNTS), Err(Error::Decode { .. })));
+    for put in PUTS {
+        assert!(matches!(put(&store, &Table::new(named.keyspace().clone())), Err(Error::Decode { .. })));
+    }
 
     // One stray key does not keep the right types out.
     named.keyspace().put([0], "").unwrap();
-    store.table(NAMED.checked()).unwrap().put("eve", "3").unwrap();
+    store.table(NAMED).unwrap().put("eve", "3").unwrap();
     assert_wrong_type(store.table(COUNTS));
 }
 
 #[test]
-fn a_migration_keeps_a_deadline_by_passing_on_the_lease() {
+fn the_first_deletion_records_the_types_of_a_table_of_an_older_store() {
+    const DELETIONS: [fn(&Store, &Counts) -> graven::Result<()>; 5] = [
+        |_, counts| counts.delete(1).map(drop),
+        |_, counts| counts.clear_range(..2).map(drop),
+        |store, counts| store.transaction(|txn| txn.table(counts).delete(1)),
+        |store, counts| {
+            let txn = store.begin()?;
+            txn.table(counts).delete_range(..2)?;
+            txn.commit().map(drop)
+        },
+        |store, counts| {
+            let mut batch = Batch::new();
+            batch.table(counts).delete(1);
+            store.write(&batch).map(drop)
+        },
+    ];
+    for delete in DELETIONS {
+        let (_dir, store) = new_store(&small());
+        let counts = store.table(COUNTS).unwrap();
+        store.write(Batch::new().put(counts.key(1), [0; 8]).put(counts.key(2), [0; 8])).unwrap();
+        store.table(SIGNED).unwrap();
+        delete(&store, &counts).unwrap();
+        assert_wrong_type(store.table(SIGNED));
+    }
+}
+
+mod v1 {
+    pub(super) struct User;
+}
+
+mod v2 {
+    pub(super) struct User;
+}
+
+#[test]
+fn types_of_different_modules_differ_and_a_record_of_an_older_store_fits_until_the_first_put() {
+    type Users<T> = Table<u8, Wrapper<'static, T>>;
+    /// It has the name that release 0.6.0 has recorded for both.
+    struct Released;
+    impl Value for Released {
+        fn encode(&self) -> Result<Cow<'_, [u8]>, ValueError> {
+            Ok(Cow::Borrowed(&[]))
+        }
+
+        fn decode(_: &[u8]) -> Result<Released, ValueError> {
+            Ok(Released)
+        }
+
+        fn recorded_name() -> String {
+            "Wrapper<User>".into()
+        }
+    }
+
+    let (_dir, store) = new_store(&small());
+    let keyspace = store.keyspace("users").unwrap();
+    Table::<u8, Released>::new(keyspace.clone()).put(0, Released).unwrap();
+    let (first, second) = (Users::<v1::User>::new(keyspace.clone()), Users::<v2::User>::new(keyspace));
+    assert!(first.get(0).is_ok() && second.get(0).is_ok());
+    first.put(1, Wrapper(&[v1::User])).unwrap();
+    assert_wrong_type(second.get(0).map(drop));
+    assert_wrong_type(second.put(2, Wrapper(&[v2::User])));
+}
+
+#[test]
+fn no_call_puts_or_deletes_a_reserved_key() {
+    const KEY: &str = "\0graven.table-types:counts";
     let (_dir, store) = new_store(&small());
     let counts = store.table(COUNTS).unwrap();
-    counts.put_with_ttl(1, 5, Duration::from_secs(1000)).unwrap();
-    let lease = counts.lease(1).unwrap().unwrap();
+    let before = counts.put(1, 5);
+    let hour = Duration::from_secs(3600);
+    for result in [
+        store.put(KEY, "").map(drop),
+        store.put_with_ttl(KEY, "", hour).map(drop),
+        store.put_keeping_lease(KEY, "").map(drop),
+        store.delete(KEY).map(drop),
+        store.delete_range(KeyRange::key(KEY)).map(drop),
+        store.write(Batch::new().put("a", "").put(KEY, "")).map(drop),
+        store.write(Batch::new().put_with_ttl(KEY, "", hour)).map(drop),
+        store.write(Batch::new().delete(KEY)).map(drop),
+        store.transaction(|txn| txn.put(KEY, "")),
+        store.transaction(|txn| txn.delete(KEY)),
+        store.begin_exclusive().and_then(|mut txn| txn.put(KEY, "")),
+        store.loader().put(KEY, ""),
+        store.keyspace(KEY).map(drop),
+    ] {
+        assert!(matches!(result, Err(Error::InvalidArgument { .. })), "{result:?}");
+    }
+    assert_eq!((store.revision(), counts.get(1)), (before, Ok(Some(5))));
+}
 
-    let named = Table::<String, String>::new(counts.keyspace().clone());
-    let txn = store.begin_exclusive().unwrap();
-    txn.table(&named).record_types().unwrap();
-    txn.table(&named).delete_range(..).unwrap();
-    txn.table(&named).put_with_lease("1", "5", lease).unwrap();
-    txn.commit().unwrap();
-
-    // This write also ends the leases that have no key.
-    named.put("2", "").unwrap();
-    assert_eq!(named.lease("1"), Ok(Some(lease)));
-    store.revoke_lease(lease).unwrap();
-    assert_eq!(named.get("1"), Ok(None));
+#[cfg(target_os = "linux")]
+#[test]
+fn the_work_of_a_write_is_linear_in_its_tables() {
+    let thread_time =
+        || Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime)).unwrap();
+    let [few, many] = [1000, 16_000].map(|count| {
+        let (_dir, store) = new_store(&small());
+        let open = |number| Counts::new(store.keyspace(&format!("tenant-{number}")).unwrap());
+        let tables = Vec::from_iter((0..count).map(open));
+        let began = thread_time();
+        store.transaction(|txn| tables.iter().try_for_each(|table| txn.table(table).put(0, 1))).unwrap();
+        let mut batch = Batch::new();
+        tables.iter().for_each(|table| _ = batch.table(table).put(0, 2).unwrap());
+        store.write(&batch).unwrap();
+        (thread_time() - began) / count
+    });
+    assert!(many < 4 * few, "{few:?} and {many:?} for each table");
 }

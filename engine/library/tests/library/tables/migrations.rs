@@ -1,0 +1,179 @@
+//! Migrations, and the tables that were opened before one.
+
+use std::time::Duration;
+
+use graven::{Batch, Error, Store, Table, TableDefinition};
+use harness::test_support::{Process, child_argument, child_command};
+
+use super::recorded_types::assert_wrong_type;
+use crate::setup::{Clock, contents, new_store, small};
+
+const CENTS: TableDefinition<u32, u64> = TableDefinition::new("prices");
+const PRICES: TableDefinition<u32, f64> = TableDefinition::new("prices");
+
+fn to_prices(store: &Store) -> Table<u32, f64> {
+    store.migrate(CENTS, PRICES, |id, cents| Ok::<_, Error>((id, cents as f64 / 100.0))).unwrap()
+}
+
+#[test]
+fn every_call_of_a_table_from_before_a_migration_fails() {
+    let (_dir, store) = new_store(&small());
+    let old = store.table(CENTS).unwrap();
+    let before = old.put(7, 250).unwrap();
+    let earlier_view = store.view().unwrap();
+    let mut watcher = old.watch(..).unwrap();
+    assert_eq!(old.get(7), Ok(Some(250)));
+    let new = to_prices(&store);
+    assert_eq!((new.get(7), store.revision()), (Ok(Some(2.5)), Ok(before + 1)));
+
+    let view = store.view().unwrap();
+    let txn = store.begin().unwrap();
+    let (in_view, in_txn) = (view.table(&old), txn.table(&old));
+    let mut batch = Batch::new();
+    batch.table(&old).delete(7);
+    let results = [
+        old.get(7).map(drop),
+        old.get(8).map(drop),
+        old.contains(7).map(drop),
+        old.lease(7).map(drop),
+        old.range(..).map(drop),
+        old.keys(..).map(drop),
+        old.count(..).map(drop),
+        old.watch(..).map(drop),
+        old.watch_after(.., before).map(drop),
+        old.put(7, 1).map(drop),
+        old.delete(7).map(drop),
+        old.migrate(|id, cents| Ok::<_, Error>((id, cents))).map(drop),
+        store.write(&batch).map(drop),
+        store.loader().table(&old).put(7, 1),
+        in_view.get(7).map(drop),
+        in_view.contains(7).map(drop),
+        in_view.lease(7).map(drop),
+        in_view.range(..).next().unwrap().map(drop),
+        in_view.keys(..).next().unwrap().map(drop),
+        in_view.count(..).map(drop),
+        in_txn.get(7).map(drop),
+        in_txn.contains(7).map(drop),
+        in_txn.lease(7).map(drop),
+        in_txn.range(..).next().unwrap().map(drop),
+        in_txn.keys(..).next().unwrap().map(drop),
+        in_txn.count(..).map(drop),
+        watcher.try_recv().map(drop),
+        watcher.try_recv().map(drop),
+    ];
+    results.into_iter().for_each(assert_wrong_type);
+    assert_eq!(watcher.revision(), before);
+
+    // The history has the old types.
+    for view in [earlier_view, store.view_at(before).unwrap()] {
+        assert_eq!(view.table(&old).get(7), Ok(Some(250)));
+        assert_wrong_type(view.table(&new).get(7));
+    }
+    assert_wrong_type(new.watch_after(.., before));
+    // A second call changes nothing.
+    assert_eq!((to_prices(&store).get(7), store.revision()), (Ok(Some(2.5)), Ok(before + 1)));
+}
+
+#[test]
+fn the_history_of_a_table_without_a_record_has_its_old_types() {
+    let (_dir, store) = new_store(&small());
+    let old = store.table(CENTS).unwrap();
+    let before = store.put(old.key(7), 250_u64.to_be_bytes()).unwrap();
+    let new = to_prices(&store);
+    let view = store.view_at(before).unwrap();
+    assert_eq!((new.get(7), view.table(&old).get(7)), (Ok(Some(2.5)), Ok(Some(250))));
+    assert_wrong_type(view.table(&new).get(7));
+}
+
+#[test]
+fn a_migration_that_fails_changes_nothing() {
+    let (_dir, store) = new_store(&small());
+    let old = store.table(CENTS).unwrap();
+    (0..10).for_each(|id| _ = old.put(id, 0).unwrap());
+    let before = (store.revision(), contents(&store));
+
+    let failed = old.migrate(|id, _| if id < 5 { Ok((id, ())) } else { Err(Error::Closed) });
+    assert_eq!(failed.unwrap_err(), Error::Closed);
+    let merged = old.migrate(|id, _| Ok::<_, Error>((id / 2, ()))).unwrap_err();
+    assert!(merged.to_string().ends_with("its 10 entries only 5 different keys"), "{merged}");
+    let renamed = store.migrate(CENTS, TableDefinition::new("other"), |id, _| Ok::<_, Error>((id, ())));
+    assert!(matches!(renamed, Err(Error::InvalidArgument { .. })));
+    assert_eq!((store.revision(), contents(&store)), before);
+
+    store.put(old.key(5), "?").unwrap();
+    assert!(matches!(old.migrate(|id, _| Ok((id, ()))), Err(Error::Decode { .. })));
+    assert_eq!(old.get(4), Ok(Some(0)));
+}
+
+#[test]
+fn a_migration_of_any_size_keeps_deadlines_and_leases() {
+    for buffer_bytes in [1 << 20, 4 << 10] {
+        let clock = Clock::default();
+        let options = clock.options().member_options(|member| member.buffer_bytes = Some(buffer_bytes));
+        let (_dir, store) = new_store(&options);
+        let old = store.table(CENTS).unwrap();
+        store.load(|loader| (10..5000).try_for_each(|id| loader.table(&old).put(id, 0))).unwrap();
+        let lease = store.grant_lease(Duration::from_secs(10_000)).unwrap();
+        old.put_with_ttl(0, 0, Duration::from_secs(100)).unwrap();
+        old.put_with_ttl(1, 0, Duration::from_secs(1000)).unwrap();
+        old.put_with_lease(2, 0, lease).unwrap();
+        clock.advance(600);
+
+        let merged = old.migrate(|id, _| Ok::<_, Error>((id % 4000, ())));
+        assert!(matches!(merged, Err(Error::InvalidArgument { .. })));
+        // Each new key is that of another old entry.
+        let new = old.migrate(|id, _| Ok::<_, Error>((id + 1, id.to_string()))).unwrap();
+        assert_eq!((new.count(..), new.count(..10)), (Ok(4992), Ok(2)));
+        assert_eq!((new.get(5000), new.lease(3)), (Ok(Some("4999".into())), Ok(Some(lease))));
+        clock.advance(600);
+        assert_eq!((new.contains(2), new.contains(3)), (Ok(false), Ok(true)));
+    }
+}
+
+fn status_bytes(field: &str) -> usize {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with(field)).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
+}
+
+/// The resident memory also counts what the allocator keeps, so this needs a process of its own.
+#[cfg(target_os = "linux")]
+#[test]
+fn typed_reads_and_a_migration_of_compressed_values_need_little_memory() {
+    const TEXTS: TableDefinition<u32, String> = TableDefinition::new("texts");
+    let entries: u32 = harness::test_size::sized(4000, 37_500);
+    let Some(dir) = child_argument() else {
+        let (dir, store) = new_store(&small());
+        let (texts, text) = (store.table(TEXTS).unwrap(), "some text".repeat(1780));
+        store.load(|loader| (0..entries).try_for_each(|id| loader.table(&texts).put(id, &text))).unwrap();
+        store.close().unwrap();
+        let name = "tables::migrations::typed_reads_and_a_migration_of_compressed_values_need_little_memory";
+        let child = Process::spawn(&mut child_command(name, dir.path())).unwrap();
+        assert!(child.wait().unwrap().success() && child.log().contains("1 passed"), "{}", child.log());
+        return println!("{}", child.log());
+    };
+
+    let store = small().open(dir).unwrap();
+    let texts = store.table(TEXTS).unwrap();
+    let before = status_bytes("RssAnon:");
+    let view = store.view().unwrap();
+    assert_eq!(view.table(&texts).range(..).flatten().count(), entries as usize);
+    for id in 0..entries {
+        assert!(view.table(&texts).get(id).unwrap().is_some() && view.table(&texts).lease(id) == Ok(None));
+    }
+    assert!(status_bytes("RssAnon:") < before + (8 << 20));
+    drop(view);
+
+    let mut peak = 0;
+    std::thread::scope(|scope| {
+        let migration =
+            scope.spawn(|| texts.migrate(|id, text| Ok::<_, Error>((id.to_string(), text.into_bytes()))));
+        while !migration.is_finished() {
+            peak = peak.max(status_bytes("RssAnon:"));
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        assert_eq!(migration.join().unwrap().unwrap().count(..), Ok(entries.into()));
+    });
+    println!("the peak was {} MiB, from {} MiB", peak >> 20, before >> 20);
+    assert!(peak < before + (28 << 20));
+}
