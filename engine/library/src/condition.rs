@@ -10,7 +10,8 @@ use crate::{KeyRange, LeaseId, Revision, reserved};
 
 /// A condition for [`Store::write_if`](crate::Store::write_if).
 ///
-/// A key that does not exist has 0 for its revisions and its version, and no lease.
+/// A key that does not exist has 0 for its revisions and its version, and no lease. A revision that a
+/// [restore](crate::Store::restore) has lost fails the write with [`Error::LostRevision`](crate::Error::LostRevision).
 #[derive(Clone, Debug)]
 pub struct Condition(pub(crate) Compare);
 
@@ -83,6 +84,19 @@ impl Condition {
             let (key, range_end) = part.into_etcd();
             Compare { key, range_end, ..self.0.clone() }
         }))
+    }
+
+    /// The revision that the program has given, if any.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        match self.0.target_union {
+            Some(TargetUnion::ModRevision(next)) if self.0.result == CompareResult::Less as i32 => {
+                Some(next - 1)
+            }
+            Some(TargetUnion::ModRevision(revision) | TargetUnion::CreateRevision(revision)) => {
+                Some(revision)
+            }
+            _ => None,
+        }
     }
 
     /// Whether a bound of its range has a NaN. Such a condition compares nothing, and fails the write.

@@ -174,6 +174,13 @@ pub enum Error {
         /// The newest revision that can be read.
         current: Revision,
     },
+    /// The revision belongs to writes that a [restore](crate::Store::restore) has lost. Whatever was derived from them is
+    /// wrong, so read the store again.
+    #[non_exhaustive]
+    LostRevision {
+        /// The revision of the backup, which is the last that both histories share.
+        restored: Revision,
+    },
     /// The store's state forbids the write, as when the disk is too full for a deletion. Nothing was changed.
     #[non_exhaustive]
     Rejected {
@@ -267,6 +274,9 @@ impl fmt::Display for Error {
             Self::FutureRevision { current } => {
                 write!(f, "the required revision is in the future; the current revision is {current}")
             }
+            Self::LostRevision { restored } => {
+                write!(f, "the required revision was lost when the store was restored to revision {restored}")
+            }
             Self::Rejected { reason } => write!(f, "the write was rejected: {reason}"),
             Self::Closed => f.write_str("the store is closed"),
             Self::Forked { path } => write!(
@@ -294,7 +304,10 @@ impl From<Error> for io::Error {
             Error::Io { kind: Kind::Interrupted | Kind::WouldBlock, .. } => Kind::Other,
             Error::Io { kind, .. } | Error::Unavailable { kind, .. } => *kind,
             Error::Locked { .. } | Error::Conflict => Kind::ResourceBusy,
-            Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
+            Error::NotFound { .. }
+            | Error::LeaseNotFound
+            | Error::Compacted { .. }
+            | Error::LostRevision { .. } => Kind::NotFound,
             Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
             Error::Unusable { .. } | Error::Corrupt { .. } | Error::Decode { .. } => Kind::InvalidData,
             Error::WouldDeadlock => Kind::Deadlock,

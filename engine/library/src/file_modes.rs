@@ -17,11 +17,10 @@ use crate::{Error, Result};
 const PERMISSION_BITS: u32 = 0o777;
 const ALL_READ: u32 = 0o444;
 
-/// What to change after a store is opened or restored, if anything.
-pub(crate) struct FileModes(Option<Plan>);
-
-struct Plan {
-    mode: u32,
+/// What to change after a store is opened for writing or restored.
+pub(crate) struct FileModes {
+    /// Whether the program has named the mode. Otherwise it is the store's, and the process may not own the files.
+    is_named: bool,
     member_dir: PathBuf,
     log_dir: PathBuf,
     /// `member/` and its log, and all others that did not exist. The program's own directories keep their modes.
@@ -31,10 +30,6 @@ struct Plan {
 impl FileModes {
     /// Call it before any directory is created.
     pub(crate) fn plan(dir: &Path, options: &Settings) -> FileModes {
-        let Some(mode) = options.file_mode else { return FileModes(None) };
-        if options.is_read_only {
-            return FileModes(None);
-        }
         let member_dir = files::member(dir);
         let log_dir = options.wal_dir.clone().unwrap_or_else(|| files::wal(dir));
 
@@ -47,16 +42,22 @@ impl FileModes {
         if log_dir.starts_with(&member_dir) {
             directories.push(log_dir.clone());
         }
-        FileModes(Some(Plan { mode, member_dir, log_dir, directories }))
+        FileModes { is_named: options.file_mode.is_some(), member_dir, log_dir, directories }
     }
 
-    pub(crate) fn apply(&self) -> Result<()> {
-        let Some(Plan { mode, member_dir, log_dir, directories }) = &self.0 else { return Ok(()) };
-        set_file_modes(member_dir, *mode, |_| true)?;
+    /// `mode` is that of the open store.
+    pub(crate) fn apply(&self, mode: Option<u32>) -> Result<()> {
+        let applied = mode.map_or(Ok(()), |mode| self.set_all(mode));
+        if self.is_named { applied } else { Ok(()) }
+    }
+
+    fn set_all(&self, mode: u32) -> Result<()> {
+        let FileModes { member_dir, log_dir, directories, .. } = self;
+        set_file_modes(member_dir, mode, |_| true)?;
 
         // The log's directory may have files of others.
         let log_files = files::log_files(log_dir);
-        set_file_modes(log_dir, *mode, |entry| {
+        set_file_modes(log_dir, mode, |entry| {
             let name = entry.file_name();
             log_files.contains(&entry.path()) || name == files::WAL_LOCK || name == ID_FILE
         })?;

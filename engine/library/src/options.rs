@@ -9,7 +9,11 @@ use crate::Error;
 use crate::Retention;
 use crate::member::Settings;
 
-/// The settings of a [`Store`](crate::Store). They are not stored, and may differ each time it is opened.
+/// The settings of a [`Store`](crate::Store).
+///
+/// The store and its snapshots remember the [retention](Options::retention), the [compression](Options::compression)
+/// with its [prefixes](Options::uncompressed_prefix), and the [file mode](Options::file_mode). An opening for writing
+/// changes only those that it names. The other settings apply to one opening.
 ///
 /// ```
 /// use graven::{Options, Retention};
@@ -28,9 +32,9 @@ impl Options {
         Options(Settings::new())
     }
 
-    /// Sets how much history is kept.
+    /// Sets how much history is kept. A server's directory keeps all of it until this is named.
     pub fn retention(mut self, retention: Retention) -> Options {
-        self.0.retention = retention;
+        self.0.retention = Some(retention);
         self
     }
 
@@ -203,7 +207,7 @@ impl Options {
     /// Sets the mode of the store's files and snapshots, such as `0o640`, whatever the umask is. `member/` and the
     /// directories that opening creates get it too, and may be searched by those who may read.
     ///
-    /// By default new files have `0o600`, new directories `0o700`, and existing ones keep their modes.
+    /// Until a mode is named, new files have `0o600`, new directories `0o700`, and existing ones keep their modes.
     pub fn file_mode(mut self, mode: u32) -> Options {
         self.0.file_mode = Some(mode);
         self
@@ -259,7 +263,7 @@ impl Options {
     }
 
     /// Never compresses the keys with this prefix, so that sizes reveal nothing about their values, like the server's
-    /// `--uncompressed-prefixes`. Each call adds a prefix to `/registry/secrets/`.
+    /// `--uncompressed-prefixes`. Each call adds a prefix to `/registry/secrets/` and those that the store remembers.
     pub fn uncompressed_prefix(mut self, prefix: impl AsRef<[u8]>) -> Options {
         self.0.compression = self.0.compression.with_uncompressed_prefix(prefix.as_ref());
         self

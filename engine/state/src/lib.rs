@@ -23,6 +23,7 @@
 //! | [`storage`], [`data_dir`] | the directory with its lock and format, and the opening of the log and the database |
 //! | `space` | a full disk: the introduction to its handling in all crates, and what may still be written |
 //! | [`kv`], [`lease`], [`compaction`] | etcd's rules for keys, transactions, leases and automatic compaction |
+//! | [`library_records`], [`lost_revisions`] | what the library stores about a whole store; the revisions that a recovery has skipped |
 //! | [`watch_index`] | finds the watchers of a key |
 //! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
@@ -37,7 +38,9 @@ pub mod data_dir;
 pub mod events;
 pub mod kv;
 pub mod lease;
+pub mod library_records;
 pub mod limits;
+pub mod lost_revisions;
 pub mod maintenance;
 pub mod memory;
 pub mod metrics;

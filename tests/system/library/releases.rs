@@ -84,6 +84,8 @@ async fn open_with_the_library_and_then_the_server(archive: &str) -> Result<()> 
     let server = Server::start_prepared(server_binary(), &[], |dir| {
         expected = unpack(archive, dir)?;
         let store = Store::open(dir)?;
+        // It must spare the history of an earlier release.
+        store.defragment()?;
         count = check(&store, &expected)?;
         for revision in [40, store.revision()?] {
             read.push((revision, key_values(&store.view_at(revision)?)?));

@@ -6,7 +6,7 @@ mod files;
 use std::fs::{self, File};
 use std::io;
 use std::path::{self, Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
@@ -37,7 +37,8 @@ pub struct Directory {
     /// The writes of earlier processes have ended, and no log has been opened since.
     has_awaited_writes: AtomicBool,
     saves_descriptors: bool,
-    file_mode: Option<u32>,
+    /// 0 if there is none.
+    file_mode: AtomicU32,
     /// See [`Directory::keep_owner`].
     keeps_owner: bool,
     tolerates_lost_permissions: AtomicBool,
@@ -104,7 +105,7 @@ impl Directory {
             has_link_count: found.st_nlink > 0,
             has_awaited_writes: AtomicBool::new(false),
             saves_descriptors: false,
-            file_mode: None,
+            file_mode: AtomicU32::new(0),
             keeps_owner: false,
             tolerates_lost_permissions: AtomicBool::new(false),
             last_unavailable: Mutex::default(),
@@ -142,12 +143,12 @@ impl Directory {
     }
 
     /// Sets the mode of the log's files, which each gets when it is opened for writing.
-    pub fn set_file_mode(&mut self, mode: Option<u32>) {
-        self.file_mode = mode;
+    pub fn set_file_mode(&self, mode: Option<u32>) {
+        self.file_mode.store(mode.unwrap_or(0), Ordering::Relaxed);
     }
 
     pub(super) fn file_mode(&self) -> Option<u32> {
-        self.file_mode
+        Some(self.file_mode.load(Ordering::Relaxed)).filter(|mode| *mode != 0)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {

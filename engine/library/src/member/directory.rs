@@ -76,8 +76,8 @@ fn try_lock(paths: &Paths, options: &Settings) -> Result<DataDir, Error> {
             return Err(unusable(member.join(name), reason));
         }
     }
-    // Locking would create a file in a wrong log directory.
-    if exists(&paths.database) && !may_have_log(paths, options) {
+    // Locking would create a file in a wrong log directory. It rejects an unfinished restore before that.
+    if exists(&paths.database) && !may_have_log(paths, options) && !exists(&member.join(files::UNFINISHED)) {
         return Err(no_log(paths));
     }
     if (options.is_read_only || !options.creates) && !has_member(paths, options) {

@@ -56,7 +56,7 @@ impl Member {
             shared,
             proposals,
             leases,
-            compactor: Compactor::new(options.retention, &view),
+            compactor: Compactor::new(options.retention.unwrap_or_default(), &view),
             load_bytes: options.max_write_memory_bytes(),
             file_mode: options.file_mode,
             recovery,
@@ -229,7 +229,7 @@ impl Member {
                 // The thread has closed the member.
                 Ok(None) => {}
                 // The thread has ended early, because the member is poisoned.
-                Ok(Some(unclosed)) => unclosed.close(),
+                Ok(Some(mut unclosed)) => unclosed.close(),
                 Err(_) => self.shared.poison_after_panic(),
             }
         }

@@ -11,16 +11,18 @@ use entries::{
 };
 use state::apply::{self, Caller, Overflow, StateMachine};
 use state::cluster;
+use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::kv::{Failure, Operation, Proposal, StoreSizes};
 use state::lease::Lessor;
+use state::library_records::LibraryRecord;
 use state::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
 use state::memory::MemoryFollower;
 
 use super::failures::{io_error, unusable};
 use super::member_state::MemberState;
 use super::progress::Progress;
-use super::{Error, Response, Settings, directory};
+use super::{Error, Provenance, Response, Settings, StoredOptions, directory};
 
 /// Converts the errors of the state machine, and tells the callers and the watchers what it has done.
 pub(super) struct Machine {
@@ -29,6 +31,8 @@ pub(super) struct Machine {
     progress: Progress,
     /// Nothing is stored, so the replay keeps all changes in memory.
     is_read_only: bool,
+    /// The options of the opening, and the compression that they have with the stored ones.
+    named: Option<Box<(Settings, Compression)>>,
 }
 
 impl Machine {
@@ -68,7 +72,25 @@ impl Machine {
             let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
             state.open_learner_limits(locked).map_err(io_error(&limits))?;
         }
-        Ok((Machine { state, shared, progress, is_read_only }, worker))
+        Ok((Machine { state, shared, progress, is_read_only, named: None }, worker))
+    }
+
+    /// Makes the files that the replay writes follow the stored options, also those that it has yet to apply.
+    pub(super) fn follow_stored_options(&mut self, named: &Settings) -> Result<(), Error> {
+        self.named = Some(Box::new((named.clone(), named.compression.clone())));
+        self.update_options().map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    fn update_options(&mut self) -> Result<(), engine::Error> {
+        let Some((named, compression)) = self.named.as_deref_mut() else { return Ok(()) };
+        let options = StoredOptions::resolve(self.state.store().contents(), named, Provenance::Unknown)?;
+        self.shared.data_dir.set_file_mode(options.file_mode());
+        if options.compression() != *compression {
+            *compression = options.compression();
+            self.state.finish_background_write()?;
+            self.state.store_mut().set_compression(compression.of_database());
+        }
+        Ok(())
     }
 
     pub(super) fn state(&self) -> &StateMachine {
@@ -268,6 +290,9 @@ impl Apply for Machine {
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {
         self.replay(|machine| {
             machine.apply(at, &proposal, Caller::None).map(drop)?;
+            if LibraryRecord::of_entry(&proposal).is_some() {
+                machine.update_options().map_err(|error| machine.shared.paths.of_engine(error))?;
+            }
             machine.state.spill_if_due().map_err(|error| machine.shared.paths.of_engine(error))
         });
     }

@@ -52,6 +52,7 @@ mod member_state;
 mod offline;
 mod open;
 mod parker;
+mod period;
 mod progress;
 mod propose;
 mod queue;
@@ -60,6 +61,7 @@ mod request;
 mod retention;
 mod settings;
 mod stack;
+mod stored_options;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -82,5 +84,6 @@ pub use retention::Retention;
 pub(crate) use retention::oldest_revision;
 pub(crate) use settings::Settings;
 pub(crate) use stack::on_own_stack;
+pub(crate) use stored_options::{Provenance, StoredOptions};
 
 use crate::Error;

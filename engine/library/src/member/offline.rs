@@ -16,7 +16,7 @@ use super::machine::Machine;
 use super::member_state::MemberState;
 use super::open::log_config;
 use super::settings::BLOCK_BYTES;
-use super::{Error, Settings, directory};
+use super::{Error, Settings, StoredOptions, directory};
 
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
 /// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory
@@ -25,6 +25,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let paths = Paths::new(dir, wal_dir);
     let data_dir = Arc::new(DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?);
     let options = Settings { auto_defragment: false, scrub_interval: None, ..Settings::new() };
+    let options = Settings { wal_io: data_dir.log_io(Arc::clone(&options.wal_io)), ..options };
 
     let failed = |error| paths.of_storage(error);
     let file = DatabaseFile::InDirectory(std::convert::identity);
@@ -39,6 +40,12 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     }
 
     let has_state = store.applied().index > 0;
+    let follow_file_mode = |store: &engine::Store, paths: &Paths| {
+        let stored = StoredOptions::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+        data_dir.set_file_mode(stored.and_then(|stored| stored.file_mode()));
+        Ok::<(), Error>(())
+    };
+    follow_file_mode(&store, &paths)?;
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
     let (mut machine, _worker) = Machine::new(store, lessor, Arc::clone(&shared), &data_dir, &options)?;
@@ -55,6 +62,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     let applied = log.apply_committed(&config, &mut machine);
     shared.check()?;
     applied.map_err(failed)?;
+    follow_file_mode(machine.state().store(), paths)?;
 
     let checkpointed = checkpoint_all(&mut machine, paths)?;
     let (erasure, remaining) = log.erase(checkpointed).map_err(failed)?;

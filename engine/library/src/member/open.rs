@@ -17,7 +17,6 @@ use state::alarm::ActiveAlarms;
 use state::apply::Overflow;
 use state::auth::{AuthPolicy, ROOT};
 use state::cluster::{ClusterOptions, Membership};
-use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::kv::{Header, Operation, RequestIds, entry_filter};
 use state::lease::Lessor;
@@ -38,7 +37,7 @@ use super::queue::Queue;
 use super::request::{Origin, Request};
 use super::settings::WriteMode;
 use super::tasks::Tasks;
-use super::{Error, Member, Settings, directory, read_only};
+use super::{Error, Member, Provenance, Settings, StoredOptions, directory, read_only};
 
 /// The memory of a process as a multiple of [`Settings::max_changed_bytes`], for the limits of a replay.
 const MEMORY_PER_CHANGED_BYTE: u64 = 8;
@@ -120,6 +119,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     store.defer_reserve();
     let database = started.elapsed();
     let identity = opener.identity();
+    let provenance = provenance_of(&store);
 
     // Build the state machine on the last checkpoint.
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
@@ -132,20 +132,37 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         resumed.map_err(|error| shared.read_failed(error))
     };
     let mut resumed;
+    let named = options;
+    let resolve_options = |contents: engine::Contents<'_>| {
+        StoredOptions::resolve(contents, named, provenance).map_err(|error| shared.read_failed(error))
+    };
+    let options;
+    let mut changed_options = None;
     let ids = RequestIds::new(identity.member_id, since_epoch());
 
     // Apply the entries that the checkpoint lacks.
     let (queue, entries) = if is_read_only {
         let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
+        options = resolve_options(shared.reader.view().contents())?.settings(named);
         resumed = resume_leases(0)?;
         (None, entries)
     } else {
-        let log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
+        machine.follow_stored_options(named)?;
+        let mut log = replay(&config, opener, &mut machine, &shared, &data_dir)?;
+        let contents = machine.state().store().contents();
+        let stored = StoredOptions::load(contents).map_err(|error| shared.read_failed(error))?;
+        let resolved = resolve_options(contents)?;
+        options = resolved.settings(named);
+        changed_options = Some(resolved).filter(|resolved| stored.as_ref() != Some(resolved));
+        let options = &options;
+        if let Some(filter) = entry_filter(&options.compression) {
+            log.wal.compress(filter);
+        }
         let entries = log.replayed;
         // A later write that is too large for the memory takes another route.
         machine.state_mut().set_overflow(Overflow::Keep);
         // Processes that take turns usually replay a few entries: see `commit.rs`.
-        let saves_empty_entry = options.takes_turns() && log.is_committed;
+        let saves_empty_entry = options.takes_turns() && log.is_committed || changed_options.is_some();
         let log = log_for_writing(log, identity, &data_dir, options);
         // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
@@ -159,6 +176,8 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         }
         (Some(Queue::new(Arc::clone(&shared), committer)), entries)
     };
+
+    let options = &options;
 
     // The users and the alarms are known only after the replay.
     let proposals = Arc::new(Proposals { shared: Arc::clone(&shared), ids, queue, user: own_user(&shared)? });
@@ -178,8 +197,14 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         member.leases.continue_clock()?;
     }
     disarm_no_space(&member.proposals)?;
-    let tasks = Tasks::new(&member, worker, options);
+    let tasks = Tasks::new(&member, worker, changed_options, options)?;
     Ok((member, Some(tasks)))
+}
+
+/// Call it before the replay.
+fn provenance_of(store: &Store) -> Provenance {
+    let is_restored = store.applied().index == 0 && store.revision() > 1;
+    if is_restored { Provenance::RestoringTool } else { Provenance::Unknown }
 }
 
 fn share_with_readers(
@@ -218,6 +243,8 @@ fn open_follower(
     shared.reader = shared.reader.detached();
     let shared = Arc::new(shared);
     reject_corrupt(&shared)?;
+    let resolved = StoredOptions::resolve(replica.store().contents(), options, Provenance::Unknown);
+    let options = &resolved.map_err(|error| shared.read_failed(error))?.settings(options);
     let resumed = leases::resume(&lessor, &shared.reader.view(), 0, replica.identity.member_id, options);
     let resumed = resumed.map_err(|error| shared.read_failed(error))?;
     let proposals = Arc::new(Proposals {
@@ -388,7 +415,6 @@ fn replay(
     machine: &mut Machine,
     shared: &MemberState,
     data_dir: &DataDir,
-    compression: &Compression,
 ) -> Result<SoleLog, Error> {
     let paths = &shared.paths;
     let id = opener.identity().member_id;
@@ -402,7 +428,7 @@ fn replay(
     let log = opener.replay(machine);
     // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
     shared.check()?;
-    let mut log = log.map_err(failed)?;
+    let log = log.map_err(failed)?;
 
     let store = machine.state().store();
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
@@ -412,9 +438,6 @@ fn replay(
 
     // The rest of the replay may write a checkpoint.
     data_dir.raise_format_for_library().map_err(|error| directory::error(paths, error))?;
-    if let Some(filter) = entry_filter(compression) {
-        log.compress(filter);
-    }
     let log = log.apply_as_sole_member(config, machine);
     shared.check()?;
     log.map_err(failed)

@@ -14,6 +14,7 @@ use prost::Message as _;
 use prost::encoding::message;
 use state::apply::{Caller, Reporter};
 use state::kv::{self, Header, Proposal, Txn};
+use state::library_records::LibraryRecord;
 use state::space::write_cost::KeyChange;
 
 use super::Expired;
@@ -268,6 +269,9 @@ impl NewEntry {
 
     pub(crate) fn durability(&self) -> Durability {
         match (self.operation, self.space_effect) {
+            (LibraryRecord::OPERATION, _) if LibraryRecord::of_entry(&self.data).is_some() => {
+                Durability::Always
+            }
             // Once the lessor has no checkpoint, another renewal of that lease returns without an entry.
             (kv::Operation::LeaseCheckpoint, SpaceEffect::Frees) => Durability::BeforeApply,
             // No caller knows the id of a new lease yet, and `Leases` reports the end of one only once it is published.

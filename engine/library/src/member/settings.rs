@@ -30,8 +30,8 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 /// Twice what the writer of a shared store leaves to its readers.
 const MIN_UNSTORED_BYTES: usize = 64 << 20;
 const MIN_TICK: Duration = Duration::from_millis(1);
-const OWNER_READ_WRITE: u32 = 0o600;
-const ALL_READ_WRITE: u32 = 0o666;
+pub(super) const OWNER_READ_WRITE: u32 = 0o600;
+pub(super) const ALL_READ_WRITE: u32 = 0o666;
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub(crate) type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
@@ -53,7 +53,9 @@ pub(crate) enum WriteMode {
 /// The methods of `Options` describe the private fields. Only Graven's own tests and benchmarks set the public ones.
 #[derive(Clone)]
 pub struct Settings {
-    pub(crate) retention: Retention,
+    /// The retention, the file mode and the compression are first what the program has named. Opening adds what the store
+    /// remembers (`stored_options.rs`). `None` then means that none was ever named.
+    pub(crate) retention: Option<Retention>,
     pub(crate) creates: bool,
     pub(crate) lock_timeout: Duration,
     pub(crate) deadlock_timeout: Duration,
@@ -113,7 +115,7 @@ impl Settings {
     pub(crate) fn new() -> Settings {
         let process_memory = memory::bytes();
         Settings {
-            retention: Retention::default(),
+            retention: None,
             creates: true,
             lock_timeout: Duration::ZERO,
             deadlock_timeout: DEFAULT_DEADLOCK_TIMEOUT,
@@ -243,7 +245,7 @@ impl Settings {
         if self.cores == Some(0) {
             return invalid("the number of cores must be at least 1");
         }
-        if self.retention == Retention::Period(Duration::ZERO) {
+        if self.retention == Some(Retention::Period(Duration::ZERO)) {
             return invalid("the retention period must not be zero");
         }
 

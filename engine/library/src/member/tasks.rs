@@ -9,17 +9,17 @@ use base::threads;
 use base::threads::lock;
 use entries::SpaceEffect;
 use prost::Message;
-use state::compaction::{AutoCompaction, Compactor};
 use state::kv::Operation;
 use state::lease::RevocationPacer;
 use state::maintenance::{Worked, Worker};
 
 use super::leases::Leases;
+use super::period::Period;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::request::{Origin, Request};
 use super::retention::{Deletions, Retention};
-use super::{Error, Member, Settings};
+use super::{Error, Member, Settings, StoredOptions};
 
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
@@ -37,35 +37,49 @@ pub(super) struct Tasks {
     pacer: RevocationPacer,
     last_lease_checkpoint: Instant,
     lease_checkpoint_pause_end: Instant,
-    compactor: Option<Compactor>,
+    period: Option<Period>,
+    /// The options that a full disk has kept the opening from storing.
+    unstored_options: Option<StoredOptions>,
     deletions: Option<Arc<Deletions>>,
     /// Set if the member polls.
     tick: Option<Duration>,
 }
 
 impl Tasks {
-    pub(super) fn new(member: &Member, worker: Worker, options: &Settings) -> Tasks {
+    /// Stores `changed_options`, and compacts what has become older than the retention's period since the last run.
+    pub(super) fn new(
+        member: &Member,
+        worker: Worker,
+        changed_options: Option<StoredOptions>,
+        options: &Settings,
+    ) -> Result<Tasks, Error> {
         let Member { proposals, leases, .. } = member;
         let now = leases.lessor.now();
         proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
         let timer = Arc::clone(&proposals.shared.timer);
         threads::Starter::current().wake_with(move || timer.set_now());
-        let revision = proposals.shared.reader.view().revision();
-        let auto_compaction = match options.retention {
-            Retention::Period(period) => AutoCompaction::Periodic(period),
-            _ => AutoCompaction::Off,
+        let period = match options.retention {
+            Some(Retention::Period(period)) => {
+                Some(Period::resume(period, &proposals.shared.reader.view(), options))
+            }
+            _ => None,
         };
-        Tasks {
+        let mut tasks = Tasks {
             proposals: Arc::clone(proposals),
             leases: Arc::clone(leases),
             worker,
             pacer: RevocationPacer::default(),
             last_lease_checkpoint: now,
             lease_checkpoint_pause_end: Instant::now(),
-            compactor: Compactor::new(auto_compaction, now, revision),
+            period: period.transpose().map_err(|error| proposals.shared.read_failed(error))?,
+            unstored_options: changed_options,
             deletions: member.compactor.deletions.clone(),
             tick: options.polls.then_some(options.tick),
-        }
+        };
+        tasks.store_options(Origin::Task);
+        tasks.compact_by_period(Origin::Task);
+        proposals.shared.check()?;
+        Ok(tasks)
     }
 
     /// Returns when the member is closed or poisoned. It closes the member, because the last checkpoint needs
@@ -87,7 +101,9 @@ impl Tasks {
     }
 
     /// Closes the member. This is a method of the tasks, because their worker must outlive the last step.
-    pub(super) fn close(&self) {
+    pub(super) fn close(&mut self) {
+        self.store_options(Origin::Close);
+        self.compact_by_period(Origin::Close);
         // A storage error has poisoned the member. On a full disk the leases keep their older times.
         if let Err(error) = self.leases.checkpoint_before_close() {
             tracing::debug!(%error, "failed to checkpoint leases");
@@ -122,7 +138,9 @@ impl Tasks {
             let has_more_revocations = self.leases.revoke_expired(&mut self.pacer);
             let now = self.leases.lessor.now();
             self.checkpoint_leases(now);
-            self.auto_compact(now);
+            if self.period.as_ref().is_some_and(|period| period.time_to_next_check().is_zero()) {
+                self.compact_by_period(Origin::Task);
+            }
             let time_to_deletions = self.compact_deletions();
 
             let time_to_task = self.time_to_next_task(has_more_revocations);
@@ -140,7 +158,7 @@ impl Tasks {
         // A checkpoint that is due waits for the pause, or for memory.
         let checkpoint = time_to_checkpoint.map(|left| left.max(LEASE_CHECKPOINT_PAUSE));
 
-        let compaction = self.compactor.as_ref().and_then(|compactor| compactor.time_to_next_check(now));
+        let compaction = self.period.as_ref().map(Period::time_to_next_check);
         let scrub = self.worker.time_to_next_scrub();
         [expiry, checkpoint, compaction, scrub, self.tick].into_iter().flatten().min()
     }
@@ -182,17 +200,17 @@ impl Tasks {
         }
     }
 
-    fn auto_compact(&mut self, now: Instant) {
-        let Some(compactor) = &mut self.compactor else { return };
-        let revision = || self.proposals.shared.reader.view().revision();
-        // Only a leader compacts, and a sole member has that role.
-        let is_leader = true;
-        let Some(at) = compactor.check(now, revision(), is_leader) else { return };
-        let outcome = match compact(&self.proposals, at, Origin::Task) {
-            Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
-            Err(error) => Err(error.to_string()),
-        };
-        compactor.ended(self.leases.lessor.now(), revision(), outcome);
+    /// A storage error poisons the member.
+    fn store_options(&mut self, origin: Origin) {
+        self.unstored_options.take_if(|options| options.store(&self.proposals, origin).is_ok());
+    }
+
+    /// A compaction that fails is repeated at the next check.
+    fn compact_by_period(&mut self, origin: Origin) {
+        if let Some(revision) = self.period.as_mut().and_then(|period| period.check(&self.proposals, origin))
+        {
+            let _ = compact(&self.proposals, revision, origin);
+        }
     }
 }
 

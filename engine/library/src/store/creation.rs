@@ -9,7 +9,7 @@ use state::snapshot;
 
 use super::Store;
 use crate::file_modes::FileModes;
-use crate::member::{check_platform, on_own_stack, restore_deadlines};
+use crate::member::{Provenance, StoredOptions, check_platform, on_own_stack, restore_deadlines};
 use crate::{Error, Options, Result, directories};
 
 impl Options {
@@ -36,14 +36,18 @@ impl Options {
         let store_deadlines = |store: &mut engine::Store, records: &[Vec<u8>]| {
             restore_deadlines(store, records, settings.ages_leases_while_closed)
         };
-        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_deadlines);
+        let store_options = |store: &mut engine::Store, is_servers| {
+            let provenance = if is_servers { Provenance::Server } else { Provenance::Unknown };
+            StoredOptions::resolve(store.contents(), &settings, provenance)?.put(store)
+        };
+        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_options, store_deadlines);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
         restored.map_err(|error| failure(error, snapshot, &dir))?;
         ownership.apply();
 
         let store = self.open(dir)?;
         // `open` sets no modes on the outer directories that the restore has created, because they already exist then.
-        modes.apply()?;
+        modes.apply(store.member.file_mode)?;
         Ok(store)
     }
 }
@@ -54,8 +58,11 @@ impl Store {
     /// from [`Store::snapshot`], or from `snapshot save` of `gravenctl` or `etcdctl`. The leases start with their full
     /// TTL. With [`Options::age_leases_while_closed`], those from [`Store::snapshot`] keep their deadlines instead.
     ///
+    /// The store has the snapshot's [stored options](Options). It continues at a far higher revision, so that none is used
+    /// twice, even if the file is restored again. A revision in between gives [`Error::LostRevision`].
+    ///
     /// Fails with [`Error::Unusable`] if `dir` holds a store, or if the file is not a complete and intact snapshot.
-    /// Nothing is overwritten, and a failed restore leaves no store behind.
+    /// No store is overwritten, a failed restore leaves none behind, and one that was killed can be repeated.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;

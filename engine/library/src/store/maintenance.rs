@@ -2,15 +2,15 @@
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use state::snapshot::{self, SnapshotWriter};
 
-use super::Store;
+use super::{Store, partial_file};
 use crate::member::{Hold, Member, oldest_revision};
+use crate::view::check_not_lost;
 use crate::{Error, Result, Revision};
 
 /// # Maintenance
@@ -24,6 +24,9 @@ impl Store {
         let view = self.newest()?;
         let oldest = oldest_revision(&view);
         let current = view.revision();
+        if revision > oldest {
+            check_not_lost(&self.member.shared, &view, [revision])?;
+        }
         // A view would pin pages while the compaction waits.
         drop(view);
         if revision > current {
@@ -67,7 +70,7 @@ impl Store {
     ///
     /// The file has etcd's snapshot format, and [`Store::restore`] makes a store from it. It is written
     /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
-    /// snapshot.
+    /// snapshot. What a killed process has left for the same `path` is removed.
     pub fn snapshot(&self, path: impl AsRef<Path>) -> Result<Revision> {
         let path = path.as_ref();
         self.member.check()?;
@@ -94,15 +97,14 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// Writes the file as `etcdctl snapshot save` does: a bbolt database followed by its SHA-256.
 fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
-    let temporary = temporary_path(path);
-    let file = base::files::open_above_stdio(|| {
-        File::options().write(true).create_new(true).mode(0o600).open(&temporary)
-    });
-    let file = file.map_err(|error| Error::io(path, &error))?;
+    // This snapshot may need their space.
+    partial_file::remove_abandoned(path);
+    let (temporary, file) = partial_file::create(path).map_err(|error| Error::io(path, &error))?;
 
     // The file is synced before it gets its name, so after a crash `path` has its old contents or the whole snapshot.
-    let saved = write(member, file).and_then(|revision| {
+    let saved = write(member, &file).and_then(|revision| {
         base::files::rename_synced(&temporary, path)?;
+        partial_file::remove_abandoned(path);
         Ok(revision)
     });
     saved.map_err(|error| {
@@ -116,7 +118,7 @@ fn save_snapshot(member: &Member, path: &Path) -> Result<Revision> {
     })
 }
 
-fn write(member: &Member, file: File) -> Result<Revision, snapshot::Error> {
+fn write(member: &Member, file: &File) -> Result<Revision, snapshot::Error> {
     if let Some(mode) = member.file_mode {
         file.set_permissions(fs::Permissions::from_mode(mode))?;
     }
@@ -129,17 +131,4 @@ fn write(member: &Member, file: File) -> Result<Revision, snapshot::Error> {
     out.flush()?;
     out.get_ref().sync_all()?;
     Ok(writer.revision())
-}
-
-/// A name next to `path` that no other snapshot uses, including one that a crash has interrupted.
-fn temporary_path(path: &Path) -> PathBuf {
-    static COUNTER: AtomicU64 = AtomicU64::new(0);
-    loop {
-        let number = COUNTER.fetch_add(1, Ordering::Relaxed);
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!(".{}-{number}.part", std::process::id()));
-        if !Path::new(&name).exists() {
-            return name.into();
-        }
-    }
 }

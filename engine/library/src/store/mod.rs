@@ -6,6 +6,7 @@ mod keyspace;
 mod leases;
 mod loader;
 mod maintenance;
+mod partial_file;
 pub(crate) mod table;
 mod transaction;
 
@@ -20,7 +21,7 @@ use crate::file_modes::FileModes;
 use crate::member::{Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
 use crate::type_record::{TableCheck, TypeRecord};
-use crate::view::check_revision;
+use crate::view::{check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
     directories, member, reserved,
@@ -74,8 +75,8 @@ impl Options {
         if may_write && let Some(wal_dir) = &wal_dir {
             directories::record_log_owner(&dir, wal_dir);
         }
-        modes.apply()?;
         if may_write {
+            modes.apply(member.file_mode)?;
             // The member has given its directories their owner. The database and the ids may be newer than that.
             Ownership::plan(&dir, wal_dir.as_deref()).apply();
         }
@@ -209,12 +210,13 @@ impl Store {
     }
 
     /// A view of an earlier revision. Fails with [`Error::Compacted`] or [`Error::FutureRevision`] unless the revision
-    /// is between [`Store::oldest_revision`] and [`Store::revision`].
+    /// is between [`Store::oldest_revision`] and [`Store::revision`], and with [`Error::LostRevision`] if a restore has
+    /// skipped it.
     ///
     /// The history does not depend on the time: it has an expired key up to the revision of its deletion.
     pub fn view_at(&self, revision: Revision) -> Result<View> {
         let view = self.newest()?;
-        check_revision(&view, revision)?;
+        check_revision(&self.member.shared, &view, revision)?;
         Ok(View::of_history(view, Arc::clone(&self.member.shared), revision))
     }
 
@@ -321,6 +323,10 @@ impl Store {
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
         batch.check_store(self.path())?;
+        let mut revisions = conditions.as_ref().iter().filter_map(Condition::revision).peekable();
+        if revisions.peek().is_some() {
+            check_not_lost(&self.member.shared, &self.newest()?, revisions)?;
+        }
         if batch.records.is_empty() {
             self.write_batch(conditions.as_ref(), batch, Vec::new())
         } else {
@@ -415,7 +421,7 @@ impl Store {
     ///
     /// To keep a copy of a range, read it from a view and then watch after [`View::revision`].
     pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
-        check_revision(&self.newest()?, revision)?;
+        check_revision(&self.member.shared, &self.newest()?, revision)?;
         Watcher::new(&self.member.shared, range.into().validated()?.0, Some(revision))
     }
 }

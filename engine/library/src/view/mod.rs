@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use engine::KeyValueRef;
+use state::lost_revisions::LostRevisions;
 
 use crate::member::{Expired, Hold, MemberState, oldest_revision};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
@@ -238,7 +239,8 @@ impl fmt::Debug for View {
 }
 
 /// Like the engine's check, except that a revision below 1 does not mean the current one.
-pub(crate) fn check_revision(view: &engine::View, revision: Revision) -> Result<()> {
+pub(crate) fn check_revision(member: &MemberState, view: &engine::View, revision: Revision) -> Result<()> {
+    check_not_lost(member, view, [revision])?;
     let oldest = oldest_revision(view);
     if revision < oldest {
         return Err(Error::Compacted { oldest });
@@ -248,4 +250,17 @@ pub(crate) fn check_revision(view: &engine::View, revision: Revision) -> Result<
         return Err(Error::FutureRevision { current });
     }
     Ok(())
+}
+
+/// Fails if a restore has skipped one of the revisions.
+pub(crate) fn check_not_lost(
+    member: &MemberState,
+    view: &engine::View,
+    revisions: impl IntoIterator<Item = Revision>,
+) -> Result<()> {
+    let lost = LostRevisions::load(view.contents()).map_err(|error| member.read_failed(error))?;
+    match revisions.into_iter().find_map(|revision| lost.last_kept_before(revision)) {
+        Some(restored) => Err(Error::LostRevision { restored }),
+        None => Ok(()),
+    }
 }

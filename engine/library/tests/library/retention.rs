@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use graven::{Batch, Condition, Options, Retention, Store};
+use graven::{Batch, Condition, Retention, Store};
 use harness::test_support::wait_until;
 
 use crate::setup::{Clock, new_store, small};
@@ -72,21 +72,6 @@ fn keeps_a_period_of_history() {
     });
     store.put("k", "new").unwrap();
     assert_eq!(store.view_at(old).unwrap().get("k"), Ok(Some(&b"old"[..])));
-}
-
-#[test]
-fn history_is_limited_by_default_including_that_of_earlier_runs() {
-    let dir = tempfile::tempdir().unwrap();
-    let value = vec![b'v'; 16 << 20];
-    let store = Options::new().retention(Retention::All).open(&dir).unwrap();
-    (0..16).for_each(|_| _ = store.put("k", &value).unwrap());
-    drop(store);
-
-    let store = Store::open(&dir).unwrap();
-    assert_eq!(store.oldest_revision(), Ok(1));
-    // Every second one passes a step of 32 MiB.
-    (0..4).for_each(|_| _ = store.put("k", &value).unwrap());
-    assert!((16..=18).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
 }
 
 /// Puts 30 values of 200 KB in earlier runs, and opens the store with this retention.

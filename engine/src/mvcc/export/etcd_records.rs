@@ -159,12 +159,13 @@ impl Write<'_> {
 // The empty record that a restore with `--bump-revision` leaves in etcd's history.
 //
 // No request returns this record, but etcd treats it as a live key. So it is part of every hash and snapshot until the
-// next such restore. Graven stores only its revision. The history is always compacted at least up to it.
+// next such restore. Graven stores only its revision.
 
 const KEY: &[u8] = b"bump";
 
 impl Store {
-    /// Raises the revision like a restore with `--bump-revision`. The caller must compact at `revision`.
+    /// Raises the revision like a restore with `--bump-revision`. The caller compacts at `revision`, or records
+    /// which revisions it has skipped.
     pub fn bump_revision(&mut self, revision: i64) -> Result<(), Error> {
         self.raise_revision(revision);
         self.system_put(SystemBucket::Meta, KEY, &revision.to_be_bytes())

@@ -12,9 +12,6 @@ use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
 use crate::events;
 use crate::kv::{Failure, Operation};
 
-/// The revisions that a forced member skips: more than the lost members can have written without it.
-const FORCED_REVISIONS: i64 = 1_000_000_000;
-
 /// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
     /// The copy that all threads read.
@@ -136,7 +133,7 @@ impl MembershipApplier {
 /// canceled. Only the forced member applies this entry, before it has a watcher: a new member starts from a snapshot.
 fn skip_lost_revisions(store: &mut Store) -> Result<(), engine::Error> {
     let last_revision = store.revision();
-    let revision = last_revision.saturating_add(FORCED_REVISIONS);
+    let revision = last_revision.saturating_add(crate::lost_revisions::SKIPPED_REVISIONS);
     store.bump_revision(revision)?;
     // This fails only if the history is compacted at the highest possible revision.
     let _ = store.compact(revision);

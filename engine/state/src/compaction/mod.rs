@@ -9,8 +9,8 @@
 //!  revision 500   every 5 min, at the current revision minus 500
 //! ```
 //!
-//! This module has only the rules. The caller supplies the time and the revision, and proposes: `member/tasks.rs` in the
-//! library, and `server/src/tasks/mod.rs` in the server.
+//! This module has only the rules. The caller supplies the time and the revision, and proposes:
+//! `server/src/tasks/mod.rs`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

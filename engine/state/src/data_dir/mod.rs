@@ -225,6 +225,11 @@ impl DataDir {
         Ok(self)
     }
 
+    /// Replaces the mode of [`DataDir::for_library`].
+    pub fn set_file_mode(&self, mode: Option<u32>) {
+        self.wal.set_file_mode(mode);
+    }
+
     /// See [`Directory::tolerate_lost_permissions`].
     pub fn tolerate_lost_permissions(&self) {
         self.member.tolerate_lost_permissions();

@@ -4,7 +4,7 @@
 //! | bucket | contents |
 //! |---|---|
 //! | `key` | each record of history under its revision: `main _ sub`, followed by `t` for a tombstone |
-//! | `meta` | the consistent index, the voters, the compact revision, the storage version |
+//! | `meta` | the consistent index, the voters, the compact revision, the storage version, the library's records |
 //! | `cluster` | the cluster's version |
 //! | `members`, `members_removed` | by id in hexadecimal: the member as JSON; `removed` |
 //! | `lease`, `alarm` | granted leases, raised alarms |

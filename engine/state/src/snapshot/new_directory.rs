@@ -1,10 +1,13 @@
 //! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
+//!
+//! `member/UNFINISHED` with free locks shows that the files are those of a process that has died, so they are replaced.
+//! A log outside `member/` may be another member's. It counts as the dead one's only if that file has its path.
 
 use std::fs::{self};
 use std::path::{Path, PathBuf};
 
 use base::files;
-use base::files::{Contents, RESTORED, UNFINISHED};
+use base::files::{Contents, RESTORED, UNFINISHED, Unusable};
 
 use crate::data_dir::HeldLock;
 use crate::snapshot::Error;
@@ -22,8 +25,8 @@ pub(crate) struct NewDirectory {
 
 impl NewDirectory {
     pub(crate) fn create(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        check_vacant(data_dir, wal_dir)?;
         let wal = wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned);
+        check_vacant(data_dir, wal_dir, &wal)?;
         let mut new = Self {
             data_dir: data_dir.to_owned(),
             wal_dir: wal.clone(),
@@ -40,26 +43,34 @@ impl NewDirectory {
         }
 
         // A member may have started and stopped before the locks were taken.
-        check_vacant(data_dir, wal_dir)?;
+        for file in check_vacant(data_dir, wal_dir, &wal)? {
+            fs::remove_file(&file)
+                .and_then(|()| files::sync_parent(&file))
+                .map_err(|error| at(&file, error))?;
+        }
 
         // This file is durable before any state is written, so that no member starts on a part of it after a crash.
         let unfinished = new.unfinished();
         new.created.push(unfinished.clone());
-        files::create_synced(&unfinished, 0o600, b"").map_err(|error| at(&unfinished, error))?;
+        files::write_synced(&unfinished, 0o600, b"").map_err(|error| at(&unfinished, error))?;
         files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
         new.owns_state = true;
         Ok(new)
     }
 
-    pub(crate) fn wal_dir(&self) -> &Path {
-        &self.wal_dir
+    /// Records that the log in the returned directory is this process's. Call it just before the log is created.
+    pub(crate) fn claim_wal_dir(&self) -> Result<&Path, Error> {
+        let unfinished = self.unfinished();
+        let path = claim_of(&self.wal_dir).unwrap_or_default();
+        files::write_synced(&unfinished, 0o600, &path).map_err(|error| at(&unfinished, error))?;
+        Ok(&self.wal_dir)
     }
 
-    /// Keeps releases without compression from opening the directory.
-    pub(crate) fn allow_compression(&self) -> Result<(), Error> {
+    /// Keeps the releases that do not know `format` from opening the directory.
+    pub(crate) fn raise_format(&self, format: u32) -> Result<(), Error> {
         for lock in &self.locks {
             // A lock file that is no marker stays as it is.
-            let raised = files::raise_marker(&files::OsDisk, lock, files::COMPRESSED_FORMAT);
+            let raised = files::raise_marker(&files::OsDisk, lock, format);
             raised.map_err(|error| at(&files::marker(&self.data_dir), error))?;
         }
         Ok(())
@@ -143,18 +154,38 @@ impl Drop for NewDirectory {
     }
 }
 
-/// The messages begin with etcdutl's.
-fn check_vacant(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
-    check_data_dir_vacant(data_dir)?;
-    match wal_dir {
-        Some(wal_dir) => check_wal_dir_vacant(wal_dir),
-        None => Ok(()),
+/// Returns the files that an unfinished process has written. The messages begin with etcdutl's.
+fn check_vacant(data_dir: &Path, wal_dir: Option<&Path>, wal: &Path) -> Result<Vec<PathBuf>, Error> {
+    let is_unfinished = check_data_dir_vacant(data_dir)?;
+    let claim = fs::read(files::member(data_dir).join(UNFINISHED)).ok();
+    let is_claimed = |dir: &Path| is_unfinished && claim.is_some() && claim == claim_of(dir);
+    // A link at the default place leads outside `member/`.
+    let own_wal = files::wal(data_dir);
+    let owns_default_log = is_unfinished && (!own_wal.is_symlink() || is_claimed(&own_wal));
+
+    let mut written = Vec::new();
+    if owns_default_log {
+        written = files::log_files(&own_wal);
     }
+    let is_default = wal_dir.is_none() || claim_of(wal).is_some_and(|path| Some(path) == claim_of(&own_wal));
+    if !is_default && is_claimed(wal) {
+        written.extend(files::log_files(wal));
+    } else if !(is_default && owns_default_log) && (is_unfinished || wal_dir.is_some()) {
+        check_wal_dir_vacant(wal)?;
+    }
+    written.extend(Some(files::database(data_dir)).filter(|database| is_unfinished && database.exists()));
+    Ok(written)
 }
 
-fn check_data_dir_vacant(data_dir: &Path) -> Result<(), Error> {
+fn claim_of(wal_dir: &Path) -> Option<Vec<u8>> {
+    Some(wal_dir.canonicalize().ok()?.into_os_string().into_encoded_bytes())
+}
+
+/// Returns whether it holds an unfinished restore or import.
+fn check_data_dir_vacant(data_dir: &Path) -> Result<bool, Error> {
     let detail = match Contents::of(data_dir, None) {
-        Ok(Contents::Vacant) => return Ok(()),
+        Ok(Contents::Vacant) => return Ok(false),
+        Ok(Contents::Unusable(Unusable::Unfinished)) => return Ok(true),
         Ok(Contents::Member { found } | Contents::Unmarked { found } | Contents::Etcd { found }) => {
             holds(&found)
         }

@@ -14,10 +14,10 @@ use entries::{Bootstrap, Config, FailStop, Identity, InitialMember, LogOpener, P
 use sha2::{Digest as _, Sha256};
 
 use super::leases::saved_deadlines;
-use super::{Compacted, cluster_id, encode_member, member_id, restore};
-use crate::bolt;
+use super::{Compacted, VERSION_KEY, cluster_id, each_record, encode_member, member_id, restore};
 use crate::snapshot::new_directory::{NewDirectory, at};
 use crate::snapshot::{Error, leases};
+use crate::{bolt, lost_revisions};
 
 /// A data directory being created. Dropping it before [`NewMember::complete`] removes the files. If the process is
 /// killed instead, [`base::files::UNFINISHED`] remains, so no member starts on the directory.
@@ -56,7 +56,7 @@ impl NewMember {
 
     /// Compresses values while they are restored. Otherwise the member does that after its start.
     pub fn compress(&mut self, settings: engine::Compression) -> Result<(), Error> {
-        self.directory.allow_compression()?;
+        self.directory.raise_format(base::files::COMPRESSED_FORMAT)?;
         self.store.set_compression(Some(settings));
         Ok(())
     }
@@ -82,7 +82,7 @@ impl NewMember {
         change_leases(&mut store)?;
         let revision = store.revision();
         drop(store);
-        begin_log(directory.wal_dir(), initial)?;
+        begin_log(directory.claim_wal_dir()?, initial)?;
         directory.complete(revision)?;
         Ok(revision)
     }
@@ -125,18 +125,34 @@ pub fn default_member(id: u64) -> InitialMember {
 /// Verifies the SHA-256 at the end of `file`, and creates a data directory from it. Returns the newest revision. After
 /// an error no member's files remain.
 ///
+/// The revision is [raised](lost_revisions::after_restore). Before that, `store_options` learns whether a server has run on
+/// the data.
+///
 /// `store_deadlines` gets the records that the library has saved, if any, before the directory is complete. It must make
 /// its changes durable.
 pub fn restore_sole_member(
     file: File,
     data_dir: &Path,
     wal_dir: Option<&Path>,
+    store_options: impl FnOnce(&mut Store, bool) -> Result<(), engine::Error>,
     store_deadlines: impl FnOnce(&mut Store, &[Vec<u8>]) -> Result<(), Error>,
 ) -> Result<i64, Error> {
     check_hash(&file)?;
     let reader = bolt::Reader::open(file)?;
     let mut new = NewMember::begin(data_dir, wal_dir)?;
+    new.directory.raise_format(base::files::LIBRARY_FORMAT)?;
     restore(&reader, new.store(), Compacted::AsSaved)?;
+
+    let mut is_servers = false;
+    each_record(&reader, "cluster", |key, _| {
+        is_servers |= key == VERSION_KEY;
+        Ok(())
+    })?;
+    store_options(new.store(), is_servers)?;
+    let next = lost_revisions::after_restore(new.store.revision(), base::text::since_epoch());
+    let next = next.ok_or_else(|| Error::Foreign("too few revisions are left after its last one".into()))?;
+    lost_revisions::skip_to(new.store(), next)?;
+
     let identity = default_identity();
     let log =
         InitialLog { identity, members: vec![default_member(identity.member_id)], requests: Vec::new() };

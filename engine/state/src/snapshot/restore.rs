@@ -66,6 +66,12 @@ pub(crate) fn restore_rest<S: Source>(
     restore_bucket(snapshot, store, "authRoles", SystemBucket::AuthRoles, |name, role| {
         authpb::Role::decode(role).is_ok_and(|role| role.name == name)
     })?;
+    each_record(snapshot, "meta", |key, value| {
+        if crate::library_records::is_key(key) {
+            store.system_put(SystemBucket::Meta, key, value)?;
+        }
+        Ok(())
+    })?;
     compact(store, compact_revision, compacted)?;
     Ok(store.checkpoint_now()?)
 }

@@ -277,18 +277,29 @@ fn emit_meta(
     let Applied { index, term } = meta.applied;
     pass.record(b"confState", &meta.conf_state())?;
     pass.record(b"consistent_index", &index.to_be_bytes())?;
-    if view.compact_revision() >= 0 {
-        let (revision, length) = Revision::new(view.compact_revision(), 0).to_etcd_key(false);
-        // Without this key, a member that starts on the snapshot resumes the compaction.
-        if view.is_compacted() || obsolete == Obsolete::Omitted {
-            pass.record(b"finishedCompactRev", &revision[..length])?;
-        }
+    let was_compacted = view.compact_revision() >= 0;
+    let (revision, length) = Revision::new(view.compact_revision().max(0), 0).to_etcd_key(false);
+    // Without this key, a member that starts on the snapshot resumes the compaction.
+    if was_compacted && (view.is_compacted() || obsolete == Obsolete::Omitted) {
+        pass.record(b"finishedCompactRev", &revision[..length])?;
+    }
+    emit_library_records(view, pass)?;
+    if was_compacted {
         pass.record(b"scheduledCompactRev", &revision[..length])?;
     }
     if let Some(version) = meta.storage_version() {
         pass.record(b"storageVersion", version.as_bytes())?;
     }
     Ok(pass.record(b"term", &term.to_be_bytes())?)
+}
+
+fn emit_library_records(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
+    view.system_entries(SystemBucket::Meta, |key, value| {
+        if crate::library_records::is_key(key) {
+            pass.record(key, value)?;
+        }
+        Ok(())
+    })
 }
 
 /// Call it after all other records.

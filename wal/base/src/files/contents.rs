@@ -53,9 +53,7 @@ impl Unusable {
     /// What the user can do.
     pub fn remedy(self) -> &'static str {
         match self {
-            Unusable::Unfinished => {
-                "if it is not running, remove the directory `member` and the log, and repeat the restore or import"
-            }
+            Unusable::Unfinished => "if it is not running, repeat the restore or import",
             Unusable::Incomplete => "put the missing files back, or restore into another directory",
             Unusable::MemberDirectory => {
                 "give its parent as the data directory, and name it `member` if it has another name"

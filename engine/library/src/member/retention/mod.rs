@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use state::lost_revisions::LostRevisions;
+
 use super::Member;
 use crate::Revision;
 pub(crate) use deletions::Deletions;
@@ -36,9 +38,6 @@ const RECORD_OVERHEAD_BYTES: u64 = 16;
 ///
 /// History is what [`Store::view_at`](crate::Store::view_at) and slow watchers read. The current value of a key is
 /// never removed. The default is `Bytes(256 << 20)`.
-///
-/// The policy also applies to history that a server or an earlier run has left. To keep that, open with
-/// [`Retention::All`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
@@ -50,8 +49,8 @@ pub enum Retention {
     Bytes(u64),
     /// At least this many revisions before the current one.
     Revisions(u64),
-    /// At least the history of this period, like the server's `--auto-compaction-retention`. The store must stay open
-    /// for a whole period before anything is compacted.
+    /// At least the history of this period, like the server's `--auto-compaction-retention`. The time for which the store
+    /// is closed counts too.
     Period(Duration),
     /// No history: it is discarded after every MiB that is written or deleted, and when the store is closed. Views and
     /// transactions are not affected. A watcher fails with [`Error::Compacted`](crate::Error::Compacted) if it needs the
@@ -167,7 +166,8 @@ impl Rule {
                 // Of several threads that find the compaction due, only the one that moves `due_at` compacts.
                 let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(*keep)));
                 let is_due = due_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok();
-                is_due.then(|| revision - keep)
+                let lost = is_due.then(|| LostRevisions::load(member.reader().view().contents()))?;
+                Some(lost.map_err(|error| member.read_failed(error)).ok()?.count_back(revision, *keep))
             }
         }
     }

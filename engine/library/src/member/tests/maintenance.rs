@@ -75,7 +75,7 @@ fn take_over_automatic_defragmentation(request: fn(&Member) -> Result<(), Error>
 #[test]
 fn an_idle_member_checkpoints_and_compacts_by_itself() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = Settings { retention: Retention::Period(Duration::from_secs(100)), ..options() };
+    let mut options = Settings { retention: Some(Retention::Period(Duration::from_secs(100))), ..options() };
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();

@@ -7,6 +7,7 @@ mod faults;
 mod full_disk;
 mod leases;
 mod maintenance;
+mod stored_options;
 mod writes;
 
 use std::path::Path;
@@ -25,7 +26,7 @@ fn options() -> Settings {
     let mut options = Settings {
         tick: Duration::from_millis(5),
         polls: true,
-        retention: Retention::All,
+        retention: Some(Retention::All),
         compression: Default::default(),
         ..Settings::new()
     };

@@ -100,7 +100,9 @@ impl Test<'_> {
             store.snapshot(&snapshot).unwrap();
             *directories = settings.directories(&directories.data.join("restored"));
             let restored = settings.apply(options.clone(), directories).restore(&snapshot, &directories.data);
-            restored.unwrap().close().unwrap();
+            let restored = restored.unwrap();
+            self.model.restored_at(restored.revision().unwrap());
+            restored.close().unwrap();
         }
         options = settings.apply(options, directories);
 

@@ -63,7 +63,9 @@ impl Inputs {
 
     /// A revision that is usually readable.
     pub(super) fn revision(&mut self, model: &Model) -> i64 {
-        self.0.random_range(model.oldest - 2..=model.revision() + 1)
+        model.of_ordinal(
+            self.0.random_range(model.ordinal(model.oldest) - 2..=model.ordinal(model.revision()) + 1),
+        )
     }
 
     /// A condition, and whether it is true.
@@ -73,6 +75,8 @@ impl Inputs {
         let exists = model.now().contains_key(&key);
         let record = model.now().get(&key).cloned().unwrap_or_default();
         let error = [0, 0, 0, 0, 1, -1][self.0.random_range(0..6)];
+        let revisions = [record.mod_revision.max(1), record.mod_revision, record.create_revision];
+        let error = if revisions.iter().any(|revision| model.is_lost(revision + error)) { 0 } else { error };
         match self.0.random_range(0..9) {
             0 => (Condition::exists(key), exists),
             1 => (Condition::absent(key), !exists),

@@ -59,8 +59,9 @@ pub(super) enum Write {
 pub(super) type Change = (Key, Option<Record>, Option<Record>);
 
 pub(super) struct Model {
-    /// The first element is revision 1.
     states: Vec<BTreeMap<Key, Record>>,
+    /// Those of the states. A restore leaves a gap.
+    revisions: Vec<i64>,
     pub(super) oldest: i64,
     pub(super) leases: BTreeSet<LeaseId>,
     /// The leases of puts with a TTL, which end when they have no key.
@@ -71,6 +72,7 @@ impl Model {
     pub(super) fn new() -> Model {
         Model {
             states: vec![BTreeMap::new()],
+            revisions: vec![1],
             oldest: 1,
             leases: BTreeSet::new(),
             key_leases: BTreeSet::new(),
@@ -78,11 +80,32 @@ impl Model {
     }
 
     pub(super) fn revision(&self) -> i64 {
-        self.states.len() as i64
+        *self.revisions.last().unwrap()
+    }
+
+    /// The number that a revision would have without the gaps.
+    pub(super) fn ordinal(&self, revision: i64) -> i64 {
+        self.revisions.binary_search(&revision).unwrap() as i64 + 1
+    }
+
+    /// The inverse of [`Model::ordinal`], which continues before the first revision and after the last.
+    pub(super) fn of_ordinal(&self, ordinal: i64) -> i64 {
+        let nearest = ordinal.clamp(1, self.revisions.len() as i64);
+        self.revisions[nearest as usize - 1] + ordinal - nearest
+    }
+
+    pub(super) fn is_lost(&self, revision: i64) -> bool {
+        (1..self.revision()).contains(&revision) && self.revisions.binary_search(&revision).is_err()
+    }
+
+    pub(super) fn restored_at(&mut self, revision: i64) {
+        assert!(revision > self.revision() + 1);
+        self.states.push(self.now().clone());
+        self.revisions.push(revision);
     }
 
     pub(super) fn at(&self, revision: i64) -> &BTreeMap<Key, Record> {
-        &self.states[revision as usize - 1]
+        &self.states[self.ordinal(revision) as usize - 1]
     }
 
     pub(super) fn now(&self) -> &BTreeMap<Key, Record> {
@@ -119,6 +142,7 @@ impl Model {
         self.leases.retain(|lease| attached.contains(lease) || !self.key_leases.contains(lease));
         if next != *self.now() {
             self.states.push(next);
+            self.revisions.push(revision);
         }
         Some(self.revision())
     }
@@ -133,8 +157,9 @@ impl Model {
 
     /// The first revision after `after` that changes the range, and its changes in key order.
     pub(super) fn next_changes(&self, range: &Range, after: i64) -> Option<(i64, Vec<Change>)> {
-        (after + 1..=self.revision()).find_map(|revision| {
-            let old = self.at(revision - 1);
+        self.revisions.windows(2).filter(|pair| pair[1] > after).find_map(|pair| {
+            let revision = pair[1];
+            let old = self.at(pair[0]);
             let new = self.at(revision);
             let keys: BTreeSet<_> = old.keys().chain(new.keys()).filter(|key| range.contains(key)).collect();
             let changes =

@@ -179,8 +179,8 @@ impl Test<'_> {
         let view = store.view().unwrap();
         self.answers.push(Answers {
             used_inputs: self.inputs.0.get_word_pos(),
-            revision: view.revision(),
-            oldest_revision: store.oldest_revision().unwrap(),
+            revision: self.model.ordinal(view.revision()),
+            oldest_revision: self.model.ordinal(store.oldest_revision().unwrap()),
             keys: view.count(..).unwrap(),
         });
     }

@@ -42,6 +42,7 @@ impl StateMachine {
             Operation::LeaseRevoke => self.revoke_lease(raw_entry, body),
             Operation::LeaseExpire => self.expire_lease(at, body),
             Operation::LeaseCheckpoint => {
+                crate::library_records::apply(&mut self.store, body.clone())?;
                 lease::checkpoint(&mut self.store, &self.lessor, body)?;
                 Ok(ApplyResult::Internal)
             }
