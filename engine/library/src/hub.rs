@@ -27,6 +27,8 @@ struct HubState {
     revision: Revision,
     /// The last revision whose changes are only in the history. While it is above `revision`, its watchers are sought.
     in_history: Revision,
+    /// A compaction at this revision is done or in flight.
+    compacting_to: Revision,
     /// Why no more changes follow.
     end: Option<Error>,
 }
@@ -45,9 +47,11 @@ struct WatcherState {
     queued_bytes: usize,
     /// These revisions follow those in the queue.
     unread: Option<Unread>,
-    waker: Option<Waker>,
-    /// Its queued changes need the history too.
+    /// It reads the previous values of its events from the history, also of those that it has in memory.
     wants_previous: bool,
+    /// The first revision in the watcher's own buffer, or an earlier one. Only up to date with `wants_previous`.
+    buffered: Option<Revision>,
+    waker: Option<Waker>,
 }
 
 pub(crate) struct QueuedChange {
@@ -82,10 +86,6 @@ impl Hub {
         !lock(&self.0).index.is_empty()
     }
 
-    pub(crate) fn set_wants_previous(&self, id: WatchId) {
-        lock(&self.0).watchers[id.0].wants_previous = true;
-    }
-
     /// Whether a watcher of a closed store has events left for which it must read the history.
     pub(crate) fn needs_history(&self) -> bool {
         let state = lock(&self.0);
@@ -96,14 +96,17 @@ impl Hub {
     }
 
     /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the
-    /// revisions that the watcher must read from the history.
+    /// revisions that the watcher must read from the history, and fails if it is too late to hold them.
     pub(crate) fn register(
         &self,
         range: &KeyRange,
         after: Option<Revision>,
         visible: Revision,
-    ) -> (WatchId, Option<Unread>) {
+    ) -> Result<(WatchId, Option<Unread>), Error> {
         let mut state = lock(&self.0);
+        if after.is_some_and(|after| after < state.compacting_to) {
+            return Err(Error::Compacted { oldest: state.compacting_to });
+        }
         let after = after.unwrap_or(state.revision.max(visible));
         let id = state.vacant.pop().unwrap_or_else(|| {
             state.watchers.push(WatcherState::default());
@@ -115,7 +118,31 @@ impl Hub {
         let after = after.max(published);
         let registration = state.index.register(range, id);
         state.watchers[id.0] = WatcherState { registration, after, unread, ..WatcherState::default() };
-        (id, unread)
+        Ok((id, unread))
+    }
+
+    /// From now on, the watcher holds the history from before its events. `buffered` is the first revision in its buffer.
+    pub(crate) fn hold_previous(&self, id: WatchId, buffered: Option<Revision>) {
+        let watcher = &mut lock(&self.0).watchers[id.0];
+        watcher.wants_previous = true;
+        watcher.buffered = buffered;
+    }
+
+    /// The oldest revision from `floor` on that a watcher holds, or `target` if that is older.
+    pub(crate) fn oldest_held(&self, target: Revision, floor: Revision) -> Revision {
+        lock(&self.0).oldest_held(target, floor)
+    }
+
+    /// Like [`Hub::oldest_held`]. From now on, no watch can begin before the result.
+    pub(crate) fn begin_compaction(&self, target: Revision, floor: Revision) -> Revision {
+        let mut state = lock(&self.0);
+        let allowed = state.oldest_held(target, floor);
+        state.compacting_to = state.compacting_to.max(allowed);
+        allowed
+    }
+
+    pub(crate) fn cancel_compaction(&self) {
+        lock(&self.0).compacting_to = 0;
     }
 
     pub(crate) fn unregister(&self, range: &KeyRange, id: WatchId) {
@@ -140,6 +167,7 @@ impl Hub {
         }
         if !watcher.queue.is_empty() {
             watcher.queued_bytes = 0;
+            watcher.buffered = watcher.queue.front().map(|change| change.revision);
             return Next::Queued(std::mem::take(&mut watcher.queue));
         }
         if let Some(unread) = watcher.unread {
@@ -154,9 +182,10 @@ impl Hub {
         Next::Wait
     }
 
-    /// Records that the watcher has read the history up to `revision`.
-    pub(crate) fn advance(&self, id: WatchId, revision: Revision) {
+    /// Records that the watcher has read the history up to `revision`. `buffered` is the first revision that it has found.
+    pub(crate) fn advance(&self, id: WatchId, revision: Revision, buffered: Option<Revision>) {
         let watcher = &mut lock(&self.0).watchers[id.0];
+        watcher.buffered = buffered;
         watcher.unread = match watcher.unread {
             Some(Unread { last, .. }) if revision < last => Some(Unread { first: revision + 1, last }),
             _ => None,
@@ -286,7 +315,25 @@ impl Hub {
     }
 }
 
+impl HubState {
+    fn oldest_held(&self, target: Revision, floor: Revision) -> Revision {
+        if self.index.is_empty() {
+            return target;
+        }
+        let held = self.watchers.iter().filter_map(WatcherState::held).filter(|held| *held >= floor);
+        // Readers see a revision before its watchers are known.
+        held.fold(target.min(self.revision), Revision::min)
+    }
+}
+
 impl WatcherState {
+    /// The revision before the first one for which the watcher needs the history.
+    fn held(&self) -> Option<Revision> {
+        let in_memory = self.buffered.or(self.queue.front().map(|change| change.revision));
+        let first = in_memory.filter(|_| self.wants_previous).or(self.unread.map(|unread| unread.first));
+        first.map(|first| first - 1)
+    }
+
     /// Only the first call for a revision counts, because the watcher may have read it by the second.
     fn add_unread(&mut self, revision: Revision) {
         if revision > self.after {

@@ -13,6 +13,8 @@
 //! | give the keys and values of a table types, and change those | [`Table`], [`Store::migrate`] |
 //! | change several keys at once, or compare and swap | [`Batch`], [`Condition`] |
 //! | follow changes, from a thread or an async task | [`Watcher`] |
+//! | follow changes across restarts | [`Feed`] |
+//! | see what takes the space | [`Store::stats`] |
 //! | let keys expire | [`Store::grant_lease`] |
 //! | choose how much history is kept | [`Retention`], [`Store::compact`] |
 //! | list keys without their values | [`Store::keys`], [`Store::contains`] |
@@ -51,7 +53,7 @@ pub use entry::Entry;
 pub use error::{Error, Result};
 pub use key_range::KeyRange;
 pub use lease::LeaseId;
-pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
+pub use limits::{MAX_BATCH_OPERATIONS, MAX_HELD_BYTES, MAX_WRITE_BYTES};
 pub use member::Retention;
 #[doc(hidden)]
 pub use member::erase_log;
@@ -69,6 +71,7 @@ pub use store::{
     BatchKeyspace, Keyspace, Loader, ReaderProcess, Store, Transaction, TransactionEntry, TransactionIter,
     TransactionKeys, TransactionKeyspace, ViewKeyspace,
 };
+pub use store::{DataStats, Feed, Stats};
 pub use view::View;
 pub use view::iter::Iter;
 pub use view::owned_iter::{Keys, OwnedEntry, OwnedIter};

@@ -12,6 +12,11 @@ pub const MAX_WRITE_BYTES: usize = 61 << 20;
 /// The maximum number of operations in a [`Batch`](crate::Batch), and of conditions for it.
 pub const MAX_BATCH_OPERATIONS: usize = 1_000_000;
 
+/// The history that a [`Watcher`](crate::Watcher) or a [`Feed`](crate::Feed) holds beyond the retention: 1 GiB. It counts
+/// the writes to all keys after the first event that is still needed. Beyond that, the watcher or the feed fails with
+/// [`Error::Compacted`](crate::Error::Compacted).
+pub const MAX_HELD_BYTES: u64 = 1 << 30;
+
 /// A watcher's queue has at most this many changes and bytes. Further changes are read from the history.
 pub(crate) const MAX_QUEUED_CHANGES: usize = 1024;
 pub(crate) const MAX_QUEUED_BYTES: usize = 256 << 10;

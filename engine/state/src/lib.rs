@@ -24,7 +24,7 @@
 //! | `space` | a full disk: the introduction to its handling in all crates, and what may still be written |
 //! | [`kv`], [`lease`], [`compaction`] | etcd's rules for keys, transactions, leases and automatic compaction |
 //! | [`library_records`], [`lost_revisions`] | what the library stores about a whole store; the revisions that a recovery has skipped |
-//! | [`watch_index`] | finds the watchers of a key |
+//! | [`watch_index`], [`feeds`] | finds the watchers of a key; the stored positions of the library's feeds |
 //! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
 pub mod alarm;
@@ -36,6 +36,7 @@ pub mod compaction;
 pub mod compression;
 pub mod data_dir;
 pub mod events;
+pub mod feeds;
 pub mod kv;
 pub mod lease;
 pub mod library_records;

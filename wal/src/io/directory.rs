@@ -199,6 +199,21 @@ impl Directory {
         &self.path
     }
 
+    /// The total length of its regular files. A file that is renamed meanwhile may be missed.
+    pub fn total_bytes(&self) -> io::Result<u64> {
+        use rustix::fs::{AtFlags, Dir, FileType, statat};
+        let mut dir = Dir::new(self.open_directory(&self.path)?)?;
+        let mut bytes = 0;
+        while let Some(entry) = dir.read() {
+            match statat(dir.fd()?, entry?.file_name(), AtFlags::empty()) {
+                Ok(file) if FileType::from_raw_mode(file.st_mode).is_file() => bytes += file.st_size as u64,
+                Ok(_) | Err(Errno::NOENT) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        Ok(bytes)
+    }
+
     /// The descriptor, for a lock.
     pub fn file(&self) -> &File {
         &self.file

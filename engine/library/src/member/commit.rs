@@ -51,6 +51,8 @@ pub(super) struct Committer {
     shared: Arc<MemberState>,
     group: Group,
     key_leases: KeyLeases,
+    /// See [`Committer::with_feed_changes`].
+    feed_changes: Vec<state::feeds::FeedChange>,
     /// An empty queue, kept for its memory.
     pub(super) spare_queue: VecDeque<Queued>,
     write_mode: WriteMode,
@@ -82,7 +84,9 @@ impl Committer {
         self.check_directory(now)?;
 
         // By default every round syncs. In the other modes a round syncs about once a tick, or if a request needs it.
-        self.group.must_sync = self.write_mode == WriteMode::Synced || self.is_sync_due(now);
+        // A compaction by the retention does not need a sync of its own in any mode.
+        let is_lazy = requests.len() == 1 && requests[0].entry.as_ref().is_some_and(|entry| entry.is_lazy);
+        self.group.must_sync = (self.write_mode == WriteMode::Synced && !is_lazy) || self.is_sync_due(now);
 
         // 1. Take the requests that have arrived since the last round, so that they share one sync.
         while let Some(request) = self.next_request_of_group(requests) {
@@ -276,6 +280,7 @@ impl Committer {
             shared,
             group: Group::default(),
             key_leases,
+            feed_changes: Vec::new(),
             spare_queue: VecDeque::new(),
             write_mode: options.write_mode(),
             tick: options.tick,

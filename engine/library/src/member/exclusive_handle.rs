@@ -8,6 +8,7 @@ use std::{mem, thread};
 
 use engine::{KeyRange, View};
 use entries::SpaceEffect;
+use state::feeds::FeedChange;
 use state::space::write_cost::KeyChange;
 
 use super::commit::{Committer, KeyWriter, Route, Routes, Write};
@@ -95,6 +96,14 @@ impl Exclusive {
             return Ok(self.view()?.revision());
         }
         self.write(Committer::commit_exclusive)
+    }
+
+    /// Like [`Exclusive::commit`], and changes the feeds atomically with it.
+    pub(crate) fn commit_with_feeds(mut self, changes: &[FeedChange]) -> Result<i64, Error> {
+        if changes.is_empty() {
+            return self.commit();
+        }
+        self.write(|committer| committer.with_feed_changes(changes.to_vec(), Committer::commit_exclusive))
     }
 
     /// Ends a transaction that has changed nothing with a request that has no conditions, before any that

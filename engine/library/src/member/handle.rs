@@ -1,5 +1,6 @@
 //! An open store, which the clones of a [`Store`](crate::Store) share.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::mem;
@@ -28,7 +29,9 @@ pub struct Member {
     pub(crate) shared: Arc<MemberState>,
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) compactor: Compactor,
+    pub(crate) compactor: Arc<Compactor>,
+    /// The names of the feeds that have a handle.
+    pub(crate) open_feeds: Mutex<HashSet<String>>,
     /// The memory that one write may take, such as a batch of a loader. It is a quarter of the limit.
     pub(crate) load_bytes: usize,
     pub(crate) file_mode: Option<u32>,
@@ -54,9 +57,10 @@ impl Member {
         shared.hub.opened(view.revision());
         Member {
             shared,
+            compactor: Arc::new(Compactor::new(&proposals, options)),
+            open_feeds: Mutex::default(),
             proposals,
             leases,
-            compactor: Compactor::new(options.retention.unwrap_or_default(), &view),
             load_bytes: options.max_write_memory_bytes(),
             file_mode: options.file_mode,
             recovery,
@@ -192,6 +196,15 @@ impl Member {
     /// The sizes of the database file, as of the last batch or tick.
     pub fn sizes(&self) -> engine::Sizes {
         self.shared.status().sizes
+    }
+
+    /// The length of the log's files. An error does not poison the member.
+    pub(crate) fn log_bytes(&self) -> Result<u64, Error> {
+        let log = &self.shared.paths.log;
+        self.shared.data_dir.log_bytes().map_err(|error| match Unavailable::of(&error) {
+            Some(cause) => unavailable(log, cause),
+            None => io_error(log)(error),
+        })
     }
 
     /// The counters of the log, as of the last tick.

@@ -37,6 +37,8 @@ pub(super) struct Progress {
     started_checkpoints: u64,
     started_shrinks: u64,
     started_defragmentations: u64,
+    /// The compaction that [`MaintenanceStatus::compacted_revision`] reports next, if others follow it without a pause.
+    awaited_compaction: i64,
 }
 
 impl Progress {
@@ -48,6 +50,7 @@ impl Progress {
             started_checkpoints: 0,
             started_shrinks: 0,
             started_defragmentations: 0,
+            awaited_compaction: -1,
         }
     }
 
@@ -119,6 +122,12 @@ impl Progress {
         }
         if !state.is_compacting() {
             status.compacted_revision = state.store().compact_revision();
+        } else if state.store().compact_revision() > self.awaited_compaction
+            && state.store().has_dropped_records_up_to(self.awaited_compaction)
+        {
+            // Under load the next compaction begins before the last one has ended.
+            status.compacted_revision = status.compacted_revision.max(self.awaited_compaction);
+            self.awaited_compaction = state.store().compact_revision();
         }
     }
 

@@ -13,6 +13,7 @@ use entries::SpaceEffect;
 use prost::Message as _;
 use prost::encoding::message;
 use state::apply::{Caller, Reporter};
+use state::feeds::FeedChange;
 use state::kv::{self, Header, Proposal, Txn};
 use state::library_records::LibraryRecord;
 use state::space::write_cost::KeyChange;
@@ -32,6 +33,8 @@ pub(crate) struct Request<'a> {
     pub(crate) origin: Origin,
     conditions: Option<Box<Conditions>>,
     tables: Vec<TableCheck>,
+    feeds: Vec<FeedChange>,
+    is_lazy: bool,
 }
 
 enum Body<'a> {
@@ -88,6 +91,10 @@ pub(crate) struct NewEntry {
     pub(crate) expired: Option<Expired>,
     /// For its response. The committer sets it.
     pub(crate) expired_keys: u64,
+    /// They are not in `data` until [`NewEntry::append_feeds`].
+    pub(crate) feeds: Vec<FeedChange>,
+    /// See [`Request::without_sync`].
+    pub(crate) is_lazy: bool,
 }
 
 /// The result of a write.
@@ -165,7 +172,15 @@ impl<'a> Request<'a> {
 
     #[inline]
     fn new(body: Body<'a>, space_effect: SpaceEffect) -> Request<'a> {
-        Request { body, space_effect, origin: Origin::Caller, conditions: None, tables: Vec::new() }
+        Request {
+            body,
+            space_effect,
+            origin: Origin::Caller,
+            conditions: None,
+            tables: Vec::new(),
+            feeds: Vec::new(),
+            is_lazy: false,
+        }
     }
 
     /// Adds a condition on a key that is not empty.
@@ -184,6 +199,16 @@ impl<'a> Request<'a> {
 
     pub(crate) fn in_tables(self, tables: Vec<TableCheck>) -> Request<'a> {
         Request { tables, ..self }
+    }
+
+    /// Changes these feeds atomically with the request, if that succeeds.
+    pub(crate) fn with_feeds(self, feeds: Vec<FeedChange>) -> Request<'a> {
+        Request { feeds, ..self }
+    }
+
+    /// For a request whose loss in a crash is harmless. It becomes durable with the next sync.
+    pub(crate) fn without_sync(self) -> Request<'a> {
+        Request { is_lazy: true, ..self }
     }
 
     pub(crate) fn with_origin(self, origin: Origin) -> Request<'a> {
@@ -236,6 +261,8 @@ impl<'a> Request<'a> {
             tables: self.tables,
             expired: None,
             expired_keys: 0,
+            feeds: self.feeds,
+            is_lazy: self.is_lazy,
         }
     }
 }
@@ -256,6 +283,16 @@ impl NewEntry {
     pub(crate) fn single_keys(&self) -> Option<u64> {
         let are_single = self.ended_lease.is_none() && !self.spans.iter().any(|span| span.is_range());
         are_single.then_some(self.spans.len() as u64)
+    }
+
+    /// Completes `data`, once nothing else rewrites it.
+    #[inline]
+    pub(crate) fn append_feeds(&mut self) {
+        if !self.feeds.is_empty() {
+            let mut data = Vec::from(std::mem::take(&mut self.data));
+            self.feeds.drain(..).for_each(|change| change.append_to(&mut data));
+            self.data = data.into();
+        }
     }
 
     /// The state machine reports results only to a caller, and that of a put or a batch needs none.
@@ -279,6 +316,7 @@ impl NewEntry {
             | (kv::Operation::Put | kv::Operation::DeleteRange | kv::Operation::Txn, _) => {
                 Durability::BeforePublishing
             }
+            _ if self.is_lazy => Durability::BeforePublishing,
             _ => Durability::Always,
         }
     }

@@ -56,6 +56,9 @@ pub struct Settings {
     /// The retention, the file mode and the compression are first what the program has named. Opening adds what the store
     /// remembers (`stored_options.rs`). `None` then means that none was ever named.
     pub(crate) retention: Option<Retention>,
+    /// An earlier release has written the history up to here. Without a named retention, that release's default applies
+    /// while any of it is left.
+    pub(crate) earlier_revision: i64,
     pub(crate) creates: bool,
     pub(crate) lock_timeout: Duration,
     pub(crate) deadlock_timeout: Duration,
@@ -73,6 +76,8 @@ pub struct Settings {
     pub(crate) compression: Compression,
     /// The memory for the writes of a transaction, instead of an eighth of the limit.
     pub buffer_bytes: Option<usize>,
+    /// The history that watchers and feeds may hold.
+    pub max_held_bytes: u64,
     /// Whether the database is defragmented without a call.
     pub auto_defragment: bool,
     /// The interval of scrub passes, if scrubbing is on.
@@ -116,6 +121,7 @@ impl Settings {
         let process_memory = memory::bytes();
         Settings {
             retention: None,
+            earlier_revision: 0,
             creates: true,
             lock_timeout: Duration::ZERO,
             deadlock_timeout: DEFAULT_DEADLOCK_TIMEOUT,
@@ -132,6 +138,7 @@ impl Settings {
             cores: None,
             wal_dir: None,
             compression: Compression::default().only_in_large_store(),
+            max_held_bytes: crate::MAX_HELD_BYTES,
             auto_defragment: true,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             checkpoints: CheckpointPolicy {

@@ -18,9 +18,6 @@ use super::{Error, Retention, Settings};
 
 const KEY: &[u8] = b"library/options";
 
-/// The default of the releases that stored no options.
-const EARLIER_RETENTION: Retention = Retention::Bytes(256 << 20);
-
 // The values of `StoredOptions::retention`.
 const NEVER_NAMED: u32 = 0;
 const ALL: u32 = 1;
@@ -42,7 +39,7 @@ pub(crate) struct StoredOptions {
     compression: u32,
     uncompressed_prefixes: Vec<Bytes>,
     file_mode: u32,
-    /// An earlier release has written the history up to here. [`EARLIER_RETENTION`] applies while any of that is left.
+    /// See [`Settings::earlier_revision`].
     earlier_revision: i64,
 }
 
@@ -113,6 +110,7 @@ impl StoredOptions {
     pub(super) fn settings(&self, named: &Settings) -> Settings {
         Settings {
             retention: self.retention(),
+            earlier_revision: self.earlier_revision,
             compression: self.compression(),
             file_mode: self.file_mode(),
             ..named.clone()
@@ -122,8 +120,7 @@ impl StoredOptions {
     fn retention(&self) -> Option<Retention> {
         let amount = self.retention_amount;
         Some(match self.retention {
-            NEVER_NAMED if self.earlier_revision == 0 => return None,
-            NEVER_NAMED => EARLIER_RETENTION,
+            NEVER_NAMED => return None,
             BYTES => Retention::Bytes(amount),
             REVISIONS => Retention::Revisions(amount),
             PERIOD => Retention::Period(Duration::from_nanos(amount)),

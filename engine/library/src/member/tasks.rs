@@ -18,7 +18,7 @@ use super::period::Period;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::request::{Origin, Request};
-use super::retention::{Deletions, Retention};
+use super::retention::{self, Retention};
 use super::{Error, Member, Settings, StoredOptions};
 
 /// The interval between two groups of revocations while more leases wait.
@@ -40,7 +40,7 @@ pub(super) struct Tasks {
     period: Option<Period>,
     /// The options that a full disk has kept the opening from storing.
     unstored_options: Option<StoredOptions>,
-    deletions: Option<Arc<Deletions>>,
+    retention: Arc<retention::Compactor>,
     /// Set if the member polls.
     tick: Option<Duration>,
 }
@@ -73,7 +73,7 @@ impl Tasks {
             lease_checkpoint_pause_end: Instant::now(),
             period: period.transpose().map_err(|error| proposals.shared.read_failed(error))?,
             unstored_options: changed_options,
-            deletions: member.compactor.deletions.clone(),
+            retention: Arc::clone(&member.compactor),
             tick: options.polls.then_some(options.tick),
         };
         tasks.store_options(Origin::Task);
@@ -141,10 +141,10 @@ impl Tasks {
             if self.period.as_ref().is_some_and(|period| period.time_to_next_check().is_zero()) {
                 self.compact_by_period(Origin::Task);
             }
-            let time_to_deletions = self.compact_deletions();
+            let time_to_retention = self.retention.run();
 
             let time_to_task = self.time_to_next_task(has_more_revocations);
-            sleep = [time_to_task, time_to_deletions].into_iter().flatten().min();
+            sleep = [time_to_task, time_to_retention].into_iter().flatten().min();
         }
     }
 
@@ -183,23 +183,6 @@ impl Tasks {
         self.lease_checkpoint_pause_end = Instant::now() + LEASE_CHECKPOINT_PAUSE;
     }
 
-    /// Returns the time until the next call is needed. A compaction that fails is repeated after later deletions.
-    fn compact_deletions(&self) -> Option<Duration> {
-        let shared = &self.proposals.shared;
-        let expired = shared.take_expired();
-        let deletions = self.deletions.as_ref()?;
-        let compact = |revision| {
-            let _ = compact(&self.proposals, revision, Origin::Task);
-        };
-        match deletions.run(shared, &expired, compact) {
-            Ok(time_to_next_call) => time_to_next_call,
-            Err(error) => {
-                shared.read_failed(error);
-                None
-            }
-        }
-    }
-
     /// A storage error poisons the member.
     fn store_options(&mut self, origin: Origin) {
         self.unstored_options.take_if(|options| options.store(&self.proposals, origin).is_ok());
@@ -209,7 +192,7 @@ impl Tasks {
     fn compact_by_period(&mut self, origin: Origin) {
         if let Some(revision) = self.period.as_mut().and_then(|period| period.check(&self.proposals, origin))
         {
-            let _ = compact(&self.proposals, revision, origin);
+            let _ = self.retention.compact_to(revision, origin);
         }
     }
 }

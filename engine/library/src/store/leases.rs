@@ -109,7 +109,7 @@ impl Store {
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<Revision> {
         self.check_may_change(lease)?;
         let revision = self.member.leases.revoke(lease.get())?;
-        self.member.compactor.after_deletion(&self.member, revision);
+        self.member.compactor.after_deletion(revision);
         self.after_write(revision, 0);
         Ok(revision)
     }

@@ -18,7 +18,8 @@ impl Store {
     /// Discards the history before `revision`, unless it is discarded already. The space is freed in the background.
     /// Existing views are not affected.
     ///
-    /// [`Retention`](crate::Retention) does this without a call.
+    /// [`Retention`](crate::Retention) does this without a call. Unlike that, this call does not spare the watchers. It
+    /// fails with [`Error::Rejected`] if a [`Feed`](crate::Feed) has not acknowledged an event up to `revision`.
     pub fn compact(&self, revision: Revision) -> Result<()> {
         self.check_may_wait()?;
         let view = self.newest()?;
@@ -35,23 +36,24 @@ impl Store {
         if revision <= oldest {
             return Ok(());
         }
-        match self.member.compact(revision) {
-            Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+        self.member.compactor.compact_exactly(revision)
     }
 
-    /// Finishes the compactions so far, and returns free space in the database to the file system. Reads and writes
-    /// continue meanwhile. It runs at full speed while no other thread writes.
+    /// Erases the deleted and the replaced values from all files of the store, and returns free space to the file
+    /// system. Reads and writes continue meanwhile. It runs at full speed while no other thread writes. If the disk is
+    /// too full to erase, it fails for lack of space.
     ///
-    /// It also erases the keys and values that are deleted and compacted from all files of the store. If the disk is
-    /// too full for that, it fails for lack of space. What an open [`View`](crate::View) can still read is erased after
-    /// the view is dropped, unless the store is closed first.
+    /// It discards all history that no named [`Retention`](crate::Retention), no [`Feed`](crate::Feed) and no watcher
+    /// holds. That of an earlier release stays for as long as that release would have kept it, unless [`Store::compact`]
+    /// comes first. The keys that the newest revision has deleted stay, without their values. What an open
+    /// [`View`](crate::View) can still read is erased after the view is dropped, unless the store is closed first.
     ///
     /// The store returns space by itself when much of the file is free, but does not erase.
     pub fn defragment(&self) -> Result<()> {
         self.check_may_wait()?;
         let member = &self.member;
+        member.check_writable()?;
+        member.compactor.compact_unneeded()?;
         member.wait_for_compaction()?;
         member.defragment()
     }
@@ -62,11 +64,11 @@ impl Store {
         Ok(self.member.sizes().file_bytes)
     }
 
-    /// Saves the keys, their history and the leases to a file, and returns the file's revision. Reads and writes
-    /// continue meanwhile.
+    /// Saves the current keys and leases to a file, and returns the file's revision. Reads and writes continue
+    /// meanwhile.
     ///
-    /// The file has nothing that is compacted, even if the store has not yet freed that space. A deletion at the
-    /// [oldest revision](Store::oldest_revision) itself is still history: the file has its key, but no value.
+    /// The file has no deleted or replaced value, unless a [`Retention`](crate::Retention) that keeps history is named.
+    /// It then has the history from the [oldest revision](Store::oldest_revision) on.
     ///
     /// The file has etcd's snapshot format, and [`Store::restore`] makes a store from it. It is written
     /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
@@ -125,7 +127,11 @@ fn write(member: &Member, file: &File) -> Result<Revision, snapshot::Error> {
     // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
     let view = member.reader().view();
     let deadlines = member.leases.save_deadlines(&view)?;
-    let writer = SnapshotWriter::without_compacted(view, deadlines)?;
+    let writer = if member.compactor.names_history() {
+        SnapshotWriter::without_compacted(view, deadlines)?
+    } else {
+        SnapshotWriter::without_history(view, deadlines)?
+    };
     let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
     out.write_all(&hash)?;
     out.flush()?;

@@ -2,11 +2,13 @@
 
 mod clear;
 mod creation;
+mod feed;
 mod keyspace;
 mod leases;
 mod loader;
 mod maintenance;
 mod partial_file;
+mod stats;
 pub(crate) mod table;
 mod transaction;
 
@@ -29,8 +31,10 @@ use crate::{
 use loader::Loads;
 use transaction::{Phase, Sequencer};
 
+pub use feed::Feed;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
+pub use stats::{DataStats, Stats};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 /// An open store. Clones share it, and any thread may use it.
@@ -391,20 +395,20 @@ impl Store {
 
     fn after_operation(&self, revision: Revision, operation: Operation<'_>, bytes: usize) {
         if matches!(operation, Operation::Delete { .. }) {
-            self.member.compactor.after_deletion(&self.member, revision);
+            self.member.compactor.after_deletion(revision);
         }
         self.after_write(revision, bytes);
     }
 
     fn after_batch(&self, revision: Revision, batch: &Batch) {
         if batch.has_delete {
-            self.member.compactor.after_deletion(&self.member, revision);
+            self.member.compactor.after_deletion(revision);
         }
         self.after_write(revision, batch.size_bytes());
     }
 
     fn after_write(&self, revision: Revision, bytes: usize) {
-        self.member.compactor.after_write(&self.member, revision, bytes);
+        self.member.compactor.after_write(revision, bytes);
     }
 }
 
@@ -419,7 +423,8 @@ impl Store {
     /// Watches the changes of a range after `revision`, beginning with those in the history. The revision must be valid
     /// for [`Store::view_at`].
     ///
-    /// To keep a copy of a range, read it from a view and then watch after [`View::revision`].
+    /// To keep a copy of a range, take a view, watch after [`View::revision`], and then read the view. The watcher holds
+    /// the history meanwhile.
     pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
         check_revision(&self.member.shared, &self.newest()?, revision)?;
         Watcher::new(&self.member.shared, range.into().validated()?.0, Some(revision))

@@ -12,7 +12,7 @@
 //! the history. While it has unread revisions in the history nothing is queued, so the order is kept.
 //!
 //! Only a change in a watcher's range touches its state. So a watcher on a quiet range costs a write nothing, and has
-//! no cursor that a compaction could overtake.
+//! no cursor that a compaction could overtake. One that has unread revisions holds them (`member/retention/holds.rs`).
 //!
 //! The changes of a transaction that bypasses the log are not published. The hub reads their keys from the history, and
 //! adds the revision to the unread ones of their watchers.

@@ -22,12 +22,14 @@ use crate::{Error, Result, Revision, reserved};
 /// in part. The list is never empty. As an iterator, a watcher blocks, and ends when the store is closed.
 ///
 /// A watcher never delays writes. If it falls behind by more than 1,024 changes or 256 KiB, it continues from the
-/// history. Beyond that, its memory holds only its events of one revision, which a large transaction can make many.
+/// history, which the store keeps for it under any [`Retention`](crate::Retention). Beyond that, its memory holds only
+/// its events of one revision, which a large transaction can make many. A [`Feed`](crate::Feed) also outlasts a restart.
 ///
 /// Its errors are final:
 ///
-/// - [`Error::Compacted`] if it is behind, and the history that it needs is compacted. To recover, read the range from
-///   a new view and watch after that. A watcher that has received all changes of its range is never behind.
+/// - [`Error::Compacted`] if it is behind by more than [`MAX_HELD_BYTES`](crate::MAX_HELD_BYTES), or if
+///   [`Store::compact`](crate::Store::compact) has overtaken it. To recover, watch after a new view and read the range
+///   from that view. A watcher that has received all changes of its range is never behind.
 /// - [`Error::Closed`] when the store is closed and all events are received.
 /// - The store's error, if the store is poisoned.
 ///
@@ -77,7 +79,7 @@ impl Watcher {
     ) -> Result<Watcher> {
         let hold = Hold::new(Arc::clone(member));
         hold.check_locked()?;
-        let (id, unread) = member.hub.register(&range, after, member.reader().view().revision());
+        let (id, unread) = member.hub.register(&range, after, member.reader().view().revision())?;
         let member = Arc::clone(member);
         let mut watcher = Watcher {
             member,
@@ -101,15 +103,18 @@ impl Watcher {
         self
     }
 
-    /// Adds [`Event::previous`] to the events. It is read from the history when an event is received, so the watcher
-    /// fails with [`Error::Compacted`] if the revision before an event is compacted by then.
+    /// Adds [`Event::previous`] to the events. It is read from the history, which the watcher holds for that.
     pub fn with_previous(mut self) -> Watcher {
         self.wants_previous = true;
         if self.member.check_process().is_ok() {
             self.hold = (!self.buffer.is_empty()).then(|| Hold::new(Arc::clone(&self.member)));
-            self.member.hub.set_wants_previous(self.id);
+            self.member.hub.hold_previous(self.id, self.first_buffered());
         }
         self
+    }
+
+    fn first_buffered(&self) -> Option<Revision> {
+        self.buffer.front().map(|change| change.revision)
     }
 
     /// Blocks until the range changes.
@@ -199,9 +204,7 @@ impl Watcher {
                 Next::End(error) => return Err(error),
             }
         }
-        let Some(revision) = self.buffer.front().map(|change| change.revision) else {
-            return Ok(Step::Again);
-        };
+        let Some(revision) = self.first_buffered() else { return Ok(Step::Again) };
         if self.wants_previous {
             hold.check_locked()?;
         }
@@ -230,6 +233,9 @@ impl Watcher {
         if self.buffer.is_empty() {
             // One large revision must not leave a large buffer behind.
             self.buffer = VecDeque::new();
+        }
+        if self.wants_previous {
+            self.member.hub.hold_previous(self.id, self.first_buffered());
         }
         Ok(events)
     }
@@ -264,7 +270,7 @@ impl Watcher {
             records += 1;
 
             if self.range.contains(change.key) {
-                let record = view.contents().read_record(change.record, &mut buffer);
+                let record = view.contents().read_change(&change, &mut buffer);
                 let record = Bytes::copy_from_slice(record.map_err(|error| self.read_failed(error))?);
                 bytes += record.len();
                 found.push_back(QueuedChange { revision, kind: change.kind, record });
@@ -272,7 +278,7 @@ impl Watcher {
         }
 
         self.buffer = found;
-        self.member.hub.advance(self.id, reached);
+        self.member.hub.advance(self.id, reached, self.first_buffered());
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use graven::{Batch, Error, Options, Retention, Store};
+use graven::{Batch, Error, Options, Store};
 use harness::fake_disk::{DATABASE, Disk, Fault, Image, Note, Op, Sampling, crash_points};
 use harness::test_size;
 use harness::test_support::{memory_dir, wait_until};
@@ -82,27 +82,6 @@ fn an_explicit_setting_holds_at_any_size() {
         put_json(&store, 0..8000);
         assert_eq!(is_compressed(&store), is_enabled);
     }
-}
-
-#[test]
-fn a_cold_store_compacts_when_the_excess_is_an_eighth_of_its_data() {
-    let compactions_in = |memory_bytes, keys_per_commit| {
-        let options = Options::new().compression(false).retention(Retention::Bytes(64 << 10));
-        let (_dir, store) = new_store(&in_memory_of(options, memory_bytes));
-        put_json(&store, 0..8000);
-        store.member().checkpoint().unwrap();
-        let mut oldest = std::collections::BTreeSet::new();
-        for first in (0..4000).step_by(keys_per_commit) {
-            put_json(&store, first..first + keys_per_commit as u64);
-            oldest.insert(store.oldest_revision().unwrap());
-        }
-        oldest.len()
-    };
-    let [cold, cached] = [1 << 20, u64::MAX].map(|memory_bytes| compactions_in(memory_bytes, 20));
-    assert!((2..=6).contains(&cold) && cached > 20, "{cold} and {cached} compactions");
-    // Each of these commits is as large as many steps between two checks.
-    let after_large_commits = compactions_in(1 << 20, 500);
-    assert!((3..=6).contains(&after_large_commits), "{after_large_commits} compactions");
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Compaction by policy, and the space that it frees.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use graven::{Batch, Condition, Retention, Store};
+use graven::{Batch, Condition, Options, Retention, Store};
 use harness::test_support::wait_until;
 
-use crate::setup::{Clock, new_store, small};
+use crate::setup::{Clock, in_memory_of, new_store, small};
 
 fn kept_revisions(store: &Store) -> i64 {
     store.revision().unwrap() - store.oldest_revision().unwrap()
@@ -45,20 +47,18 @@ fn keeps_a_size_of_history() {
 }
 
 #[test]
-fn a_far_larger_store_keeps_up_to_twice_the_size_and_compacts_less_often() {
-    let (_dir, store) = new_store(&small().compression(false).retention(Retention::Bytes(500_000)));
-    (0..90).for_each(|key| _ = store.put([key], vec![b'v'; 100_000]).unwrap());
-    (0..100).for_each(|_| _ = store.put("k", [b'v'; 10_000]).unwrap());
-
-    let mut oldest_revisions = Vec::new();
-    for _ in 0..300 {
-        store.put("k", [b'v'; 10_000]).unwrap();
-        assert!((48..=110).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
-        oldest_revisions.push(store.oldest_revision().unwrap());
+fn a_far_larger_store_compacts_in_the_same_steps() {
+    for memory_bytes in [1 << 20, u64::MAX] {
+        let options = small().compression(false).retention(Retention::Bytes(500_000));
+        let (_dir, store) = new_store(&in_memory_of(options, memory_bytes));
+        (0..90).for_each(|key| _ = store.put([key], vec![b'v'; 100_000]).unwrap());
+        store.member().checkpoint().unwrap();
+        (0..100).for_each(|_| _ = store.put("k", [b'v'; 10_000]).unwrap());
+        for _ in 0..100 {
+            store.put("k", [b'v'; 10_000]).unwrap();
+            assert!((48..=70).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
+        }
     }
-    // With a compaction after each step there would be more than 40.
-    oldest_revisions.dedup();
-    assert!((5..=9).contains(&oldest_revisions.len()), "{oldest_revisions:?}");
 }
 
 #[test]
@@ -74,9 +74,56 @@ fn keeps_a_period_of_history() {
     assert_eq!(store.view_at(old).unwrap().get("k"), Ok(Some(&b"old"[..])));
 }
 
+#[test]
+fn the_default_follows_the_data_and_the_memory() {
+    let memory = Arc::new(AtomicU64::new(u64::MAX));
+    let read = Arc::clone(&memory);
+    let options = Options::new().compression(false).sync_writes(false);
+    let (_dir, store) =
+        new_store(&options.member_options(|member| member.read_memory = Arc::new(move || read.load(SeqCst))));
+    // A revision has a quarter of a MiB.
+    let value = vec![b'v'; 256 << 10];
+    let overwrite = |times| (0..times).for_each(|_| _ = store.put("k", &value).unwrap());
+    overwrite(40);
+    assert!((16..=20).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
+
+    (0..480_u16).for_each(|key| _ = store.put(key.to_be_bytes(), &value).unwrap());
+    overwrite(10);
+    assert!((30..=40).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
+
+    memory.store(80 << 20, SeqCst);
+    overwrite(1);
+    wait_until("the history follows the memory", || kept_revisions(&store) <= 24);
+    assert!(kept_revisions(&store) >= 20);
+}
+
+#[test]
+fn large_values_that_small_ones_replace_count_as_history() {
+    let (_dir, store) = new_store(&small().compression(false));
+    (0..12).for_each(|key| _ = store.put([key], vec![b'v'; 1 << 20]).unwrap());
+    (0..12).for_each(|key| _ = store.put([key], "").unwrap());
+    wait_until("the values are compacted", || store.stats().unwrap().data.history_bytes < 5 << 20);
+}
+
+#[test]
+fn the_limit_bounds_what_a_queue_of_small_messages_takes_on_disk() {
+    for options in [Options::new(), Options::new().retention(Retention::Bytes(4 << 20))] {
+        let (dir, store) = new_store(&options.sync_writes(false));
+        for first in (0..70_000_u64).step_by(200) {
+            let mut batch = Batch::new();
+            (first..first + 200).for_each(|number| _ = batch.put(number.to_be_bytes(), [3; 100]));
+            store.write(&batch).unwrap();
+            store.delete_range(..first.to_be_bytes()).unwrap();
+        }
+        store.close().unwrap();
+        let bytes = std::fs::metadata(base::files::database(dir.path())).unwrap().len();
+        assert!(bytes < 5 << 20, "{bytes} bytes");
+    }
+}
+
 /// Puts 30 values of 200 KB in earlier runs, and opens the store with this retention.
 fn with_large_values(retention: Retention) -> (tempfile::TempDir, Store) {
-    let (dir, store) = new_store(&small());
+    let (dir, store) = new_store(&small().retention(Retention::All));
     let value = harness::test_support::incompressible(200_000);
     (0..30).for_each(|key| _ = store.put([b'c', key], &value).unwrap());
     drop(store);

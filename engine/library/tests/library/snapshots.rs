@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::files;
-use graven::Error;
+use graven::{Error, Retention};
 use harness::{fake_disk, test_support};
 use sha2::{Digest as _, Sha256};
 use state::snapshot;
@@ -16,7 +16,7 @@ use crate::setup::{contents, new_store, small};
 
 #[test]
 fn a_snapshot_replaces_its_target_and_has_keys_history_and_leases() {
-    let (_dir, store) = new_store(&small());
+    let (_dir, store) = new_store(&small().retention(Retention::All));
     let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
     store.put("k", "old").unwrap();
     store.put_with_lease("k", "new", lease).unwrap();
@@ -61,7 +61,7 @@ fn a_failed_snapshot_names_its_file_and_does_not_poison_the_store() {
 
 #[test]
 fn a_restored_store_has_keys_history_and_leases_and_takes_writes() {
-    let (_dir, store) = new_store(&small());
+    let (_dir, store) = new_store(&small().retention(Retention::All));
     let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
     store.put("k", "old").unwrap();
     store.put_with_lease("k", "new", lease).unwrap();
@@ -130,7 +130,7 @@ fn has_secret(bytes: &[u8]) -> bool {
 
 #[test]
 fn a_snapshot_right_after_a_compaction_has_no_deleted_value() {
-    let (dir, store) = new_store(&small());
+    let (dir, store) = new_store(&small().retention(Retention::All));
     let mut batch = graven::Batch::new();
     for key in 0..1000_u16 {
         batch.put(key.to_be_bytes(), "");
@@ -151,6 +151,36 @@ fn a_snapshot_right_after_a_compaction_has_no_deleted_value() {
         assert!(!has_secret(&fs::read(&path).unwrap()), "{path:?}");
         let restored = small().restore(&path, path.with_extension("restored")).unwrap();
         assert_eq!(restored.view().unwrap().count(..), Ok(1000));
+    }
+}
+
+fn any_file_has_secret(path: &std::path::Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(mut entries) => entries.any(|entry| any_file_has_secret(&entry.unwrap().path())),
+        Err(_) => fs::read(path).is_ok_and(|bytes| has_secret(&bytes)),
+    }
+}
+
+#[test]
+fn only_a_named_retention_keeps_removed_values_in_a_backup_and_after_defragment() {
+    for retention in [None, Some(Retention::None), Some(Retention::Bytes(1 << 20))] {
+        let options = small().compression(false);
+        let (dir, store) = new_store(&retention.into_iter().fold(options, graven::Options::retention));
+        store.put("replaced", SECRET).unwrap();
+        store.put("deleted", SECRET).unwrap();
+        store.put("replaced", "public").unwrap();
+        store.delete("deleted").unwrap();
+        let target = test_support::memory_dir();
+        let backup = target.path().join("backup");
+        assert_eq!((store.snapshot(&backup), store.oldest_revision()), (Ok(5), Ok(1)));
+        store.defragment().unwrap();
+
+        let is_kept = matches!(retention, Some(Retention::Bytes(_)));
+        assert_eq!([dir.path(), &backup].map(any_file_has_secret), [is_kept; 2], "{retention:?}");
+        let restored = small().restore(&backup, target.path().join("restored")).unwrap();
+        assert_eq!(contents(&restored), [("replaced".into(), "public".into())]);
+        assert_eq!(restored.view_at(4).is_ok(), is_kept);
+        assert!(restored.put("later", "").unwrap() > 5);
     }
 }
 

@@ -43,6 +43,30 @@ fn a_false_condition_writes_nothing() {
 }
 
 #[test]
+fn a_deletion_of_absent_keys_writes_nothing() {
+    let (options, take_syncs) = counting_syncs();
+    let (_dir, store) = new_store(&options);
+    store.put("key", "value").unwrap();
+    take_syncs();
+    assert_eq!((store.delete("absent"), store.delete_range("a".."b")), (Ok(false), Ok(0)));
+    assert_eq!(store.write(Batch::new().delete("absent").delete_range("a".."b")), Ok(2));
+    assert_eq!((store.transaction(|txn| txn.delete("absent")), take_syncs()), (Ok(()), 0));
+    assert_eq!((store.write(Batch::new().delete("absent").delete("key")), take_syncs()), (Ok(3), 1));
+}
+
+#[test]
+fn a_compaction_by_the_retention_takes_no_sync() {
+    let (options, take_syncs) = counting_syncs();
+    let (_dir, store) = new_store(&options.retention(graven::Retention::Revisions(1)));
+    store.put("key", "").unwrap();
+    take_syncs();
+    (0..65).for_each(|_| _ = store.put("key", "").unwrap());
+    assert!(store.oldest_revision().unwrap() > 60);
+    store.sync().unwrap();
+    assert_eq!(take_syncs(), 65);
+}
+
+#[test]
 fn writes_without_a_sync_are_visible_and_share_the_next_one() {
     let (options, take_syncs) = counting_syncs();
     let (dir, store) = new_store(&options.sync_writes(false));

@@ -77,7 +77,7 @@ impl Store {
     }
 
     /// Whether the records that a compaction at `revision` has made obsolete are all dropped.
-    pub(crate) fn has_dropped_records_up_to(&self, revision: i64) -> bool {
+    pub fn has_dropped_records_up_to(&self, revision: i64) -> bool {
         self.state.base.map_or(self.state.scan.main > revision, |base| base.floor.main >= revision)
     }
 

@@ -49,6 +49,31 @@ impl Contents<'_> {
         self.measure_heads(range, Self::sizes_of, each)
     }
 
+    /// Like [`Contents::key_sizes`], but reads only the head of a key that has no history. Its size can then be off by a
+    /// few bytes, as with [`Contents::live_bytes`].
+    pub fn estimated_key_sizes(
+        &self,
+        range: &KeyRange,
+        each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        let sizes_of = |contents: &Self, key: &[u8], head: &[u8]| {
+            let (newest, mut rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
+            match varint::take(&mut rest) {
+                Some(ordinal @ 2..)
+                    if !newest.deleted && newest.head.modified <= contents.compact_revision() =>
+                {
+                    Ok(KeySizes {
+                        keys: 1,
+                        live_bytes: estimated_live_bytes(key, &newest, ordinal),
+                        history_bytes: 0,
+                    })
+                }
+                _ => contents.sizes_of(key, head),
+            }
+        };
+        self.measure_heads(range, sizes_of, each)
+    }
+
     /// Calls `each` with the sizes that `sizes_of` finds for a key and its head, unless they are all zero.
     pub(super) fn measure_heads(
         &self,
@@ -337,11 +362,7 @@ impl Contents<'_> {
             let value = value_len(key, &newest, 0).ok_or_else(|| malformed_head(key))?;
             (key.len() + value) as i64
         } else if self.exceeds_memory() {
-            // Some lengths of a record are impossible, because the value's own length is a varint. Shorter links are
-            // then tried.
-            let mut link_bytes = (0..=estimated_link_bytes(&newest.head, ordinal)).rev();
-            let value = link_bytes.find_map(|links| value_len(key, &newest, links));
-            (key.len() + value.unwrap_or(0)) as i64
+            estimated_live_bytes(key, &newest, ordinal)
         } else {
             let Newest { head, location, .. } = newest;
             let event = self.newest_event(&head, location)?.ok_or_else(|| misplaced_record(&head))?;
@@ -349,6 +370,13 @@ impl Contents<'_> {
         };
         Ok(KeySizes { keys: 1, live_bytes, history_bytes: 0 })
     }
+}
+
+fn estimated_live_bytes(key: &[u8], newest: &Newest, ordinal: u64) -> i64 {
+    // Some lengths of a record are impossible, because the value's own length is a varint. Shorter links are then tried.
+    let mut link_bytes = (0..=estimated_link_bytes(&newest.head, ordinal)).rev();
+    let value = link_bytes.find_map(|links| value_len(key, newest, links));
+    (key.len() + value.unwrap_or(0)) as i64
 }
 
 /// Assumes that the key is written at even intervals, and at the same sub revision.

@@ -233,6 +233,7 @@ impl StateMachine {
 
         // Decoding drops the entry's header, which names the user.
         let raw_entry = self.auth.is_enabled().then(|| entry.clone());
+        let feed_changes = crate::feeds::FeedChange::of_entry(&entry);
         let request = match Proposal::decode(entry) {
             Ok(request) => request,
             Err(ProposalDecodeError::V2Keys) => self.skip_v2_write(at.index),
@@ -250,6 +251,11 @@ impl StateMachine {
             result = self.execute(at, raw_entry.as_deref(), readable, caller, report);
         }
 
+        if result.is_ok()
+            && let Err(error) = feed_changes.iter().try_for_each(|change| change.apply(&mut self.store))
+        {
+            result = Err(Failure::Storage(error));
+        }
         if is_undecodable(&result) {
             tracing::error!(index = at.index, term = at.term, "entry was not understood");
         }

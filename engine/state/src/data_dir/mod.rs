@@ -289,6 +289,11 @@ impl DataDir {
         io.for_directory(&self.wal).unwrap_or(io)
     }
 
+    /// The total length of the files in the log's directory.
+    pub fn log_bytes(&self) -> io::Result<u64> {
+        self.wal.total_bytes()
+    }
+
     /// Syncs the directories. Without this, a synced file can lose its name in a crash.
     pub fn sync_entries(&self) -> Result<(), DataDirError> {
         let sync = |dir: &Path| self.disk.sync_dir(dir).map_err(failed("sync directory", dir));

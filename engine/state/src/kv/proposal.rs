@@ -267,7 +267,7 @@ impl<'a> EntryFields<'a> {
                 let end = bytes.len() - rest.len();
                 let start = end - contents.len();
                 fields.request = Some((operation, start..end));
-            } else {
+            } else if field != crate::feeds::FIELD {
                 fields.unknown.get_or_insert(field);
             }
         }

@@ -70,7 +70,7 @@ pub(crate) fn restore_rest<S: Source>(
         if crate::library_records::is_key(key) {
             store.system_put(SystemBucket::Meta, key, value)?;
         }
-        Ok(())
+        Ok(crate::feeds::restore(store, key)?)
     })?;
     compact(store, compact_revision, compacted)?;
     Ok(store.checkpoint_now()?)

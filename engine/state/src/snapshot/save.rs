@@ -47,6 +47,12 @@ impl SnapshotWriter {
         Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)
     }
 
+    /// Like [`SnapshotWriter::without_compacted`], as if the view were compacted at its revision, and without deletions.
+    pub fn without_history(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
+        let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
+        Self::measure(view, meta, Obsolete::OmittedWithHistory, deadlines, || true)
+    }
+
     /// Makes the first pass over the view, to compute the snapshot's length.
     pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
         Self::measure(view, meta, Obsolete::Saved, Vec::new(), || true)
@@ -189,7 +195,14 @@ async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> 
     let mut steps = Steps::default();
     let mut records = view.export_records()?;
     while let Some(record) = records.try_next()? {
-        if obsolete == Obsolete::Omitted && is_obsolete(view, &record)? {
+        let is_omitted = match obsolete {
+            Obsolete::Saved => false,
+            Obsolete::Omitted => is_obsolete(view, &record)?,
+            Obsolete::OmittedWithHistory => {
+                record.tombstone || is_replaced_at(view, &record, view.revision())?
+            }
+        };
+        if is_omitted {
             continue;
         }
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
@@ -277,10 +290,15 @@ fn emit_meta(
     let Applied { index, term } = meta.applied;
     pass.record(b"confState", &meta.conf_state())?;
     pass.record(b"consistent_index", &index.to_be_bytes())?;
-    let was_compacted = view.compact_revision() >= 0;
-    let (revision, length) = Revision::new(view.compact_revision().max(0), 0).to_etcd_key(false);
+    for key in crate::feeds::snapshot_keys(view.contents())? {
+        pass.record(&key, b"")?;
+    }
+    let has_history = obsolete != Obsolete::OmittedWithHistory;
+    let compact_revision = if has_history { view.compact_revision() } else { view.revision() };
+    let was_compacted = compact_revision >= 0;
+    let (revision, length) = Revision::new(compact_revision.max(0), 0).to_etcd_key(false);
     // Without this key, a member that starts on the snapshot resumes the compaction.
-    if was_compacted && (view.is_compacted() || obsolete == Obsolete::Omitted) {
+    if was_compacted && (view.is_compacted() || obsolete != Obsolete::Saved) {
         pass.record(b"finishedCompactRev", &revision[..length])?;
     }
     emit_library_records(view, pass)?;
@@ -322,6 +340,8 @@ pub(crate) enum Obsolete {
     Saved,
     /// It is as if the compaction had finished.
     Omitted,
+    /// It has only the current value of each key.
+    OmittedWithHistory,
 }
 
 /// Whether the view's compaction will drop this record. It keeps each key's newest record at or below its revision,
@@ -334,19 +354,22 @@ fn is_obsolete(view: &View, record: &EtcdRecord<'_>) -> Result<bool, engine::Err
     if record.tombstone && record.revision.main < compact_revision {
         return Ok(true);
     }
+    is_replaced_at(view, record, compact_revision)
+}
+
+/// Whether the record's key has changed between the record and `revision`.
+fn is_replaced_at(view: &View, record: &EtcdRecord<'_>, revision: i64) -> Result<bool, engine::Error> {
     // The record of a bumped revision has no key, and is always kept.
     let Some((KEY_FIELD, _, Some(key))) = api::fields(record.stored).next() else { return Ok(false) };
 
+    let is_replaced = |contents: Contents<'_>| {
+        Ok::<_, engine::Error>(match contents.get_for_value(key, revision)? {
+            Some(item) => Revision::new(item.head.modified, item.head.sub) != record.revision,
+            None => !record.tombstone,
+        })
+    };
     // A wrong answer would lose a key, so it is confirmed by a read that verifies every page.
-    Ok(is_replaced(view.contents(), key, record)? && is_replaced(view.contents().verifying(), key, record)?)
-}
-
-/// Whether the key has changed between this record and the compact revision.
-fn is_replaced(contents: Contents<'_>, key: &[u8], record: &EtcdRecord<'_>) -> Result<bool, engine::Error> {
-    match contents.get(key, contents.compact_revision())? {
-        Some(item) => Ok(Revision::new(item.head.modified, item.head.sub) != record.revision),
-        None => Ok(!record.tombstone),
-    }
+    Ok(is_replaced(view.contents())? && is_replaced(view.contents().verifying())?)
 }
 
 /// etcd has a separate storage version since 3.6.

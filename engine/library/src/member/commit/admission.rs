@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use entries::SpaceEffect;
 use state::kv::Operation;
-use state::space::write_cost::WriteCost;
+use state::space::write_cost::{KeyChange, WriteCost, key_range};
 
 use super::without_log::Written;
 use super::{Committer, Route, Routes, Write};
@@ -32,6 +32,10 @@ impl Committer {
         }
         if let Some(refusal) = self.check_table_types(entry)? {
             return Ok(Some(Outcome::Rejected(refusal)));
+        }
+        if self.deletes_nothing(entry)? {
+            let revision = self.machine.state().store().revision();
+            return Ok(Some(Outcome::Applied(Ok(Response { revision, ..Response::default() }))));
         }
         if !self.has_live_leases(entry, &expired)? {
             return Ok(Some(Outcome::Rejected(Error::LeaseNotFound)));
@@ -70,22 +74,47 @@ impl Committer {
     /// The result is as that of [`Committer::admit`].
     #[inline]
     fn find_place(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
-        let cost = match self.route_entry(entry)? {
-            Route::Log(cost) => cost,
-            Route::Exclusive(Written { revision, deleted_keys }) => {
-                let response = Response { revision, deleted_keys, expired_keys: entry.expired_keys };
-                return Ok(Some(Outcome::Applied(Ok(response))));
-            }
-            Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
-        };
+        let cost =
+            match self.with_feed_changes(entry.feeds.clone(), |committer| committer.route_entry(entry))? {
+                Route::Log(cost) => cost,
+                Route::Exclusive(Written { revision, deleted_keys }) => {
+                    let response = Response { revision, deleted_keys, expired_keys: entry.expired_keys };
+                    return Ok(Some(Outcome::Applied(Ok(response))));
+                }
+                Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
+            };
         if let Some(refusal) = self.grant_key_leases(entry)? {
             return Ok(Some(Outcome::Rejected(refusal)));
         }
+        entry.append_feeds();
         if !self.find_room_in_log(entry)? {
             return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
         }
         self.group.cost = self.group.cost + cost;
         Ok(None)
+    }
+
+    /// Whether the entry only deletes keys that do not exist, and so need not be written.
+    fn deletes_nothing(&mut self, entry: &NewEntry) -> Result<bool, Error> {
+        if entry.space_effect == SpaceEffect::Needs || entry.spans.is_empty() || !entry.feeds.is_empty() {
+            return Ok(false);
+        }
+        let finds_nothing = |contents: engine::Contents<'_>| {
+            for change in entry.changes() {
+                let KeyChange::Delete { key, range_end } = change else { return Ok(false) };
+                if contents.count_at_most(&key_range(key, range_end))? > 0 {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        };
+        let has_found_nothing = self.read(finds_nothing)?;
+        if !has_found_nothing || !self.group.has_unapplied() {
+            return Ok(has_found_nothing);
+        }
+        // An earlier request of the group may put one of the keys.
+        self.apply_group()?;
+        self.read(finds_nothing)
     }
 
     fn passes(&mut self, conditions: &Conditions, expired: &Expired) -> Result<bool, Error> {

@@ -11,6 +11,7 @@ use base::mutants::fault;
 use bytes::Bytes;
 use engine::{Applied, Contents, KeyRange, Store, View, Write};
 use entries::{Position, SpaceEffect};
+use state::feeds::FeedChange;
 use state::kv::Operation;
 use state::space::write_cost::KeyChange;
 
@@ -87,13 +88,26 @@ impl Committer {
     /// Makes the exclusive write durable and visible, and returns its revision. After [`Error::NoSpace`] it may still
     /// be open.
     pub(in crate::member) fn commit_exclusive(&mut self) -> Result<i64, Error> {
-        if !self.has_exclusive_changes() {
+        let has_changed_keys = self.has_exclusive_changes();
+        if !has_changed_keys && self.feed_changes.is_empty() {
             self.abort_exclusive()?;
             return Ok(self.machine.state().store().revision());
         }
         let revision = self.store_exclusive()?;
-        self.publish_exclusive(revision)?;
+        if has_changed_keys { self.publish_exclusive(revision) } else { self.machine.publish() }?;
         Ok(revision)
+    }
+
+    /// If `call` commits an exclusive write, that includes these changes.
+    pub(in crate::member) fn with_feed_changes<T>(
+        &mut self,
+        changes: Vec<FeedChange>,
+        call: impl FnOnce(&mut Committer) -> T,
+    ) -> T {
+        self.feed_changes = changes;
+        let result = call(self);
+        self.feed_changes = Vec::new();
+        result
     }
 
     /// Writes the changes in the open exclusive write, and commits it. They change no key twice, and a lease that they
@@ -137,6 +151,9 @@ impl Committer {
     fn store_exclusive(&mut self) -> Result<i64, Error> {
         // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
         self.store_exclusive_reading()?;
+        for change in self.feed_changes.clone() {
+            self.with_store(|store| change.apply(store))?;
+        }
         self.write_database(Store::spill)?;
         self.check_directory(Instant::now())?;
 

@@ -1,51 +1,65 @@
 //! How much history is kept, and the compactions that follow from it.
 //!
+//! A rule says at which revision to compact, and `holds.rs` lowers that to what watchers and feeds still need.
+//!
 //! The server's rules count time from the start of the process, so they never compact in a program that runs for
 //! seconds, and they let a fast writer fill the disk between two checks. The rules by size and by revisions are
-//! therefore driven by writes: the write that passes a threshold also compacts. Only the store's own thread can do that
-//! for the keys of expired leases, and for deletions that have waited for watchers.
+//! therefore driven by writes: the write that passes a threshold also compacts. The store's own thread does that for
+//! the keys of expired leases, for a limit that has shrunk, and for a compaction that has waited for a watcher.
 
-mod deletions;
+mod holds;
+mod removed;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use state::lost_revisions::LostRevisions;
 
-use super::Member;
+use super::propose::Proposals;
+use super::request::Origin;
+use super::{Error, Member, Settings};
 use crate::Revision;
-pub(crate) use deletions::Deletions;
+use holds::Holds;
+use removed::{KeyCost, RemovedValues};
 
 /// The history may exceed its limit by this fraction before it is compacted.
 const STEPS: u64 = 8;
-/// In a large store it may exceed its limit by this fraction of all data, but by no more than the limit. A compaction
-/// after random writes changes nearly every extent, however few records it removes.
-const DATA_DIVISOR: u64 = 16;
-/// The same in a store that exceeds the memory, whatever the limit is. A compaction reads those extents from the device.
-const COLD_DATA_DIVISOR: u64 = 8;
-/// The smallest steps. Each compaction costs a sync.
+/// Without a named retention, the limit is this fraction of the data and of the memory, within these bounds.
+const DEFAULT_DIVISOR: u64 = 16;
+const MIN_DEFAULT_BYTES: u64 = 4 << 20;
+const MAX_DEFAULT_BYTES: u64 = 256 << 20;
+/// The default of the releases that stored no options. In a large store they let the history exceed it by a 16th of the
+/// data, up to twice its size, and beyond the memory by an eighth of the data.
+const EARLIER_LIMIT_BYTES: u64 = 256 << 20;
+/// The smallest steps. Each compaction is an entry of the log.
 const MIN_STEP_BYTES: u64 = 16 << 10;
 const MIN_STEP_REVISIONS: i64 = 64;
 const NO_HISTORY_STEP_BYTES: u64 = 1 << 20;
 /// Less free space in the database is not worth a defragmentation before the store is closed.
 const MIN_FREE_BYTES: u64 = 1 << 20;
+/// Up to this size, closing waits for any compaction, and defragments if this fraction of the used space is free.
+const SMALL_STORE_BYTES: u64 = 320 << 20;
+const SMALL_STORE_FREE_DIVISOR: u64 = 8;
 /// About what a stored record has beyond its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 16;
+/// The interval at which a compaction that has waited for a watcher is tried again while nothing is written.
+const WATCHER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How much history the store keeps without a call to [`Store::compact`](crate::Store::compact).
+/// How much history the store keeps for [`Store::view_at`](crate::Store::view_at) and
+/// [`Store::watch_after`](crate::Store::watch_after). The current value of a key is never removed, and a
+/// [`Watcher`](crate::Watcher) or a [`Feed`](crate::Feed) holds what it needs under any retention.
 ///
-/// History is what [`Store::view_at`](crate::Store::view_at) and slow watchers read. The current value of a key is
-/// never removed. The default is `Bytes(256 << 20)`.
+/// A store for which none was named keeps the least of 256 MiB, a 16th of its data and a 16th of the memory, but at
+/// least 4 MiB. Its backups have no history, and [`Store::defragment`](crate::Store::defragment) erases it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
     /// All history. The database grows with every write, until the program compacts it.
     All,
-    /// The newest writes, up to about this total size, or twice that in a store that is far larger. In a store that
-    /// exceeds the memory, the history may be longer by an eighth of the data. It also ends where the values that were
-    /// deleted since have this size.
+    /// The newest writes, up to this total size and an eighth more. The history also ends where the keys that were
+    /// deleted since take this size on disk.
     Bytes(u64),
     /// At least this many revisions before the current one.
     Revisions(u64),
@@ -53,150 +67,298 @@ pub enum Retention {
     /// is closed counts too.
     Period(Duration),
     /// No history: it is discarded after every MiB that is written or deleted, and when the store is closed. Views and
-    /// transactions are not affected. A watcher fails with [`Error::Compacted`](crate::Error::Compacted) if it needs the
-    /// history then: because it has fallen behind, or for [`Event::previous`](crate::Event::previous).
+    /// transactions are not affected.
     None,
 }
 
-impl Default for Retention {
-    fn default() -> Retention {
-        Retention::Bytes(256 << 20)
-    }
-}
-
-/// Applies the rules that writes drive.
+/// Applies the retention.
 pub(crate) struct Compactor {
-    rule: Rule,
-    pub(crate) deletions: Option<Arc<Deletions>>,
+    proposals: Arc<Proposals>,
+    retention: Option<Retention>,
+    /// See [`Settings::earlier_revision`].
+    earlier_revision: Revision,
+    read_memory: Arc<dyn Fn() -> u64 + Send + Sync>,
+    takes_turns: bool,
     opened_at: Revision,
-}
-
-enum Rule {
-    Off,
-    NoHistory { written: StepCounter },
-    BySize { keep: u64, written: StepCounter },
-    ByRevisions { keep: i64, due_at: AtomicI64 },
+    /// The newest revision that a write has reported. A write that changes nothing repeats it.
+    last_written: AtomicI64,
+    /// The limit in bytes as of the last check, which sets the step to the next one.
+    limit_bytes: AtomicU64,
+    written: StepCounter,
+    deleted: StepCounter,
+    removed: RemovedValues,
+    /// For [`Retention::Revisions`].
+    due_at: AtomicI64,
+    holds: Holds,
+    /// Whether a compaction was ever due, and whether removed values were the cause.
+    has_compacted: AtomicBool,
+    has_freed: AtomicBool,
 }
 
 impl Compactor {
-    pub(crate) fn new(retention: Retention, view: &engine::View) -> Compactor {
+    pub(super) fn new(proposals: &Arc<Proposals>, settings: &Settings) -> Compactor {
+        let view = proposals.shared.reader().view();
         let opened_at = view.revision();
-        let (rule, deletions) = match retention {
-            Retention::All | Retention::Period(_) => (Rule::Off, None),
-            Retention::None => {
-                let written = StepCounter::new(NO_HISTORY_STEP_BYTES, opened_at);
-                (Rule::NoHistory { written }, Some(Deletions::new(0, NO_HISTORY_STEP_BYTES, opened_at)))
-            }
-            Retention::Bytes(keep) => {
-                let step = (keep / STEPS).max(MIN_STEP_BYTES);
-                let written = StepCounter::new(step, opened_at);
-                (Rule::BySize { keep, written }, Some(Deletions::new(keep, step, opened_at)))
-            }
-            Retention::Revisions(keep) => {
-                let keep = i64::try_from(keep).unwrap_or(i64::MAX);
-                let due_at = oldest_revision(view).saturating_add(keep).saturating_add(revision_step(keep));
-                (Rule::ByRevisions { keep, due_at: AtomicI64::new(due_at) }, None)
-            }
+        let mut compactor = Compactor {
+            proposals: Arc::clone(proposals),
+            retention: settings.retention,
+            earlier_revision: settings.earlier_revision,
+            read_memory: Arc::clone(&settings.read_memory),
+            takes_turns: settings.takes_turns(),
+            opened_at,
+            last_written: opened_at.into(),
+            limit_bytes: 0.into(),
+            written: StepCounter::new(opened_at),
+            deleted: StepCounter::new(opened_at),
+            removed: RemovedValues::new(opened_at),
+            due_at: 0.into(),
+            holds: Holds::new(settings.max_held_bytes),
+            has_compacted: false.into(),
+            has_freed: false.into(),
         };
-        Compactor { rule, deletions, opened_at }
+        compactor.limit_bytes = compactor.limit_for(&view).into();
+        if let Some(keep) = compactor.kept_revisions() {
+            let due_at = oldest_revision(&view).saturating_add(keep).saturating_add(revision_step(keep));
+            compactor.due_at = due_at.into();
+        }
+        compactor
+    }
+
+    /// Whether the program has asked for history.
+    pub(crate) fn names_history(&self) -> bool {
+        !matches!(self.retention, None | Some(Retention::None))
     }
 
     /// Call it before [`Compactor::after_write`] if the write may have deleted keys.
-    pub(crate) fn after_deletion(&self, member: &Member, revision: Revision) {
-        if let Some(deletions) = &self.deletions
-            && let Err(error) = deletions.count(&member.reader().view(), revision)
-        {
-            member.read_failed(error);
+    pub(crate) fn after_deletion(&self, revision: Revision) {
+        if revision != self.last_written.load(Relaxed) {
+            self.compact_if(self.count_deletion(revision), Origin::Caller);
         }
     }
 
     /// Compacts if that is due. The write has succeeded, so an error here is not its error: a storage failure poisons
     /// the store, and any other compaction is repeated after the next step.
-    pub(crate) fn after_write(&self, member: &Member, revision: Revision, bytes: usize) {
-        let by_rule = self.rule.count_write(member, revision, bytes as u64 + RECORD_OVERHEAD_BYTES);
-        let by_deletions =
-            self.deletions.as_ref().and_then(|deletions| deletions.take_due(&member.shared.hub));
-        compact(member, by_rule.max(by_deletions));
+    pub(crate) fn after_write(&self, revision: Revision, bytes: usize) {
+        if self.last_written.fetch_max(revision, Relaxed) == revision {
+            return;
+        }
+        self.compact_if(self.count_write(revision, bytes as u64 + RECORD_OVERHEAD_BYTES), Origin::Caller);
+        if self.holds.waits_for_watcher() && !self.proposals.shared.hub.has_watchers() {
+            let _ = self.compact_to(self.holds.wanted(), Origin::Caller);
+        }
+    }
+
+    /// Call it when a feed no longer needs the history up to `revision`.
+    pub(crate) fn after_release(&self, revision: Revision) {
+        let wanted = self.holds.wanted();
+        if wanted > 0 && revision >= wanted {
+            let _ = self.compact_to(wanted, Origin::Caller);
+        }
+    }
+
+    /// For the thread `graven-store`, which compacts while no caller writes. Returns the time until the next call is
+    /// needed.
+    pub(super) fn run(&self) -> Option<Duration> {
+        for revision in self.proposals.shared.take_expired() {
+            self.compact_if(self.count_deletion(revision), Origin::Task);
+        }
+        self.compact_if(self.check_without_write(), Origin::Task);
+        if self.holds.is_retry_due(WATCHER_INTERVAL) {
+            let _ = self.compact_to(self.holds.wanted(), Origin::Task);
+        }
+        self.holds.waits_for_watcher().then_some(WATCHER_INTERVAL)
+    }
+
+    /// Compacts at exactly `revision`, whatever the retention and the watchers need. Fails if a feed needs more.
+    pub(crate) fn compact_exactly(&self, revision: Revision) -> Result<(), Error> {
+        holds::compact_exactly(&self.proposals, revision)
+    }
+
+    /// Compacts all history that nothing holds, apart from a named retention.
+    pub(crate) fn compact_unneeded(&self) -> Result<(), Error> {
+        let view = self.view();
+        let by_rule = if !self.names_history() && !self.has_earlier_history(&view) {
+            Some(view.revision())
+        } else if self.counts_bytes() {
+            self.target_of_both(&view).map_err(|error| self.proposals.shared.read_failed(error))?
+        } else {
+            let target = self.kept_revisions().map(|keep| count_back(&view, view.revision(), keep));
+            target.transpose().map_err(|error| self.proposals.shared.read_failed(error))?
+        };
+        drop(view);
+        self.compact_to(by_rule.unwrap_or(0), Origin::Caller)
     }
 
     /// Gives back the space that background work would, if the store stayed open. Errors are ignored as after a write.
     pub(crate) fn before_close(&self, member: &Member) {
-        let Some(deletions) = &self.deletions else { return };
-        if member.check().is_err() {
+        if !self.counts_bytes() || member.check_writable().is_err() {
             return;
         }
-
-        let revision = member.reader().view().revision();
-        let has_changed = revision > self.opened_at;
-        match self.rule {
-            Rule::NoHistory { .. } if has_changed => compact(member, Some(revision)),
-            _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_all()),
-            _ => return,
+        self.compact_if(self.check_without_write(), Origin::Caller);
+        let (revision, data_bytes) = {
+            let view = self.view();
+            (view.revision(), view.data_bytes())
+        };
+        if self.retention == Some(Retention::None) && revision > self.opened_at {
+            self.has_freed.store(true, Relaxed);
+            let _ = self.compact_to(revision, Origin::Caller);
         }
+        let _ = self.compact_to(self.holds.wanted(), Origin::Caller);
 
+        let is_quick = data_bytes <= SMALL_STORE_BYTES && !self.takes_turns;
+        let may_have_space = self.has_freed.load(Relaxed) || (is_quick && self.has_compacted.load(Relaxed));
         // The sizes show the freed pages only after the compaction and its checkpoint.
-        if member.wait_for_compaction().is_err() || member.checkpoint().is_err() {
+        if !may_have_space || member.wait_for_compaction().is_err() || member.checkpoint().is_err() {
             return;
         }
-        let sizes = member.sizes();
-        let is_mostly_free = sizes.file_bytes > 2 * sizes.live_bytes + MIN_FREE_BYTES;
-        if is_mostly_free {
+        let engine::Sizes { file_bytes, live_bytes, .. } = member.sizes();
+        let kept_free_bytes = if is_quick { live_bytes / SMALL_STORE_FREE_DIVISOR } else { live_bytes };
+        if file_bytes > live_bytes + kept_free_bytes + MIN_FREE_BYTES {
             let _ = member.shrink();
         }
     }
-}
 
-impl Rule {
-    /// Counts a write of `bytes` at `revision`. Returns the revision to compact at, if this write has passed a step.
-    fn count_write(&self, member: &Member, revision: Revision, bytes: u64) -> Option<Revision> {
-        match self {
-            Rule::Off => None,
-            Rule::NoHistory { written } => written.add(bytes).passes(written.step).then_some(revision),
-            Rule::BySize { keep, written } => {
-                let write = written.add(bytes);
-                if !write.passes(written.step) {
-                    return None;
-                }
-                target_by_size(&member.reader().view(), *keep, written.step, write).unwrap_or_else(|error| {
-                    member.read_failed(error);
-                    None
-                })
+    /// Compacts as far toward `target` as the watchers and the feeds allow.
+    pub(super) fn compact_to(&self, target: Revision, origin: Origin) -> Result<(), Error> {
+        self.holds.compact(&self.proposals, target, origin)
+    }
+
+    fn compact_if(&self, target: Result<Option<Revision>, engine::Error>, origin: Origin) {
+        match target {
+            Ok(None) => {}
+            Ok(Some(target)) => {
+                self.has_compacted.store(true, Relaxed);
+                let _ = self.compact_to(target, origin);
             }
-            Rule::ByRevisions { keep, due_at } => {
-                // Of several threads that find the compaction due, only the one that moves `due_at` compacts.
-                let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(*keep)));
-                let is_due = due_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok();
-                let lost = is_due.then(|| LostRevisions::load(member.reader().view().contents()))?;
-                Some(lost.map_err(|error| member.read_failed(error)).ok()?.count_back(revision, *keep))
-            }
+            Err(error) => _ = self.proposals.shared.read_failed(error),
         }
+    }
+
+    fn view(&self) -> engine::View {
+        self.proposals.shared.reader().view()
     }
 }
 
-/// The revision after which the history has `keep` bytes, unless the compaction may wait for the next check.
-fn target_by_size(
-    view: &engine::View,
-    keep: u64,
-    mut step: u64,
-    write: CountedWrite,
-) -> Result<Option<Revision>, engine::Error> {
-    let contents = view.contents();
-    let mut max_excess = (view.data_bytes() / DATA_DIVISOR).min(keep);
-    if contents.exceeds_memory() {
-        max_excess = view.data_bytes() / COLD_DATA_DIVISOR;
-        // A check walks the whole excess, so the number of checks must not grow with it.
-        step *= (max_excess / STEPS / step).max(1);
-        if !write.passes(step) {
-            return Ok(None);
+/// The rules. Each method that returns a revision returns the one to compact at, if a compaction is due.
+impl Compactor {
+    fn counts_bytes(&self) -> bool {
+        matches!(self.retention, None | Some(Retention::Bytes(_) | Retention::None))
+    }
+
+    fn kept_revisions(&self) -> Option<i64> {
+        let Some(Retention::Revisions(keep)) = self.retention else { return None };
+        Some(i64::try_from(keep).unwrap_or(i64::MAX))
+    }
+
+    /// Whether history of an earlier release is left. It stays for as long as that release would have kept it.
+    fn has_earlier_history(&self, view: &engine::View) -> bool {
+        self.retention.is_none() && oldest_revision(view) < self.earlier_revision
+    }
+
+    fn key_cost(&self, view: &engine::View) -> KeyCost {
+        if self.has_earlier_history(view) { KeyCost::EARLIER } else { KeyCost::ON_DISK }
+    }
+
+    /// The bytes of history to keep, under a rule that counts them.
+    fn limit_for(&self, view: &engine::View) -> u64 {
+        match self.retention {
+            Some(Retention::Bytes(bytes)) => bytes,
+            Some(_) => 0,
+            None if self.has_earlier_history(view) => EARLIER_LIMIT_BYTES,
+            None => default_limit(view.data_bytes(), &*self.read_memory),
         }
     }
-    if max_excess > step {
-        let due_bytes = keep.saturating_add(max_excess - step);
-        if contents.revision_before_last_bytes(due_bytes)?.is_none() {
-            return Ok(None);
+
+    fn update_limit(&self, view: &engine::View) -> u64 {
+        let limit = self.limit_for(view);
+        self.limit_bytes.store(limit, Relaxed);
+        limit
+    }
+
+    fn step_bytes(&self) -> u64 {
+        match self.retention {
+            Some(Retention::None) => NO_HISTORY_STEP_BYTES,
+            _ => (self.limit_bytes.load(Relaxed) / STEPS).max(MIN_STEP_BYTES),
         }
     }
-    contents.revision_before_last_bytes(keep)
+
+    fn count_write(&self, revision: Revision, bytes: u64) -> Result<Option<Revision>, engine::Error> {
+        if let Some(keep) = self.kept_revisions() {
+            // Of several threads that find the compaction due, only the one that moves `due_at` compacts.
+            let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(keep)));
+            let is_due = self.due_at.fetch_update(Relaxed, Relaxed, advance).is_ok();
+            return is_due.then(|| count_back(&self.view(), revision, keep)).transpose();
+        }
+        if !self.counts_bytes() || !self.written.add(bytes, self.step_bytes()) {
+            return Ok(None);
+        }
+        self.target_of_writes(&self.view())
+    }
+
+    /// Counts a revision that may have deleted keys.
+    fn count_deletion(&self, revision: Revision) -> Result<Option<Revision>, engine::Error> {
+        if !self.counts_bytes() {
+            return Ok(None);
+        }
+        let (view, step) = (self.view(), self.step_bytes());
+        if revision <= oldest_revision(&view)
+            || !self.deleted.add(removed::deleted_bytes(&view, revision, self.key_cost(&view), step)?, step)
+        {
+            return Ok(None);
+        }
+        self.target_of_removals(&view)
+    }
+
+    /// Finds what the sizes of the writes do not show: large values that small ones have replaced, and a default limit
+    /// that has shrunk with the data or the memory.
+    fn check_without_write(&self) -> Result<Option<Revision>, engine::Error> {
+        if !self.counts_bytes() {
+            return Ok(None);
+        }
+        let (view, step) = (self.view(), self.step_bytes());
+        let has_replaced = !self.has_earlier_history(&view)
+            && self.deleted.add(self.removed.count_replaced(&view, step / STEPS)?, step);
+        let has_shrunk = self.limit_for(&view).saturating_add(step) < self.limit_bytes.load(Relaxed);
+        if has_replaced || has_shrunk { self.target_of_both(&view) } else { Ok(None) }
+    }
+
+    fn target_of_both(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {
+        Ok(self.target_of_writes(view)?.max(self.target_of_removals(view)?))
+    }
+
+    fn target_of_writes(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {
+        let (contents, limit) = (view.contents(), self.update_limit(view));
+        if limit == 0 {
+            return Ok(Some(view.revision()));
+        }
+        if self.has_earlier_history(view) {
+            let data_bytes = view.data_bytes();
+            let excess =
+                if contents.exceeds_memory() { data_bytes / 8 } else { (data_bytes / 16).min(limit) };
+            if contents
+                .revision_before_last_bytes(limit + excess.saturating_sub(self.step_bytes()))?
+                .is_none()
+            {
+                return Ok(None);
+            }
+        }
+        contents.revision_before_last_bytes(limit)
+    }
+
+    fn target_of_removals(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {
+        let limit = self.update_limit(view);
+        let target = self.removed.find_target(view, self.key_cost(view), limit, self.step_bytes() / STEPS)?;
+        self.has_freed.fetch_or(target.is_some(), Relaxed);
+        Ok(target)
+    }
+}
+
+/// Reading the memory takes system calls, which a small store does not need.
+fn default_limit(data_bytes: u64, read_memory: &dyn Fn() -> u64) -> u64 {
+    match data_bytes / DEFAULT_DIVISOR {
+        ..=MIN_DEFAULT_BYTES => MIN_DEFAULT_BYTES,
+        bytes => bytes.min(read_memory() / DEFAULT_DIVISOR).clamp(MIN_DEFAULT_BYTES, MAX_DEFAULT_BYTES),
+    }
 }
 
 /// The oldest revision that can be read.
@@ -204,47 +366,40 @@ pub(crate) fn oldest_revision(view: &engine::View) -> Revision {
     view.compact_revision().max(1)
 }
 
-/// Compacts at `target` unless the history before it is discarded already.
-fn compact(member: &Member, target: Option<Revision>) {
-    let Some(target) = target else { return };
-    let oldest = oldest_revision(&member.reader().view());
-    if target > oldest {
-        let _ = member.compact(target);
-    }
+/// The revision `count` before `revision`, without those that a restore has skipped.
+fn count_back(view: &engine::View, revision: Revision, count: i64) -> Result<Revision, engine::Error> {
+    Ok(LostRevisions::load(view.contents())?.count_back(revision, count))
 }
 
 fn revision_step(keep: i64) -> i64 {
     (keep / STEPS as i64).max(MIN_STEP_REVISIONS)
 }
 
-/// Counts bytes. Each multiple of `step` causes a check.
-struct StepCounter {
-    step: u64,
-    bytes: AtomicU64,
-}
+/// Counts bytes. Each multiple of a step causes a check.
+struct StepCounter(AtomicU64);
 
 impl StepCounter {
     /// The count starts at a pseudorandom number, so that many short runs of a program check as often as one long run.
-    fn new(step: u64, opened_at: Revision) -> StepCounter {
+    fn new(opened_at: Revision) -> StepCounter {
         let mut hasher = DefaultHasher::new();
         opened_at.hash(&mut hasher);
-        StepCounter { step, bytes: AtomicU64::new(hasher.finish() / 2) }
+        StepCounter(AtomicU64::new(hasher.finish() / 2))
     }
 
-    fn add(&self, bytes: u64) -> CountedWrite {
-        CountedWrite { count_before: self.bytes.fetch_add(bytes, Ordering::Relaxed), bytes }
+    /// Returns whether this has taken the count to the next multiple of `step`.
+    fn add(&self, bytes: u64, step: u64) -> bool {
+        self.0.fetch_add(bytes, Relaxed) % step + bytes >= step
     }
 }
 
-#[derive(Clone, Copy)]
-struct CountedWrite {
-    count_before: u64,
-    bytes: u64,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl CountedWrite {
-    /// Whether the write has taken the count to the next multiple of `step`.
-    fn passes(self, step: u64) -> bool {
-        self.count_before % step + self.bytes >= step
+    #[test]
+    fn the_default_limit_is_a_16th_of_the_data_and_of_the_memory_within_its_bounds() {
+        let limit = |data: u64, memory: u64| default_limit(data << 20, &|| memory << 20) >> 20;
+        assert_eq!([limit(0, 1600), limit(1600, 16), limit(160, 1600), limit(1600, 320)], [4, 4, 10, 20]);
+        assert_eq!(limit(1 << 20, 1 << 20), 256);
     }
 }

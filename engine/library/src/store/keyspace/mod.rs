@@ -216,6 +216,12 @@ impl Keyspace {
         Ok(self.store.watch_after(self.key_range(range), revision)?.without_prefix(self.prefix.len()))
     }
 
+    /// See [`Store::feed`]. All feeds of a store share their names.
+    pub fn feed(&self, name: &str, range: impl Into<KeyRange>) -> Result<crate::Feed> {
+        let feed = self.store.feed(name, self.key_range(range))?;
+        Ok(feed.map(|watcher| watcher.without_prefix(self.prefix.len())))
+    }
+
     pub(super) fn store(&self) -> &Store {
         &self.store
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Codec, Key, Table, TableRange, Value, encode_range};
 use crate::member::{Hold, MemberState, oldest_revision};
 use crate::type_record::TypeRecord;
-use crate::{Error, Event, Result, Revision, Watcher};
+use crate::{Error, Event, Feed, Result, Revision, Watcher};
 
 /// # Watches
 impl<K: Key, V: Value> Table<K, V> {
@@ -56,6 +56,21 @@ impl<K: Key, V: Value> Table<K, V> {
             record: Arc::clone(&self.record),
             end: None,
         })
+    }
+
+    /// See [`Store::feed`](crate::Store::feed). All feeds of a store share their names.
+    pub fn feed(&self, name: &str, range: impl Into<TableRange<K>>) -> Result<Feed<TableWatcher<K, V>>> {
+        let member = Arc::clone(self.view()?.member());
+        let feed = self.keyspace.feed(name, encode_range(range))?;
+        let (codec, record) = (self.codec.clone(), Arc::clone(&self.record));
+        Ok(feed.map(|watcher| TableWatcher { watcher, codec, member, record, end: None }))
+    }
+}
+
+impl<K, V> Feed<TableWatcher<K, V>> {
+    /// See [`Watcher::with_previous`].
+    pub fn with_previous(self) -> Self {
+        self.map(TableWatcher::with_previous)
     }
 }
 

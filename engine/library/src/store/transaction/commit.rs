@@ -323,7 +323,7 @@ fn try_submit<'s>(
     }
 
     // This also drops the transaction's pending values. Otherwise `Pending::add` would copy them all.
-    let State { writes, reads, .. } = txn.into_state();
+    let State { writes, reads, feed_changes, .. } = txn.into_state();
     let batch = writes.to_batch();
 
     // A pending write may still be rejected, and a lease may end, so the batch depends on those that were read.
@@ -347,7 +347,7 @@ fn try_submit<'s>(
 
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
-    let request = request.if_counts(counts);
+    let request = request.if_counts(counts).with_feeds(feed_changes);
     let queued = match store.member.proposals.submit(request) {
         // The rejected writes may follow from a state that will never exist.
         Err(_) if is_of_this_turn && has_read_values => return Ok(None),

@@ -41,14 +41,14 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     let store = txn.store.clone();
     let max_changed_bytes = txn.max_buffer_bytes.saturating_mul(3);
     // This drops the views, which would keep the pages that the commit replaces.
-    let State { mode, writes, sorted_files, ascending, .. } = txn.into_state();
+    let State { mode, writes, sorted_files, ascending, feed_changes, .. } = txn.into_state();
     let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
 
     if is_small {
         let batch = writes.to_batch();
         // A deleted range with puts grows in a log entry. If that is too large, the tree takes the writes directly.
         if let Ok(request) = Request::batch(&[], &batch) {
-            let revision = ownership.end(|writer| writer.commit_logged(request))?;
+            let revision = ownership.end(|writer| writer.commit_logged(request.with_feeds(feed_changes)))?;
             store.after_batch(revision, &batch);
             return Ok(revision);
         }
@@ -65,11 +65,11 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         written??;
         // The rest of the commit may need their memory and their disk space.
         drop((writes, sorted_files));
-        writer.commit()
+        writer.commit_with_feeds(&feed_changes)
     })?;
     // These may compact, which would wait for the transaction.
     if applied.has_deletion {
-        store.member.compactor.after_deletion(&store.member, revision);
+        store.member.compactor.after_deletion(revision);
     }
     store.after_write(revision, applied.bytes);
     Ok(revision)

@@ -114,6 +114,8 @@ struct State {
     counts: Vec<(engine::KeyRange, u64)>,
     has_put: bool,
     tables: Tables,
+    /// The acknowledgments of feeds.
+    feed_changes: Vec<state::feeds::FeedChange>,
     failure: Option<Error>,
 }
 
@@ -284,6 +286,14 @@ impl Transaction {
         Transaction { max_buffer_bytes, ..self }
     }
 
+    /// Adds an acknowledgment to the commit. An error counts as that of a write.
+    pub(super) fn add_feed_change(&self, change: Result<state::feeds::FeedChange>) -> Result<()> {
+        self.write(|state| {
+            change?.add_to(&mut state.feed_changes);
+            Ok(())
+        })
+    }
+
     /// Puts a key, or deletes it if there is no value.
     pub(super) fn write_key(&self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
         self.fail_on_error(reserved::reject(key))?;
@@ -394,7 +404,7 @@ impl Transaction {
 
     fn has_writes(&self) -> bool {
         let state = self.state();
-        !state.writes.is_empty() || state.has_writes_outside_buffer()
+        !state.writes.is_empty() || state.has_writes_outside_buffer() || !state.feed_changes.is_empty()
     }
 
     /// Whether it has failed to become exclusive.

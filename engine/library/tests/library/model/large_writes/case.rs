@@ -60,7 +60,7 @@ pub(super) fn run(seed: u64, dir: &Path) -> Checked {
         memory_bytes: *[4, 4, 64, 8].choose(&mut rng).unwrap() * MIB,
         disk_bytes: rng.random_range(32..160) * MIB,
         key_bytes: *[16, 200, 1000, 1000, 3000].choose(&mut rng).unwrap(),
-        retention: *[Retention::default(), Retention::default(), Retention::None].choose(&mut rng).unwrap(),
+        retention: *[Retention::All, Retention::Bytes(256 << 20), Retention::None].choose(&mut rng).unwrap(),
         filled_before: rng.random_range(0..=WRITES),
         left_bytes: *[0, 0, 1, 4, 12].choose(&mut rng).unwrap() * MIB,
     };
