@@ -26,7 +26,7 @@ const SETS_PER_SEED: u64 = 3;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Settings {
     /// None of these ever compacts, which would change the answers.
-    retention: Retention,
+    retention: Option<Retention>,
     /// Only for a store that exists.
     create_if_missing: bool,
     lock_timeout: Duration,
@@ -119,7 +119,7 @@ impl Settings {
         ];
         let timeouts = [Duration::ZERO, harness::test_support::TIMEOUT];
         Settings {
-            retention: one_of(rng, &retentions),
+            retention: Some(one_of(rng, &retentions)),
             create_if_missing: rng.random(),
             lock_timeout: one_of(rng, &timeouts),
             deadlock_timeout: one_of(rng, &timeouts),
@@ -152,7 +152,7 @@ impl Settings {
 
     pub(super) fn apply(self, options: Options, directories: &Directories) -> Options {
         let mut options = options
-            .retention(self.retention)
+            .retention(self.retention.unwrap_or(Retention::All))
             .create_if_missing(self.create_if_missing || !directories.data.exists())
             .lock_timeout(self.lock_timeout)
             .deadlock_timeout(self.deadlock_timeout)
