@@ -7,8 +7,6 @@ use super::*;
 use crate::member::{Provenance, StoredOptions};
 use crate::{Options, Store};
 
-const EARLIER: Option<Retention> = Some(Retention::Bytes(256 << 20));
-
 fn retention_of(store: &Store) -> Option<Retention> {
     let view = store.member().reader().view();
     let stored = StoredOptions::load(view.contents()).unwrap().expect("every opening stores the record");
@@ -63,14 +61,20 @@ fn the_history_of_an_earlier_release_keeps_its_retention_while_any_is_left() {
     let [dir, backup, restored] = ["store", "backup", "restored"].map(|name| top.path().join(name));
     without_record(&dir, |store| save(store, &backup));
     drop(Store::restore(&backup, &restored).unwrap());
+    let overwrite = |store: &Store| (0..6).for_each(|_| _ = store.put("key", vec![0; 1 << 20]).unwrap());
     for dir in [dir, restored] {
         for oldest in [1, 3, 4] {
             let store = Store::open(&dir).unwrap();
-            assert_eq!(retention_of(&store), EARLIER);
-            store.put("key", "later").unwrap();
+            let before = store.oldest_revision();
+            overwrite(&store);
+            store.defragment().unwrap();
+            assert_eq!(store.oldest_revision(), before);
             store.compact(oldest).unwrap();
+            if oldest == 4 {
+                overwrite(&store);
+                assert!(store.oldest_revision().unwrap() > 4, "the default applies at once");
+            }
         }
-        assert_eq!(retention_of(&Store::open(&dir).unwrap()), None);
     }
 }
 
