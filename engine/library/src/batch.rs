@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::operation::{NO_END, Operation, Operations};
 use crate::type_record::TypeRecords;
+use crate::view::recent_reads::{self, Read};
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, reserved};
 
 /// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
@@ -13,6 +14,8 @@ use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Res
 /// A revision changes a key at most once. If a batch writes a key several times, the last write wins and the others
 /// have no effect on that key. So a delete and then a put is just a put: it continues the key's version, and watchers
 /// see one event.
+///
+/// The events of one revision have no promised order.
 ///
 /// Invalid keys, ranges, sizes and TTLs are reported when the batch is written.
 ///
@@ -48,6 +51,8 @@ pub struct Batch {
     pub(crate) has_unbounded_delete: bool,
     /// Whether a bound of a deleted range has a NaN.
     pub(crate) has_nan: bool,
+    /// The earlier reads of the threads that have filled it, which its write verifies.
+    pub(crate) reads: Vec<Read>,
     /// The directory of each store whose keyspaces it uses, and the name of one of those.
     stores: Vec<(PathBuf, String)>,
     /// Whether the program has put or deleted a reserved key.
@@ -173,6 +178,7 @@ impl Batch {
         // Otherwise the write will be rejected by these counts, so the operation need not take memory.
         if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
             self.list.push(operation);
+            recent_reads::take_older(&mut self.reads);
         }
         self
     }

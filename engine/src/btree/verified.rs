@@ -34,6 +34,8 @@ pub(super) struct Verified {
     /// its *tag*. 0 if unknown.
     last: Box<[OnceLock<Box<[AtomicU64; PAGES_PER_BLOCK]>>]>,
     count: Count,
+    /// The first verification after the last [`Verified::expire`].
+    first_unexpired: AtomicU64,
     /// The calls of [`Verified::end_period`] that the last verification still needs.
     periods_left: AtomicU8,
     /// Called by a verification that finds no period left.
@@ -72,6 +74,7 @@ impl Verified {
             chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
             last: (0..blocks).map(|_| OnceLock::new()).collect(),
             count: Count(AtomicU64::new(0)),
+            first_unexpired: AtomicU64::new(0),
             periods_left: AtomicU8::new(0),
             wake: OnceLock::new(),
         }
@@ -81,6 +84,14 @@ impl Verified {
     #[inline]
     pub(super) fn fresh(&self) -> Trust {
         Trust::Since(self.advance(|count| count.next_multiple_of(2)))
+    }
+
+    /// Like `trust`, but without the verifications that have expired by now.
+    #[inline]
+    pub(super) fn unexpired(&self, trust: Trust) -> Trust {
+        let Trust::Since(Verification(first)) = trust else { return trust };
+        let first_unexpired = NonZeroU64::MIN | self.first_unexpired.load(Ordering::Acquire);
+        Trust::Since(Verification(first.max(first_unexpired)))
     }
 
     /// Raises the count to `round_up` of it. Returns the number that verifications get from now on.
@@ -191,6 +202,8 @@ impl Verified {
 
     /// Lets all verifications so far expire. It takes a few microseconds per GiB of the file.
     pub(super) fn expire(&self) {
+        let Verification(next) = self.advance(|count| count.next_multiple_of(2));
+        self.first_unexpired.fetch_max(next.get(), Ordering::AcqRel);
         for chunk in self.chunks.iter().filter_map(OnceLock::get) {
             for word in &chunk[..SECOND_SET] {
                 word.store(0, Ordering::Release);
@@ -278,7 +291,9 @@ mod tests {
             assert_eq!(accepted(), [true, true, false], "page {page}");
             let previous = FilePage(page.0 - 1);
             assert!(!verified.accepts(previous, before) && !verified.accepts(previous, Trust::Unexpired));
+            assert!(verified.accepts(page, verified.unexpired(before)), "page {page}");
             verified.expire();
+            assert!(!verified.accepts(page, verified.unexpired(before)), "page {page}");
             assert_eq!(
                 (accepted(), verified.was_verified(page)),
                 ([false, true, false], true),

@@ -10,6 +10,16 @@ use engine::CheckpointPolicy;
 /// The least time between two readings of the limit.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Below this, the least default of [`CheckpointPolicy`] would let changes take more than half of the memory.
+const SMALL_MEMORY_BYTES: u64 = 256 << 20;
+/// A lower limit for changes would mean a checkpoint for every few writes.
+pub const MIN_LIMIT_BYTES: usize = 4 << 20;
+
+/// The library's default limit for changes in a small memory, which is an eighth of it. `None` for a larger one.
+pub fn limit_if_small(memory_bytes: u64) -> Option<usize> {
+    (memory_bytes < SMALL_MEMORY_BYTES).then(|| ((memory_bytes / 8) as usize).max(MIN_LIMIT_BYTES))
+}
+
 /// The memory of the machine in bytes, or the cgroup limit if that is lower.
 pub fn bytes() -> u64 {
     engine::process_memory()
@@ -41,6 +51,8 @@ pub struct MemoryFollower {
     pub sets_checkpoints: bool,
     /// That limit also follows the index: see [`engine::CheckpointPolicy::dirty_bytes_for_index`].
     pub keeps_index_dirty: bool,
+    /// That limit also follows a small memory: see [`limit_if_small`].
+    pub follows_small_memory: bool,
 }
 
 impl MemoryFollower {
@@ -53,6 +65,7 @@ impl MemoryFollower {
             hidden_limit: None,
             sets_checkpoints: false,
             keeps_index_dirty: false,
+            follows_small_memory: false,
         }
     }
 

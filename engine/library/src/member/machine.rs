@@ -242,13 +242,8 @@ fn new_maintainer(
         log: wal::Scrub::new(&shared.paths.log, Arc::clone(&options.wal_io), options.wal.watch.clone()),
         sizes: Arc::clone(sizes),
     });
-    let mut checkpoints = options.checkpoints;
-    // The replay comes before the first step, which would do this.
-    if options.has_default_memory_limit() {
-        checkpoints.dirty_bytes = engine::CheckpointPolicy::dirty_bytes_for((options.read_memory)());
-    }
     let maintenance = maintenance::Options {
-        checkpoints,
+        checkpoints: options.checkpoints,
         auto_defragment: options.auto_defragment,
         scrub,
         long_view: LONG_VIEW_THRESHOLD,
@@ -260,6 +255,10 @@ fn new_maintainer(
     if let Some(bytes) = options.max_changed_bytes {
         maintainer.full_bytes = maintainer.full_bytes.min(bytes);
     }
+    // The replay comes before the first step, which would do this.
+    if let Some(bytes) = options.small_memory_limit() {
+        maintainer.set_small_limit(bytes);
+    }
     if options.is_shared && !options.is_read_only {
         maintainer.limit_replay();
     }
@@ -267,6 +266,7 @@ fn new_maintainer(
     let mut follower = MemoryFollower::new(move || read_memory());
     follower.sets_checkpoints = options.has_default_memory_limit();
     follower.keeps_index_dirty = follower.sets_checkpoints;
+    follower.follows_small_memory = follower.sets_checkpoints;
     maintainer.follow_memory(follower);
     (maintainer, worker)
 }

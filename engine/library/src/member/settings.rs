@@ -17,8 +17,7 @@ use crate::{Error, Result, directories};
 
 /// The length to which segments grow. After a crash, opening reads the newest segment and the next one in full.
 const SEGMENT_BYTES: u64 = 8 << 20;
-/// Less would mean a checkpoint for every few writes.
-const MIN_MEMORY_BYTES: usize = 4 << 20;
+const MIN_MEMORY_BYTES: usize = memory::MIN_LIMIT_BYTES;
 /// A lower number is probably in another unit.
 const MIN_TOTAL_MEMORY_BYTES: u64 = 1 << 20;
 /// The readers of a shared store hold the writer's changes in their own memory, and the writer does not know their limits.
@@ -183,6 +182,11 @@ impl Settings {
             && self.checkpoints.dirty_bytes == CheckpointPolicy::dirty_bytes_for(self.process_memory)
     }
 
+    /// The default limit at the opening, if the memory is small.
+    pub(crate) fn small_memory_limit(&self) -> Option<usize> {
+        memory::limit_if_small(self.process_memory).filter(|_| self.has_default_memory_limit())
+    }
+
     /// The memory that a read-only store may use for the changes that the database lacks.
     pub(crate) fn max_unstored_bytes(&self) -> usize {
         usize::try_from((self.read_memory)() / 2).unwrap_or(usize::MAX).max(MIN_UNSTORED_BYTES)
@@ -203,7 +207,8 @@ impl Settings {
     /// The memory that one write may take, such as a batch of a loader. Writes wait at half of the memory limit, but a
     /// batch that has begun is applied whole. It gets a further quarter.
     pub(crate) fn max_write_memory_bytes(&self) -> usize {
-        let writes_wait_at = self.checkpoints.full().min(self.max_changed_bytes.unwrap_or(usize::MAX));
+        let max_changed_bytes = self.max_changed_bytes.or(self.small_memory_limit().map(|bytes| bytes / 2));
+        let writes_wait_at = self.checkpoints.full().min(max_changed_bytes.unwrap_or(usize::MAX));
         writes_wait_at / 2
     }
 
@@ -212,18 +217,23 @@ impl Settings {
         self.check()?;
         let mut settings = self.clone();
         settings.wal_dir = self.wal_dir.as_deref().map(directories::absolute).transpose()?;
-        if self.is_shared && self.memory_bytes.is_none_or(|bytes| bytes > MAX_SHARED_MEMORY_BYTES) {
-            settings.memory_bytes = Some(MAX_SHARED_MEMORY_BYTES);
+        if let Some(bytes) = self.total_memory_bytes {
+            let read_memory = Arc::clone(&self.read_memory);
+            settings.read_memory = Arc::new(move || read_memory().min(bytes));
+        }
+        if settings.has_default_memory_limit() {
+            settings.process_memory = (settings.read_memory)();
+            settings.checkpoints.dirty_bytes = CheckpointPolicy::dirty_bytes_for(settings.process_memory);
+        }
+        if self.is_shared {
+            let bytes = self.memory_bytes.or(settings.small_memory_limit()).unwrap_or(usize::MAX);
+            settings.memory_bytes = Some(bytes.min(MAX_SHARED_MEMORY_BYTES));
         }
         if let Some(bytes) = settings.memory_bytes {
             // These are the ratios of the default: a checkpoint is due at an eighth of the limit, and writes that add
             // data wait at half of it.
             settings.checkpoints.dirty_bytes = bytes / 8;
             settings.max_changed_bytes = Some(bytes / 2);
-        }
-        if let Some(bytes) = self.total_memory_bytes {
-            let read_memory = Arc::clone(&self.read_memory);
-            settings.read_memory = Arc::new(move || read_memory().min(bytes));
         }
         Ok(settings)
     }

@@ -18,6 +18,7 @@ use super::{Phase, Store};
 use crate::member::check_size;
 use crate::operation::Operation;
 use crate::type_record::{TypeRecord, TypeRecords};
+use crate::view::recent_reads;
 use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision, reserved};
 
 /// Large enough that the sync costs little, and small enough that other writes do not wait long.
@@ -174,6 +175,7 @@ impl Loader {
 
     /// For a key of a table, `table` is its record.
     pub(super) fn add(&mut self, put: Fields<'_>, table: Option<&Arc<TypeRecord>>) -> Result<()> {
+        recent_reads::verify_older(&self.store.member.shared)?;
         self.with_load(|load, store| load.add(store, put, table))
     }
 

@@ -23,6 +23,7 @@ use crate::file_modes::FileModes;
 use crate::member::{Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
 use crate::type_record::{TableCheck, TypeRecord};
+use crate::view::recent_reads::{self, Notes, Returned};
 use crate::view::{check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
@@ -137,6 +138,7 @@ impl Store {
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
+        Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Values);
         let failed = |error| member.read_failed(error);
         let Some(item) = view.contents().get_for_value(key, 0).map_err(failed)? else { return Ok(None) };
         if item.head.lease != 0 && may_have_expired(&view) {
@@ -173,6 +175,7 @@ impl Store {
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
+        Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Keys);
         match view.contents().get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
             Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
             item => Ok(item.is_some()),
@@ -331,6 +334,7 @@ impl Store {
         if revisions.peek().is_some() {
             check_not_lost(&self.member.shared, &self.newest()?, revisions)?;
         }
+        recent_reads::verify_for_write(&self.member.shared, &batch.reads, conditions.as_ref())?;
         if batch.records.is_empty() {
             self.write_batch(conditions.as_ref(), batch, Vec::new())
         } else {

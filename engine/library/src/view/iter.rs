@@ -5,6 +5,8 @@ use std::iter::FusedIterator;
 
 use engine::KeyValues;
 
+use super::owned_iter::Side;
+use super::recent_reads::{Returned, Ticket};
 use crate::key_range::nan_error;
 use crate::{Entry, Error, KeyRange, Result, View, reserved};
 
@@ -30,6 +32,7 @@ struct End<'a> {
     scan: Option<KeyValues<'a>>,
     /// The key returned last. Empty before the first, which no key is.
     last_key: &'a [u8],
+    ticket: Ticket,
 }
 
 impl<'a> Iter<'a> {
@@ -66,13 +69,19 @@ impl<'a> Iter<'a> {
 
         let other_last_key = if BACKWARD { self.front.last_key } else { self.back.last_key };
         let end = if BACKWARD { &mut self.back } else { &mut self.front };
+        let side = if BACKWARD { Side::Back } else { Side::Front };
         let scan = end.scan.get_or_insert_with(|| {
+            end.ticket = self.view.note_range(&self.range, Returned::Values, side, 0);
             let range = self.view.stored().range(&self.range, self.view.revision());
             let range = if BACKWARD { range.descending() } else { range };
             range.key_values()
         });
         let found = loop {
-            match scan.next() {
+            let next = scan.next();
+            if let Some(Ok(stored)) = &next {
+                self.view.note_next_key(&mut end.ticket, &self.range, side, stored.key);
+            }
+            match next {
                 Some(Ok(stored)) if reserved::contains(stored.key) => {}
                 Some(Ok(stored)) if stored.head.lease != 0 => match self.view.hides(stored.head.lease) {
                     Ok(true) => {}

@@ -2,6 +2,7 @@
 
 pub(crate) mod iter;
 pub(crate) mod owned_iter;
+pub(crate) mod recent_reads;
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -12,6 +13,8 @@ use state::lost_revisions::LostRevisions;
 
 use crate::member::{Expired, Hold, MemberState, oldest_revision};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
+use owned_iter::Side;
+use recent_reads::{Notes, Returned, Ticket};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -59,6 +62,36 @@ impl View {
         View { view, member: Hold::new(member), revision, expired: Expired::default() }
     }
 
+    /// For a transaction. See [`engine::View::verifying`].
+    pub(crate) fn verifying(self) -> View {
+        View { view: self.view.verifying(), ..self }
+    }
+
+    /// `None` if reads are verified at once, and not before the thread's next write.
+    #[inline]
+    fn notes(&self) -> Option<Notes<'_>> {
+        (!self.view.is_verifying()).then(|| Notes { member: &self.member, revision: self.revision })
+    }
+
+    #[inline]
+    fn note_key(&self, key: &[u8], returned: Returned) {
+        if let Some(notes) = self.notes() {
+            notes.key(key, returned);
+        }
+    }
+
+    #[inline]
+    fn note_range(&self, range: &engine::KeyRange, returned: Returned, side: Side, keys: usize) -> Ticket {
+        self.notes().map(|notes| notes.range(range, returned, side, keys)).unwrap_or_default()
+    }
+
+    #[inline]
+    fn note_next_key(&self, ticket: &mut Ticket, range: &engine::KeyRange, side: Side, key: &[u8]) {
+        if let Some(notes) = self.notes() {
+            notes.next_key(ticket, range, side, key);
+        }
+    }
+
     /// It also has the hidden keys.
     pub(crate) fn stored(&self) -> &engine::View {
         &self.view
@@ -104,7 +137,9 @@ impl View {
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
         self.member.check_process()?;
         self.member.expire_verifications();
-        match self.view.get_key_value(key.as_ref(), self.revision) {
+        let key = key.as_ref();
+        self.note_key(key, Returned::Values);
+        match self.view.get_key_value(key, self.revision) {
             Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
             Ok(stored) => Ok(self.unless_hidden(stored)?.map(Entry::from_stored)),
             Err(error) => Err(self.read_failed(error)),
@@ -116,6 +151,7 @@ impl View {
     pub(crate) fn with_value<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
         self.member.check_process()?;
         self.member.expire_verifications();
+        self.note_key(key, Returned::Values);
         let failed = |error| self.read_failed(error);
         match self.view.contents().get_for_value(key, self.revision).map_err(failed)? {
             Some(item) if !self.hides(item.head.lease).map_err(failed)? => {
@@ -146,6 +182,7 @@ impl View {
         self.member.check_process()?;
         self.member.expire_verifications();
         let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
+        keys.iter().for_each(|key| self.note_key(key, Returned::Values));
         let found =
             self.view.contents().get_many(&keys, self.revision).map_err(|error| self.read_failed(error))?;
         found.into_iter().map(|stored| Ok(self.unless_hidden(stored)?.map(|stored| stored.value))).collect()
@@ -162,6 +199,7 @@ impl View {
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<engine::Head>> {
         self.member.check_process()?;
         self.member.expire_verifications();
+        self.note_key(key, Returned::Keys);
         let failed = |error| self.read_failed(error);
         let Some(item) = self.view.get(key, self.revision).map_err(failed)? else { return Ok(None) };
         Ok((!self.hides(item.head.lease).map_err(failed)?).then_some(item.head))
@@ -193,11 +231,14 @@ impl View {
     ) -> Result<ControlFlow<B>> {
         self.member.expire_verifications();
         let failed = |error| self.read_failed(error);
-        let mut keys = self.view.range(&range.into().validated()?.0, self.revision);
+        let KeyRange(range) = range.into().validated()?;
+        let mut keys = self.view.range(&range, self.revision);
+        let mut ticket = self.note_range(&range, Returned::Values, Side::Front, 0);
         let mut buffer = Vec::new();
         loop {
             self.member.check_process()?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
+            self.note_next_key(&mut ticket, &range, Side::Front, item.key);
             if reserved::contains(item.key) || self.hides(item.head.lease).map_err(failed)? {
                 continue;
             }
@@ -226,6 +267,7 @@ impl View {
     pub(crate) fn count_with_reserved(&self, range: &engine::KeyRange) -> Result<u64> {
         self.member.check_process()?;
         self.member.expire_verifications();
+        self.note_range(range, Returned::Count, Side::Front, 0);
         let failed = |error| self.read_failed(error);
         let stored = self.view.count(range, self.revision).map_err(failed)?;
         Ok(stored - self.expired.count_keys(self.view.contents(), range).map_err(failed)?)

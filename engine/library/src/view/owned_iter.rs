@@ -8,12 +8,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use engine::End;
 
+use super::recent_reads::{KEYS_PER_READ, Returned};
 use crate::key_range::{nan_error, successor};
 use crate::{Entry, Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
 /// may be longer.
-const MAX_GROUP_ENTRIES: usize = 256;
+const MAX_GROUP_ENTRIES: usize = KEYS_PER_READ;
 const MAX_GROUP_BYTES: usize = 256 << 10;
 const SECOND_GROUP_ENTRIES: usize = 3;
 
@@ -185,8 +186,14 @@ impl OwnedIter {
         let copies = &mut self.copies[side as usize];
         let mut buffer = Vec::new();
         let mut bytes = 0;
+        let mut visited_keys = 0;
+        let mut is_at_end = false;
         while copies.len() < self.group_entries {
-            let Some(item) = keys.try_next()? else { return Ok(None) };
+            let Some(item) = keys.try_next()? else {
+                is_at_end = true;
+                break;
+            };
+            visited_keys += 1;
             if self.view.hides(item.head.lease)? {
                 continue;
             }
@@ -202,6 +209,11 @@ impl OwnedIter {
                 Copied::OnlyKeys => Entry::without_value(item.key, item.head),
             };
             copies.push(entry);
+        }
+        let returned = if self.copied == Copied::OnlyKeys { Returned::Keys } else { Returned::Values };
+        self.view.note_range(&range, returned, side, visited_keys);
+        if is_at_end {
+            return Ok(None);
         }
         self.group_entries = (2 * copies.len()).clamp(SECOND_GROUP_ENTRIES, MAX_GROUP_ENTRIES);
         Ok(copies.last_key().and_then(|last| beyond(range, last, side)))

@@ -242,7 +242,8 @@ impl Watcher {
 
     /// Reads a slice of the history into the empty buffer. A revision is never split.
     fn read_history(&mut self, unread: Unread) -> Result<()> {
-        let view = self.member.reader().view();
+        // The program may store what it receives.
+        let view = self.member.reader().view().verifying();
         let oldest = oldest_revision(&view);
         if unread.first < oldest {
             return Err(Error::Compacted { oldest });
@@ -283,7 +284,7 @@ impl Watcher {
     }
 
     fn read_previous(&self, events: &mut [Event]) -> Result<()> {
-        let view = self.member.reader().view();
+        let view = self.member.reader().view().verifying();
         let oldest = oldest_revision(&view);
         for event in events.iter_mut().filter(|event| !event.creates_key()) {
             if event.revision() <= oldest {

@@ -44,6 +44,7 @@ mod syncs;
 mod tables;
 mod threads;
 mod transactions;
+mod verified_reads;
 mod views;
 mod watches;
 mod workload;

@@ -40,6 +40,12 @@ impl Pager {
         self.verified.fresh()
     }
 
+    /// Like `trust`, for the next step of a long operation: expired verifications no longer count.
+    #[inline]
+    pub(crate) fn unexpired_trust(&self, trust: Trust) -> Trust {
+        self.verified.unexpired(trust)
+    }
+
     /// Makes reads verify each page again before they use it.
     pub(in crate::btree) fn expire_verifications(&self) {
         fault!(EngineFault::VerificationNeverExpires, return);

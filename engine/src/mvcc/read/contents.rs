@@ -82,7 +82,11 @@ impl<'v> Contents<'v> {
     pub(crate) fn published(view: &'v View) -> Self {
         let source = Source::Published(view);
         let state = view.state();
-        Contents { source, trust: Trust::Unexpired, revision: state.revision, state, mode: view.mode }
+        let trust = match view.trust {
+            Trust::Unexpired => Trust::Unexpired,
+            since => view.txn().view.pager.unexpired_trust(since),
+        };
+        Contents { source, trust, revision: state.revision, state, mode: view.mode }
     }
 
     /// `revision` is that of the running write, or the state's.
@@ -238,9 +242,12 @@ impl<'v> Contents<'v> {
         Contents { trust: Trust::Unexpired, ..self }
     }
 
-    /// Whether reads accept any verification that has not expired.
+    /// Whether reads may take shortcuts and read ahead: they accept any verification that has not expired, or are those
+    /// of a [verifying](View::verifying) view, which verifies a page once for many reads.
+    #[inline]
     pub(crate) fn is_trusting(&self) -> bool {
         self.trust == Trust::Unexpired
+            || matches!(self.source, Source::Published(view) if view.is_verifying())
     }
 
     pub(crate) fn lookup(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use super::contents::{Contents, RevisionError};
 use super::item::Item;
 use crate::btree::{
-    ExpiryCause, Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress, ViewPriority,
+    ExpiryCause, Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress, Trust,
+    ViewPriority,
 };
 use crate::error::Error;
 use crate::mvcc::compression::Retained;
@@ -31,11 +32,12 @@ pub struct View {
     pub(in crate::mvcc) retained: Retained,
     pub(crate) mode: ReadMode,
     pub(crate) misses: Misses,
+    pub(super) trust: Trust,
 }
 
 impl Clone for View {
     fn clone(&self) -> View {
-        View::of(Arc::clone(&self.published))
+        View { trust: self.trust, ..View::of(Arc::clone(&self.published)) }
     }
 }
 
@@ -51,7 +53,21 @@ impl View {
             retained: Retained::default(),
             mode: ReadMode::default(),
             misses: Misses::default(),
+            trust: Trust::Unexpired,
         }
+    }
+
+    /// For reads on which a write depends. This view and its clones verify each page, unless that was done after this
+    /// call and has not expired. Unlike with [`Contents::verifying`], reads are otherwise as fast as usual.
+    pub fn verifying(mut self) -> View {
+        self.trust = self.txn().view.pager.fresh_trust();
+        self
+    }
+
+    /// Whether it is a result of [`View::verifying`].
+    #[inline]
+    pub fn is_verifying(&self) -> bool {
+        self.trust != Trust::Unexpired
     }
 
     /// Reads of this view load only the pages that they need, without the kernel's read-ahead. A clone does not inherit

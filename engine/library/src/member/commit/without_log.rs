@@ -112,7 +112,25 @@ impl Committer {
 
     /// Writes the changes in the open exclusive write, and commits it. They change no key twice, and a lease that they
     /// end has keys. After an error the write may still be open.
+    ///
+    /// They are written in key order. Otherwise each spill would write most leaves again.
     pub(super) fn commit_changes<'a>(
+        &mut self,
+        changes: impl Iterator<Item = KeyChange<'a>> + Clone,
+    ) -> Result<Written, Error> {
+        let key_of = |change: &KeyChange<'a>| match *change {
+            KeyChange::Put { key, .. } | KeyChange::Delete { key, .. } => key,
+            KeyChange::EndLease(_) => &[],
+        };
+        if changes.clone().is_sorted_by_key(|change| key_of(&change)) {
+            return self.commit_sorted_changes(changes);
+        }
+        let mut sorted = Vec::from_iter(changes);
+        sorted.sort_unstable_by_key(key_of);
+        self.commit_sorted_changes(sorted.into_iter())
+    }
+
+    fn commit_sorted_changes<'a>(
         &mut self,
         changes: impl Iterator<Item = KeyChange<'a>>,
     ) -> Result<Written, Error> {

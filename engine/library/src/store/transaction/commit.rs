@@ -16,6 +16,7 @@ use super::turns::{Turn, Turns};
 use super::{Mode, State, Transaction, exclusive_commit};
 use crate::member::{self, Request};
 use crate::store::{Loads, Store};
+use crate::view::recent_reads;
 use crate::{Batch, Condition, Error, Result, Revision};
 
 /// A larger transaction keeps its turn until it is durable. Otherwise its values would stay in memory until the next.
@@ -70,6 +71,7 @@ impl Store {
     /// end of a lease.
     pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
         self.check_may_write()?;
+        recent_reads::verify_for_write(&self.member.shared, &[], &[])?;
         Ok(self.sequencer.phases.enter(phase))
     }
 
@@ -317,9 +319,12 @@ fn try_submit<'s>(
     let is_of_this_turn = txn.pending.is_some();
     if !is_of_this_turn {
         pending.remove_finished();
-        if !is_current(&txn, pending)? {
-            return Ok(None);
-        }
+    }
+    if !pending.values.is_empty() {
+        txn.state().reads.end_scans(txn.view())?;
+    }
+    if !is_of_this_turn && !is_current(&txn, pending)? {
+        return Ok(None);
     }
 
     // This also drops the transaction's pending values. Otherwise `Pending::add` would copy them all.
@@ -368,11 +373,17 @@ fn try_submit<'s>(
 
 /// Whether all that a transaction has read is unchanged in the newest view and by the pending writes.
 fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
-    let reads = &txn.state().reads;
-    let newest = txn.store.view()?;
+    let reads = &mut txn.state().reads;
+    let newest = txn.store.view()?.verifying();
     // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
     for (key, value) in reads.among(&pending.values) {
         if txn.view().get(key)? != value {
+            return Ok(false);
+        }
+    }
+    // The batch's condition would find such a count too, but only after a sync.
+    for (key, exists) in reads.counted_among(&pending.values) {
+        if txn.view().contains(key)? != exists {
             return Ok(false);
         }
     }

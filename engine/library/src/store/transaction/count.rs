@@ -1,12 +1,12 @@
 //! Counts the keys of a range in a transaction, without reading them.
 
-use engine::KeyRange;
+use bytes::Bytes;
+use engine::{End, KeyRange};
 
 use super::range_set::{half_open, intersection};
 use super::sorted_files::{Change, Kind, SortedFiles};
-use super::writes::Writes;
 use super::{State, Transaction, count_step};
-use crate::key_range::bounds;
+use crate::key_range::{bounds, successor};
 use crate::view::owned_iter::Side;
 use crate::{Result, reserved};
 
@@ -17,7 +17,7 @@ impl Transaction {
     /// The number of keys in a range. The time is logarithmic in the number of stored keys, and grows with the
     /// transaction's own writes in the range.
     ///
-    /// The whole range counts as read. So after any other write, the commit checks each of its keys while writes wait.
+    /// The commit has a conflict if the number has changed, and not for a new value in the range.
     pub fn count(&self, range: impl Into<crate::KeyRange>) -> Result<u64> {
         let crate::KeyRange(range) = range.into().validated()?;
         match reserved::around(&range) {
@@ -34,9 +34,7 @@ impl Transaction {
             return Ok(*count);
         }
 
-        let count_before_writes = self.count_before_writes(&state.sorted_files, &range)?;
-        state.reads.add_count(range.clone(), count_before_writes);
-        let count = self.count_after_writes(&state.sorted_files, &state.writes, &range)?;
+        let count = self.count_after_writes(&mut state, &range)?;
         state.counts.truncate(MAX_CACHED_COUNTS - 1);
         state.counts.insert(0, (range, count));
         Ok(count)
@@ -44,27 +42,36 @@ impl Transaction {
 
     /// Call it before a write after which the half-open range `written` has `keys` keys.
     pub(super) fn update_counts(&self, state: &mut State, written: &KeyRange, keys: u64) -> Result<()> {
-        for (range, count) in &mut state.counts {
-            if let Some(part) = intersection(range, written) {
-                let replaced_keys = self.count_after_writes(&state.sorted_files, &state.writes, &part)?;
+        for index in 0..state.counts.len() {
+            if let Some(part) = intersection(&state.counts[index].0, written) {
+                let replaced_keys = self.count_after_writes(state, &part)?;
+                let (_, count) = &mut state.counts[index];
                 *count = *count + keys - replaced_keys;
             }
         }
         Ok(())
     }
 
-    fn count_after_writes(
-        &self,
-        sorted_files: &SortedFiles,
-        writes: &Writes,
-        range: &KeyRange,
-    ) -> Result<u64> {
+    /// Records each count from which the result follows, also that of a single written key.
+    fn count_after_writes(&self, state: &mut State, range: &KeyRange) -> Result<u64> {
+        let State { sorted_files, writes, reads, .. } = state;
         let mut count = self.count_before_writes(sorted_files, range)?;
+        reads.add_count(range, count);
         for deleted in writes.deleted.within(range) {
-            count -= self.count_before_writes(sorted_files, &deleted)?;
+            let deleted_keys = self.count_before_writes(sorted_files, &deleted)?;
+            reads.add_count(&deleted, deleted_keys);
+            count -= deleted_keys;
         }
         for (key, write) in writes.in_range(range) {
-            let existed = !writes.deleted.contains(key) && self.exists_before_writes(sorted_files, key)?;
+            let mut existed = false;
+            if !writes.deleted.contains(key) {
+                existed = self.exists_before_writes(sorted_files, key)?;
+                if !reads.is_incomplete() {
+                    let single =
+                        KeyRange { start: Bytes::copy_from_slice(key), end: End::Before(successor(key)) };
+                    reads.add_count(&single, existed.into());
+                }
+            }
             count = count_after_write(count, existed, write.value.is_some());
         }
         Ok(count)

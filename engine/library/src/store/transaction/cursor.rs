@@ -78,6 +78,11 @@ struct Sources {
 }
 
 impl Cursors {
+    /// Whether [`Cursors::first`] needs no search.
+    pub(super) fn can_continue_in(&self, range: &KeyRange, side: Side, copied: Copied) -> bool {
+        self.0[side as usize].iter().any(|cursor| cursor.copied == copied && cursor.can_continue_in(range))
+    }
+
     /// The first key of a half-open range that exists and that the buffer does not have.
     pub(super) fn first(
         &mut self,
@@ -341,13 +346,22 @@ pub(super) fn up_to(range: KeyRange, key: &[u8], side: Side) -> KeyRange {
     }
 }
 
+/// The part of a half-open range from one side up to `key` and without it, unless that is nothing.
+pub(super) fn before(range: KeyRange, key: &[u8], side: Side) -> Option<KeyRange> {
+    beyond(range, key, side.opposite())
+}
+
 /// The part of a range from `key` on, seen from one side.
 fn starting_at(range: KeyRange, key: &[u8], side: Side) -> KeyRange {
     up_to(range, key, side.opposite())
 }
 
 /// The first entry of a range, seen from one side.
-fn first_in<'m, V>(map: &'m BTreeMap<Bytes, V>, range: &KeyRange, side: Side) -> Option<(&'m Bytes, &'m V)> {
+pub(super) fn first_in<'m, V>(
+    map: &'m BTreeMap<Bytes, V>,
+    range: &KeyRange,
+    side: Side,
+) -> Option<(&'m Bytes, &'m V)> {
     let mut entries = map.range::<[u8], _>(bounds(range));
     if side == Side::Front { entries.next() } else { entries.next_back() }
 }

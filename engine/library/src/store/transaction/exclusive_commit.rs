@@ -10,6 +10,7 @@ use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
 use crate::member::{KeyWriter, Request};
+use crate::view::recent_reads;
 use crate::{Result, Revision};
 
 /// What a commit has passed to the tree, for the retention.
@@ -33,6 +34,7 @@ impl Transaction {
 
 /// Makes a transaction with writes exclusive if it is not, and commits it.
 pub(super) fn commit(txn: Transaction) -> Result<Revision> {
+    recent_reads::verify_for_write(&txn.store.member.shared, &[], &[])?;
     let is_small = {
         let mut state = txn.state();
         txn.become_exclusive(&mut state)?;

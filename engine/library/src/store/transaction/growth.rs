@@ -18,7 +18,7 @@ use api::mvccpb::KeyValue;
 use base::mutants::fault;
 use prost::Message as _;
 
-use super::cursor::{Cursors, forget_skipped_if_large};
+use super::cursor::forget_skipped_if_large;
 use super::owner::{EndsWith, Ownership};
 use super::range_set::RangeSet;
 use super::reads::Reads;
@@ -78,7 +78,7 @@ impl Store {
     /// It hides exactly the keys that the commit treats as expired.
     fn exclusive_view(&self, ownership: &Ownership) -> Result<View> {
         let expired = ownership.writer.expired().clone();
-        Ok(View::current(self.newest()?, Arc::clone(&self.member.shared), expired))
+        Ok(View::current(self.newest()?, Arc::clone(&self.member.shared), expired).verifying())
     }
 }
 
@@ -132,14 +132,14 @@ impl Transaction {
         state.mode = Mode::Exclusive(ownership);
         state.reads = Reads::unrecorded();
         state.skipped = RangeSet::default();
-        state.cursors = Cursors::default();
+        state.reset_scans();
         Ok(())
     }
 
     /// Moves the buffer to sorted files. What the transaction reads stays the same.
     fn move_buffer_to_files(&self, state: &mut State) -> Result<()> {
+        state.reset_scans();
         let writes = &state.writes;
-        state.cursors = Cursors::default();
         // The puts are now below the buffer, where cursors must find them.
         state.skipped.exclude(writes);
         forget_skipped_if_large(&mut state.skipped, self);
@@ -208,7 +208,7 @@ impl Transaction {
         self.copy_last_revision(&writer.view()?, &mut state.sorted_files)?;
         writer.discard()?;
         state.ascending.applied_bytes = 0;
-        state.cursors = Cursors::default();
+        state.reset_scans();
         Ok(())
     }
 

@@ -1,17 +1,23 @@
 //! The iterator over a range of a transaction: its own writes, the pending writes and the view, merged.
 //! Reads of keys alone have the same conflicts as those of values.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::iter::FusedIterator;
+use std::ops::ControlFlow;
 
 use base::mutants::fault;
 
 use super::cursor::{Context, precedes, up_to};
+use super::direct::{DirectScan, Step};
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::key_range::nan_error;
 use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, LeaseId, Result, reserved};
+
+/// After this many keys from a cursor, an iterator tries a direct scan again. That costs a search, and so does its end.
+const KEYS_PER_ATTEMPT: u64 = 16;
 
 /// Copies of the keys and values of a range in a [`Transaction`], in ascending order, or in descending order after
 /// `rev()`. It ends after an error.
@@ -22,8 +28,11 @@ use crate::{Error, KeyRange, LeaseId, Result, reserved};
 pub struct TransactionIter<'t> {
     txn: &'t Transaction,
     whole: engine::KeyRange,
-    /// The part that neither side has reached, if any.
+    /// The part that neither side has reached, if any. It includes the keys that `direct` has passed.
     rest: Option<engine::KeyRange>,
+    direct: Option<Box<DirectScan<'t>>>,
+    /// The steps that were not direct.
+    merged_keys: u64,
     copied: Copied,
     /// An error to return first.
     failure: Option<Error>,
@@ -38,7 +47,16 @@ impl<'t> TransactionIter<'t> {
         let failure = range.has_nan().then(nan_error);
         let rest = half_open(range.0.clone());
         let whole = rest.clone().unwrap_or(range.0);
-        TransactionIter { txn, whole, rest, copied: Copied::Entries, failure, hidden_bytes: 0 }
+        TransactionIter {
+            txn,
+            whole,
+            rest,
+            direct: None,
+            merged_keys: 0,
+            copied: Copied::Entries,
+            failure,
+            hidden_bytes: 0,
+        }
     }
 
     /// For a keyspace: removes its prefix from the keys, or returns only its error.
@@ -54,14 +72,60 @@ impl<'t> TransactionIter<'t> {
         TransactionIter { copied: Copied::OnlyKeys, ..self }
     }
 
+    #[inline]
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
-        while let Some((mut key, value)) = self.step_with_reserved(side)? {
+        self.step_with(side, &mut |key, value| (key.into_owned(), value.into_owned()))
+    }
+
+    /// Passes the next key and its value to `take`, which runs without the transaction's lock.
+    #[inline]
+    fn step_with<T>(
+        &mut self,
+        side: Side,
+        take: &mut impl FnMut(Cow<'_, [u8]>, Cow<'_, [u8]>) -> T,
+    ) -> Result<Option<T>> {
+        let hidden_bytes = self.hidden_bytes;
+        let mut take = |mut key: Cow<'_, [u8]>, value: Cow<'_, [u8]>| {
+            match &mut key {
+                Cow::Borrowed(key) => *key = &key[hidden_bytes..],
+                Cow::Owned(key) => _ = key.drain(..hidden_bytes),
+            }
+            take(key, value)
+        };
+        loop {
+            if self.direct.is_none() && self.merged_keys.is_multiple_of(KEYS_PER_ATTEMPT) {
+                self.begin_direct(side).inspect_err(|_| self.rest = None)?;
+            }
+            if let Some(direct) = &mut self.direct {
+                let step = if direct.side == side { direct.step(&mut take) } else { Ok(Step::Outdated) };
+                match step {
+                    Ok(Step::Key(taken)) => return Ok(Some(taken)),
+                    Ok(Step::End) if self.rest.as_ref() == Some(&direct.range) => self.rest = None,
+                    Ok(_) => self.rest = self.rest.take().and_then(|rest| direct.rest_of(rest)),
+                    Err(error) => {
+                        self.rest = None;
+                        self.failure = Some(error);
+                    }
+                }
+                self.direct = None;
+            }
+
+            self.merged_keys += 1;
+            let Some((key, value)) = self.step_with_reserved(side)? else { return Ok(None) };
             if !reserved::contains(&key) {
-                key.drain(..self.hidden_bytes);
-                return Ok(Some((key, value)));
+                return Ok(Some(take(Cow::Owned(key), Cow::Owned(value))));
             }
         }
-        Ok(None)
+    }
+
+    fn begin_direct(&mut self, side: Side) -> Result<()> {
+        let Some(rest) = &self.rest else { return Ok(()) };
+        let mut state = self.txn.state_for_read()?;
+        // An iterator that takes the next key of a queue continues with the cursor of the one before.
+        if self.merged_keys > 0 || !state.cursors.can_continue_in(rest, side, self.copied) {
+            self.direct = DirectScan::begin(self.txn, &mut state, rest, side, self.copied)?;
+        }
+        Ok(())
     }
 
     fn step_with_reserved(&mut self, side: Side) -> Result<Option<Pair>> {
@@ -117,6 +181,7 @@ fn record(state: &mut State, side: Side, range: engine::KeyRange) {
 impl Iterator for TransactionIter<'_> {
     type Item = Result<(Vec<u8>, Vec<u8>)>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.step(Side::Front).transpose()
     }
@@ -127,6 +192,7 @@ impl Iterator for TransactionIter<'_> {
 }
 
 impl DoubleEndedIterator for TransactionIter<'_> {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         self.step(Side::Back).transpose()
     }
@@ -147,6 +213,36 @@ impl fmt::Debug for TransactionIter<'_> {
 pub struct TransactionKeys<'t>(TransactionIter<'t>);
 
 impl Transaction {
+    /// Calls `each` with the keys and values of a range in ascending order, until it breaks. This is like
+    /// [`Transaction::range`], but lends the bytes instead of allocating copies.
+    ///
+    /// ```
+    /// # use std::ops::ControlFlow;
+    /// # let store = graven::Store::temporary()?;
+    /// # store.put("logs/1", "started")?;
+    /// let txn = store.begin()?;
+    /// let mut bytes = 0;
+    /// let _ = txn.scan(graven::KeyRange::prefix("logs/"), |_key, value| {
+    ///     bytes += value.len();
+    ///     ControlFlow::<()>::Continue(())
+    /// })?;
+    /// assert_eq!(bytes, 7);
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn scan<B>(
+        &self,
+        range: impl Into<KeyRange>,
+        mut each: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
+    ) -> Result<ControlFlow<B>> {
+        let mut pairs = self.range(range);
+        while let Some(flow) = pairs.step_with(Side::Front, &mut |key, value| each(&key, &value))? {
+            if flow.is_break() {
+                return Ok(flow);
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
     /// Whether a key exists. This reads no value, but counts as a read like [`Transaction::get`]: any change of the key
     /// is a conflict.
     ///

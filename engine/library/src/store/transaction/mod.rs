@@ -4,6 +4,8 @@
 //! (`turns.rs`), checks that nothing in those ranges has changed (`reads.rs`), and submits one batch. It waits for the
 //! disk after its turn, so the next commits share the sync (`commit.rs`).
 //!
+//! Its views verify each page anew, because what it reads may be stored again with a new checksum.
+//!
 //! The state at a turn is the newest view plus the *pending* writes: those that are submitted and not yet durable
 //! (`pending.rs`). Writes outside of transactions are never in flight then (`phases.rs`). The check compares two views
 //! and needs no history, so a compaction does not affect it.
@@ -30,6 +32,7 @@
 mod commit;
 mod count;
 mod cursor;
+mod direct;
 mod exclusive_commit;
 mod growth;
 mod iter;
@@ -49,6 +52,7 @@ mod turns;
 mod writes;
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
@@ -56,6 +60,7 @@ use engine::End;
 
 use super::Store;
 use crate::type_record::TypeRecords;
+use crate::view::recent_reads;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 pub(super) use commit::Sequencer;
 use cursor::Cursors;
@@ -80,6 +85,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 160;
 /// reads one state of the store with its own writes on top. Other readers see nothing of it until it commits, and
 /// dropping it discards its writes.
 ///
+/// It verifies the checksum of each page at its first use, and again after five seconds. A read of a corrupt page fails
+/// with [`Error::Corrupt`].
+///
 /// A transaction of [`Store::begin`] has the limits of a [`Batch`](crate::Batch), and the others may have any size. After
 /// a write has failed, all calls and the commit return its error, so no part of the transaction is written.
 #[must_use = "a transaction writes nothing until it is committed"]
@@ -93,6 +101,8 @@ pub struct Transaction {
     pending: Option<Arc<PendingValues>>,
     /// A lower limit for its buffer than the store's, which also limits the memory of its commit.
     max_buffer_bytes: usize,
+    /// It changes only under the lock of `state`. A direct scan reads it without that.
+    write_count: AtomicU64,
     /// A lock rather than a cell, because a `TransactionKeyspace` writes through a shared reference, and is `Send`.
     /// Boxed, because a debug build keeps many copies of a transaction on the caller's stack.
     state: Box<Mutex<State>>,
@@ -107,6 +117,8 @@ struct State {
     sorted_files: SortedFiles,
     ascending: AscendingPuts,
     cursors: Cursors,
+    /// The calls of [`State::reset_scans`].
+    reset_count: u64,
     reads: Reads,
     /// Ranges in which an iterator can find only the buffer's puts. See `cursor.rs`.
     skipped: RangeSet,
@@ -198,10 +210,11 @@ impl Store {
     fn begin_in(&self, mode: Mode, reads: Reads) -> Result<Transaction> {
         Ok(Transaction {
             store: self.clone(),
-            first_view: self.view()?,
+            first_view: self.view()?.verifying(),
             exclusive_view: OnceLock::new(),
             pending: None,
             max_buffer_bytes: usize::MAX,
+            write_count: AtomicU64::new(0),
             state: Box::new(Mutex::new(State { mode, reads, ..State::default() })),
         })
     }
@@ -265,7 +278,7 @@ impl Transaction {
 
     /// Applies the writes atomically and durably, and returns the revision after them.
     ///
-    /// Fails with [`Error::Conflict`] if a key that it has read, or any key in a range that it has read, is not as
+    /// Fails with [`Error::Conflict`] if a key that it has read, any key in a range that it has read, or a count is not as
     /// it was at the beginning. A transaction without writes has no conflict, and returns the revision that it has read.
     /// An exclusive transaction has no conflict either.
     pub fn commit(self) -> Result<Revision> {
@@ -346,7 +359,8 @@ impl Transaction {
 
     fn write<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
         let mut state = self.checked_state()?;
-        let result = change(&mut state);
+        self.write_count.store(self.write_count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        let result = recent_reads::verify_older(&self.store.member.shared).and_then(|()| change(&mut state));
         if let Err(error) = &result {
             state.failure = Some(error.clone());
         }
@@ -414,6 +428,12 @@ impl Transaction {
 }
 
 impl State {
+    /// Call it when the view changes, or writes move below the buffer.
+    fn reset_scans(&mut self) {
+        self.cursors = Cursors::default();
+        self.reset_count += 1;
+    }
+
     fn has_writes_outside_buffer(&self) -> bool {
         !self.sorted_files.is_empty() || self.ascending.applied_bytes > 0
     }

@@ -91,6 +91,23 @@ impl RangeSet {
         earlier.rev().map_while(|other| intersection(&to_range(other), range))
     }
 
+    /// The part of `range` from one side up to the set's first key, unless that is nothing.
+    pub(super) fn before_first(&self, mut range: KeyRange, side: Side) -> Option<KeyRange> {
+        if side == Side::Back {
+            let last = self.within(&range).next();
+            match last.map(|last| last.end) {
+                Some(End::Before(end)) => range.start = end,
+                Some(_) => return None,
+                None => {}
+            }
+        } else if self.contains(&range.start) {
+            return None;
+        } else if let Some((start, _)) = self.ends.range::<[u8], _>(bounds(&range)).next() {
+            range.end = End::Before(start.clone());
+        }
+        (!range.is_empty()).then_some(range)
+    }
+
     /// If one side of `range` is in the set, removes that part of it. `None` is the empty range.
     pub(super) fn trim(&self, range: &mut Option<KeyRange>, side: Side) {
         let Some(rest) = range else { return };

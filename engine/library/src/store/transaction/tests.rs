@@ -230,3 +230,57 @@ fn the_keys_of_a_finished_commit_are_not_visited_by_the_next() {
     }
     assert_eq!(STEPS.get(), 0);
 }
+
+#[test]
+fn a_commit_after_a_count_and_a_scan_of_stored_keys_have_no_steps_for_each_key() {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    let mut batch = Batch::new();
+    (0..KEYS).for_each(|number| _ = batch.put(key(number), ""));
+    store.write(&batch).unwrap();
+
+    STEPS.set(0);
+    let mut txn = store.begin().unwrap();
+    assert_eq!(txn.count(KeyRange::prefix("queue/")), Ok(KEYS.into()));
+    txn.put("queue/new", "").unwrap();
+    store.put(key(1), "changed").and(store.compact(store.revision().unwrap())).unwrap();
+    txn.commit().unwrap();
+    assert!(STEPS.get() < 10, "{} steps", STEPS.get());
+
+    // A cursor has a step for each key.
+    STEPS.set(0);
+    let mut txn = store.begin().unwrap();
+    for number in (0..KEYS).step_by(20) {
+        assert_eq!(txn.range(key(number)..).take(10).count(), 10);
+        txn.put(format!("results/{number}"), "").unwrap();
+    }
+    assert_eq!(txn.prefix("queue/").rev().count(), KEYS as usize + 1);
+    assert_eq!(STEPS.get(), 0);
+}
+
+#[test]
+fn the_scans_of_a_closure_are_merged_before_they_exceed_its_memory() {
+    let dir = test_support::memory_dir();
+    let store = Options::new().member_options(|member| member.buffer_bytes = Some(4000)).open(&dir).unwrap();
+    store.put(key(0), "").unwrap();
+    let repeat = |txn: &mut Transaction| {
+        (0..KEYS).for_each(|_| assert_eq!(first(txn, false), Some(key(0))));
+        Ok::<_, crate::Error>(txn.state().reads.is_incomplete())
+    };
+    assert_eq!(store.transaction(repeat), Ok(false));
+}
+
+#[test]
+fn the_buffer_follows_the_total_memory() {
+    const MIB: usize = 1 << 20;
+    for (total_mib, is_shared, buffer_mib) in
+        [(2048, false, 32), (256, false, 16), (64, false, 1), (64, true, 1)]
+    {
+        let dir = test_support::memory_dir();
+        let options = Options::new().member_options(|member| member.read_memory = Arc::new(|| 64 << 30));
+        let options = options.shared(is_shared && engine::ReaderLocks::IS_SUPPORTED);
+        let store = options.total_memory_bytes(total_mib << 20).open(&dir).unwrap();
+        assert_eq!(store.sequencer.buffer_bytes, buffer_mib * MIB, "{total_mib} MiB");
+        assert_eq!(store.member.load_bytes, 2 * buffer_mib * MIB, "{total_mib} MiB");
+    }
+}

@@ -14,6 +14,7 @@ use bytes::Buf as _;
 use engine::{End, KeyRange};
 
 use super::ENTRY_OVERHEAD_BYTES;
+use super::cursor::before;
 use super::range_set::RangeSet;
 use crate::key_range::bounds;
 use crate::last_write::MAX_GROWTH;
@@ -97,6 +98,20 @@ impl Writes {
         let mut puts = self.puts.range(&self.cells, bounds(range));
         let cell = if side == Side::Front { puts.next() } else { puts.next_back() }?;
         Some((self.cells.key(cell), self.cells.value(cell)?))
+    }
+
+    /// The part of a half-open range from one side up to the first write of any kind, unless that is nothing.
+    pub(super) fn before_first(&self, mut range: KeyRange, side: Side) -> Option<KeyRange> {
+        if self.is_empty() {
+            return Some(range);
+        }
+        for index in [&self.puts, &self.deletions] {
+            let mut cells = index.range(&self.cells, bounds(&range));
+            if let Some(cell) = if side == Side::Front { cells.next() } else { cells.next_back() } {
+                range = before(range, self.cells.key(cell), side)?;
+            }
+        }
+        self.deleted.before_first(range, side)
     }
 
     /// The keys and values of all puts, in key order.

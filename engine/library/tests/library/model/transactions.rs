@@ -1,6 +1,6 @@
 //! Transactions that stay open while the model makes other calls, including compactions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -147,7 +147,6 @@ impl Test<'_> {
             None => (txn.real.count(range.real()), range),
         };
         assert_eq!(count, Ok(txn.count(&range)), "{range:?}");
-        txn.reads.push([range.clone(), ALL]);
         txn.counted.push(range);
     }
 
@@ -212,7 +211,29 @@ impl Test<'_> {
                 |key: &Key| txn.reads.iter().any(|ranges| ranges.iter().all(|range| range.contains(key)));
             self.model.at(revision).iter().filter(|(key, _)| is_read(key)).collect::<Vec<_>>()
         };
-        let is_unchanged = read_at(txn.began) == read_at(self.model.revision());
+        // A count must have a conflict if it would differ, and may have one if its range has other keys.
+        let counts_at = |revision| {
+            let mut keys = BTreeSet::from_iter(self.model.at(revision).keys());
+            for write in &txn.writes {
+                match write {
+                    Write::Put(key, ..) => _ = keys.insert(key),
+                    Write::Delete(range) => keys.retain(|key| !range.contains(key)),
+                }
+            }
+            let count = |range: &Range| keys.iter().filter(|key| range.contains(key)).count();
+            Vec::from_iter(txn.counted.iter().map(count))
+        };
+        let has_other_count = counts_at(txn.began) != counts_at(self.model.revision());
+        let counted_at = |revision| {
+            let is_counted = |key: &&Key| txn.counted.iter().any(|range| range.contains(key));
+            Vec::from_iter(self.model.at(revision).keys().filter(is_counted))
+        };
+        let has_other_keys = counted_at(txn.began) != counted_at(self.model.revision());
+        let are_reads_unchanged = read_at(txn.began) == read_at(self.model.revision());
+
+        let result = txn.real.commit();
+        let is_unchanged =
+            are_reads_unchanged && !has_other_count && !(has_other_keys && result == Err(Error::Conflict));
         let is_compacted = self.model.oldest > txn.began;
         let expected = if !txn.has_writes {
             Ok(txn.began)
@@ -223,7 +244,7 @@ impl Test<'_> {
             self.outcomes.insert(if is_compacted { "conflict after a compaction" } else { "conflict" });
             Err(Error::Conflict)
         };
-        assert_eq!(txn.real.commit(), expected);
+        assert_eq!(result, expected);
     }
 }
 

@@ -2,10 +2,12 @@
 
 pub(crate) mod ascending;
 mod contention;
+mod costs;
 mod exclusive;
 mod pending;
 mod pool;
 
+use std::collections::BTreeMap;
 use std::thread;
 
 use graven::{Batch, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Store, Transaction};
@@ -74,6 +76,79 @@ fn an_open_transaction_blocks_no_write_and_fails_after_closing() {
     assert_eq!((txn.range(..).next(), txn.commit()), (Some(Err(Error::Closed)), Err(Error::Closed)));
     let keys: Vec<_> = contents(&small().open(&dir).unwrap()).into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, ["committed", "direct"]);
+}
+
+#[test]
+fn a_count_has_a_conflict_only_if_it_would_differ() {
+    let (_dir, store) = new_store(&small());
+    type Own = fn(&mut Transaction) -> Result<()>;
+    // The other write replaces the key `b` by `x`, which keeps the number of stored keys.
+    let cases: [(Own, bool); 4] = [
+        (|txn| txn.put("a", ""), false),
+        (|txn| txn.put("b", ""), true),
+        (|txn| txn.delete("x"), true),
+        (|txn| txn.delete_range("b".."d"), true),
+    ];
+    for (number, (own, has_conflict)) in cases.into_iter().enumerate() {
+        for counts_first in [false, true] {
+            store.write(Batch::new().delete_range(..).put("a", "").put("b", "").put("c", "")).unwrap();
+            let mut txn = store.begin().unwrap();
+            if counts_first {
+                txn.count("a".."z").unwrap();
+            }
+            own(&mut txn).and(txn.count("a".."z")).unwrap();
+            store.write(Batch::new().put("a", "new").delete("b").put("x", "")).unwrap();
+            assert_eq!(txn.commit().err(), has_conflict.then_some(Error::Conflict), "case {number}");
+        }
+    }
+}
+
+#[test]
+fn a_long_scan_sees_the_writes_ahead_of_it_and_counts_as_read_up_to_its_last_key() {
+    const KEYS: u32 = 600;
+    for (buffer_bytes, is_backward) in [(1 << 20, false), (1 << 20, true), (2000, false), (2000, true)] {
+        let options = small().member_options(|member| member.buffer_bytes = Some(buffer_bytes));
+        let (_dir, store) = new_store(&options);
+        let rows = store.keyspace("rows").unwrap();
+        let key = |position: u32| if is_backward { !position } else { position }.to_be_bytes();
+        let mut batch = Batch::new();
+        (0..KEYS).for_each(|position| _ = batch.put(rows.key(key(2 * position)), "stored"));
+        store.write(&batch).unwrap();
+
+        for (changed, outcome) in [(2 * 299 + 1, None), (2 * 299 - 1, Some(Error::Conflict))] {
+            let mut txn = store.begin().unwrap();
+            let mut scan = txn.range(rows.key_range(..));
+            assert!(if is_backward { scan.nth_back(299) } else { scan.nth(299) }.is_some());
+            txn.put("result", "").unwrap();
+            store.put(rows.key(key(changed)), "").unwrap();
+            assert_eq!(txn.commit().err(), outcome);
+            rows.delete(key(changed)).unwrap();
+        }
+
+        let scan_and_write = |txn: &mut Transaction| {
+            let mut expected = BTreeMap::from_iter((0..KEYS).map(|position| (2 * position, "stored")));
+            let mut within = txn.keyspace(&rows);
+            let mut scan = within.range(..);
+            while let Some((position, value)) = expected.pop_first() {
+                let pair = if is_backward { scan.next_back() } else { scan.next() }.transpose()?;
+                assert_eq!(pair, Some((key(position).to_vec(), value.into())));
+                within.put(key(position), "passed")?;
+                match position % 200 {
+                    10 => {
+                        within.put(key(position + 1), "own").map(|()| expected.insert(position + 1, "own"))?
+                    }
+                    70 => within.delete(key(position + 60)).map(|()| expected.remove(&(position + 60)))?,
+                    80 => within
+                        .put(key(position + 100), "own")
+                        .map(|()| expected.insert(position + 100, "own"))?,
+                    _ => None,
+                };
+            }
+            assert_eq!(scan.next(), None);
+            Ok::<_, Error>(())
+        };
+        store.transaction(scan_and_write).unwrap();
+    }
 }
 
 mod long {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use engine::{CheckpointPolicy, Store};
 
 use super::Maintainer;
-use crate::memory::MemoryFollower;
+use crate::memory::{self, MemoryFollower};
 
 impl Maintainer {
     /// From now on, the limits that depend on the memory of the process follow its changes.
@@ -20,6 +20,12 @@ impl Maintainer {
         let Some(bytes) = follower.poll(now, store.checkpoint_backlog().dirty_bytes) else { return Ok(()) };
         store.set_process_memory(bytes);
         if !follower.sets_checkpoints {
+            return Ok(());
+        }
+        if follower.follows_small_memory
+            && let Some(limit_bytes) = memory::limit_if_small(bytes)
+        {
+            self.set_small_limit(limit_bytes);
             return Ok(());
         }
 
@@ -45,10 +51,19 @@ impl Maintainer {
         Ok(())
     }
 
-    /// See [`MemoryFollower::wants_checkpoint`].
+    /// Sets the result of [`memory::limit_if_small`], with the ratios of the usual default.
+    pub fn set_small_limit(&mut self, limit_bytes: usize) {
+        self.schedules.checkpoints.set_dirty_bytes(limit_bytes / 8);
+        self.full_bytes = limit_bytes / 2;
+    }
+
+    /// See [`MemoryFollower::wants_checkpoint`]. Under a small limit, writes would wait before the policy is pressed.
     pub(super) fn is_short_of_memory(&self, store: &Store) -> bool {
-        let follower = self.memory_follower.as_ref();
-        follower.is_some_and(|follower| follower.wants_checkpoint(store.checkpoint_backlog().dirty_bytes))
+        let Some(follower) = &self.memory_follower else { return false };
+        let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
+        let has_small_limit =
+            follower.follows_small_memory && self.full_bytes < self.schedules.checkpoints.policy().full();
+        follower.wants_checkpoint(dirty_bytes) || (has_small_limit && dirty_bytes >= self.full_bytes / 2)
     }
 
     /// The dirty bytes at which writes are rejected.
