@@ -328,7 +328,9 @@ impl Output<'_> {
             && settings.accepts(key, value.len())
             && !(settings.keeps_plain_values && record.as_stored().plain().is_some())
         {
-            is_compressed = writer.append(&event[..value_end], value_at, &mut self.bytes);
+            // The sweep changes the numbers of a blind put, so its value must not copy from the bytes before it.
+            let from = if record.is_blind() { value_at } else { 0 };
+            is_compressed = writer.append(&event[from..value_end], value_at - from, &mut self.bytes);
         }
         let rest = if is_compressed { &event[value_end..] } else { from_value };
         self.bytes.extend_from_slice(rest);
