@@ -71,6 +71,10 @@ pub trait File: Send + Sync {
     fn available_bytes(&self) -> Option<u64> {
         None
     }
+    /// A new, empty file without a name on the same file system, for sorting. `None` if there can be none.
+    fn temporary_file(&self) -> Option<std::fs::File> {
+        None
+    }
     /// The file's name in errors: its path, if it has one.
     fn describe(&self) -> String {
         "the database".into()

@@ -56,6 +56,7 @@ pub struct BucketReport {
     /// Number of keys.
     pub entries: u64,
     /// Live entries: keys that are not deleted in the bucket `keys`, extents that were never repacked in `revisions`.
+    /// The keys that only a sorted base has are not among them.
     pub live: u64,
     /// Number of pages, including those of large values.
     pub pages: u64,

@@ -121,6 +121,10 @@ impl File for PinnedFile {
         self.file.cache_unit_bytes()
     }
 
+    fn temporary_file(&self) -> Option<std::fs::File> {
+        self.file.temporary_file()
+    }
+
     fn describe(&self) -> String {
         self.file.describe()
     }

@@ -12,6 +12,8 @@ use crate::mmap::sync_file_range;
 
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
+/// The flag that creates a file without a name in a directory, if there is one.
+pub(super) const UNNAMED: Option<OFlags> = Some(OFlags::TMPFILE);
 
 // The magic numbers of file systems. That of ext4 also stands for ext2 and ext3.
 const EXT4: u32 = 0xef53;

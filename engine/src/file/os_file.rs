@@ -30,7 +30,7 @@
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -62,6 +62,8 @@ pub struct OsFile {
     /// See [`OsFile::with_buffered_writes`].
     buffers_writes: bool,
     name: String,
+    /// For temporary files.
+    directory: Option<PathBuf>,
     /// Whether the map is locked in memory (mlock).
     is_locked: bool,
     /// Whether mapping the file installs the SIGBUS handler.
@@ -95,6 +97,7 @@ impl OsFile {
             is_coherent: false,
             buffers_writes: false,
             name,
+            directory: None,
             is_locked: false,
             handles_signal: true,
             cache: CacheSettings::default(),
@@ -131,7 +134,8 @@ impl OsFile {
 
     /// Sets the path that errors show, for a file that will be renamed.
     pub fn named(self, path: &Path) -> Self {
-        OsFile { name: path.display().to_string(), ..self }
+        let directory = Path::new(".").join(path).parent().map(Path::to_path_buf);
+        OsFile { name: path.display().to_string(), directory, ..self }
     }
 
     /// Opens the file at `path` read-only.
@@ -429,6 +433,13 @@ impl File for OsFile {
         let block = rustix::fs::fstatvfs(&self.file).map_or(0, |disk| disk.f_bsize);
         let block = if block.is_power_of_two() && block <= MAX_BLOCK_BYTES { block } else { 0 };
         block.max(rustix::param::page_size() as u64)
+    }
+
+    fn temporary_file(&self) -> Option<std::fs::File> {
+        let directory = self.directory.as_ref()?;
+        let mut options = std::fs::File::options();
+        options.read(true).write(true).mode(0o600).custom_flags(system::UNNAMED?.bits().cast_signed());
+        base::files::open_above_stdio(|| options.open(directory)).ok()
     }
 
     fn describe(&self) -> String {

@@ -12,6 +12,7 @@ use rustix::fs::OFlags;
 const ZEROS_BYTES: u64 = 256 << 10;
 
 pub(super) const DIRECT: Option<OFlags> = None;
+pub(super) const UNNAMED: Option<OFlags> = None;
 
 pub(super) fn is_coherent(_: &File) -> bool {
     false

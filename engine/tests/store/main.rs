@@ -19,6 +19,7 @@ mod large_compaction;
 mod model;
 mod page_cache;
 mod scans;
+mod sorted_exports;
 mod space;
 mod transcripts;
 mod view_expiry;

@@ -70,9 +70,9 @@ impl<'v> Row<'v> {
         Ok(())
     }
 
-    /// Like [`Row::read`], for a row that has only its head.
+    /// Like [`Row::read`], for a row that has only its head, and its key if the store has a sorted base.
     fn read_by_head(&mut self, view: Contents<'v>) -> Result<(), engine::Error> {
-        let record = view.record_of_head(&self.head)?;
+        let record = view.record_of_head(&self.key, &self.head)?;
         match record.plain() {
             Some(plain) => self.record = plain,
             None => self.compressed = Some(Box::new(Compressed { record, value: Vec::new() })),
@@ -182,7 +182,9 @@ impl<'r, 'v> Collector<'r, 'v> {
             return Ok(true);
         }
 
-        let key = if projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
+        // A sorted base finds a record only by its key.
+        let kept = if reads_late && view.has_base() { Projection::Key } else { projection };
+        let key = if kept == Projection::Key { item.key.to_vec() } else { Vec::new() };
         let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
         let sorts_by_value = request.sort_target == SortTarget::Value as i32;
         let needs_record_now = sorts_by_value || (projection != Projection::Key && !reads_late);
@@ -190,7 +192,7 @@ impl<'r, 'v> Collector<'r, 'v> {
             row.read(&item, sorts_by_value)?;
         }
 
-        self.bytes += Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
+        self.bytes += Row::bytes(kept, item.key) + Row::compressed_bytes(request, &item)?;
         self.rows.push(row);
         Ok(true)
     }
@@ -205,8 +207,9 @@ impl<'r, 'v> Collector<'r, 'v> {
 
         // If the records may not be in memory, those of the next rows are fetched together.
         if self.read_rows.is_multiple_of(PARALLEL_ROWS) && self.view.is_cold() {
-            let heads = self.rows[self.read_rows..].iter().take(PARALLEL_ROWS).map(|row| row.head);
-            self.view.fetch_each(heads.collect(), |view, head| view.record_of_head(head).map(drop));
+            let rows = self.rows[self.read_rows..].iter().take(PARALLEL_ROWS).collect();
+            self.view
+                .fetch_each(rows, |view, row: &&Row<'_>| view.record_of_head(&row.key, &row.head).map(drop));
         }
 
         let row = &mut self.rows[self.read_rows];

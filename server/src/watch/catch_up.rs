@@ -63,7 +63,7 @@ pub(super) fn slice(
     out: &mut StreamOut<'_>,
 ) -> Result<(), engine::Error> {
     let view = hub.reader.view();
-    cancel_compacted(hub, view.compact_revision(), stream, index, out);
+    cancel_compacted(hub, view.contents().oldest_change(), stream, index, out);
     if !out.ready() || stream.is_fetching() {
         return Ok(());
     }
@@ -215,7 +215,7 @@ fn select<'v>(
             let found = &mut found[usize::from(watcher.previous)];
             if found.is_none() {
                 let event = match watcher.previous {
-                    false => StoredEvent::new(&change, None)?,
+                    false => StoredEvent::new(&change, view)?,
                     true => StoredEvent::with_previous(&change, view)?,
                 };
                 event.read_dictionaries(view)?;

@@ -120,7 +120,7 @@ fn previous_record<'v>(
     match &change.prev {
         None => Ok(None),
         Some(_) if revision <= view.compact_revision() => Ok(None),
-        Some(head) if head.modified < revision => view.record_of_head(head).map(Some),
+        Some(head) if head.modified < revision => view.record_of_head(&change.key, head).map(Some),
         // The same transaction has changed the key before. etcd's IsCreate: if it has also created the key, a put has
         // no previous key-value.
         Some(head) if head.create == revision && change.kind == ChangeKind::Put => Ok(None),
@@ -162,12 +162,17 @@ struct Generation {
 }
 
 impl<'v> StoredEvent<'v> {
-    /// With the previous key-value if that is given.
-    pub(super) fn new(
-        change: &ChangeRef<'v>,
+    /// Without the previous key-value.
+    pub(super) fn new(change: &ChangeRef<'v>, view: Contents<'v>) -> Result<Self, engine::Error> {
+        StoredEvent::of_records(change.kind, view.record_of_change(change)?, None)
+    }
+
+    fn of_records(
+        kind: ChangeKind,
+        record: StoredRecord<'v>,
         previous: Option<StoredRecord<'v>>,
     ) -> Result<Self, engine::Error> {
-        let (delete, record) = (change.kind == ChangeKind::Delete, change.record);
+        let delete = kind == ChangeKind::Delete;
         let previous_len = previous.as_ref().map(StoredRecord::plain_len).transpose()?;
         let encoded_len = api::bytes_len(event_length(delete, record.plain_len()?, previous_len));
         Ok(StoredEvent { delete, record, previous, encoded_len })
@@ -177,13 +182,14 @@ impl<'v> StoredEvent<'v> {
     /// even if the same transaction deleted the key first.
     pub(super) fn with_previous(change: &ChangeRef<'v>, view: Contents<'v>) -> Result<Self, engine::Error> {
         let (revision, mut previous) = (change.revision.main, None);
+        let record = view.record_of_change(change)?;
         let starts = |kv: Generation| kv.version == 1 || kv.create_revision == revision;
         if revision > view.compact_revision()
-            && !Generation::decode(change.record.fields_before_value()).is_ok_and(starts)
+            && !Generation::decode(record.fields_before_value()).is_ok_and(starts)
         {
             previous = view.get(change.key, revision - 1)?.map(|item| item.stored_record()).transpose()?;
         }
-        StoredEvent::new(change, previous)
+        StoredEvent::of_records(change.kind, record, previous)
     }
 
     pub(super) fn encoded_len(&self) -> usize {

@@ -54,7 +54,8 @@ impl HistoryFetch {
 fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
     let mut index = Index::default();
     with_previous.iter().for_each(|range| _ = index.register(range, ()));
-    let mut changes = view.contents().changes_from(from.max(Revision::new(view.compact_revision(), 0)));
+    let mut changes =
+        view.contents().changes_from(from.max(Revision::new(view.contents().oldest_change(), 0)));
     let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from.main, Vec::new());
     while let Some(change) = changes.try_next()? {
         let is_full = records >= MAX_RECORDS || bytes >= MAX_BYTES || replacing.len() >= MAX_PREVIOUS_VALUES;
@@ -66,7 +67,7 @@ fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, 
         until = change.revision.main;
         records += 1;
         bytes += change.record.plain_len()?;
-        view.contents().read_dictionary_of(change.record)?;
+        view.contents().read_dictionary_of(view.contents().record_of_change(&change)?)?;
         if index.try_stab(change.key, ControlFlow::Break).is_break() {
             replacing.push(change);
         }

@@ -115,12 +115,13 @@ pub(super) fn slice(
     let view = hub.reader.view();
     let large = stream.large_revision.as_deref().expect("the caller has checked it");
     let watch_id = large.first_watch_id();
-    if view.compact_revision() > large.revision {
+    let oldest_change = view.contents().oldest_change();
+    if oldest_change > large.revision {
         // The first watcher may have fragments, so it comes first. `catch_up` cancels the others.
         stream.large_revision = None;
         stream.fetch = None;
         stream.send_held_replies(out);
-        cancel_as_compacted(hub, view.compact_revision(), watch_id, stream, index, out);
+        cancel_as_compacted(hub, oldest_change, watch_id, stream, index, out);
         return Ok(());
     }
     if stream.is_fetching() || !(large.is_building() || out.ready()) {
@@ -329,7 +330,7 @@ fn event_for<'v>(
     if watcher.previous {
         StoredEvent::with_previous(change, contents)
     } else {
-        StoredEvent::new(change, None)
+        StoredEvent::new(change, contents)
     }
 }
 

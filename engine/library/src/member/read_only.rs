@@ -55,6 +55,10 @@ impl File for ReadOnlyFile {
         self.0.cache_unit_bytes()
     }
 
+    fn temporary_file(&self) -> Option<std::fs::File> {
+        self.0.temporary_file()
+    }
+
     fn describe(&self) -> String {
         self.0.describe()
     }

@@ -130,6 +130,11 @@ impl Pager {
         self.device.as_ref().map(|device| &*device.0)
     }
 
+    /// See [`File::temporary_file`].
+    pub(crate) fn temporary_file(&self) -> Option<std::fs::File> {
+        self.file()?.temporary_file()
+    }
+
     pub(super) fn writes_directly(&self) -> bool {
         self.file().is_some_and(File::writes_directly)
     }

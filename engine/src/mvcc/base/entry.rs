@@ -160,7 +160,7 @@ impl<'a> Entry<'a> {
 
     /// About the stored length.
     #[inline]
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::mvcc) fn bytes(&self) -> usize {
         self.event.len() + 4
     }
 

@@ -44,6 +44,7 @@
 //! | `young`, `step`, `run_writer` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
 //! | `load` | the puts of a very large write, which skip the young layer |
+//! | `layers` | both layers as they are stored, for exports, sizes and checks |
 //! | `audit` | checking all of this |
 
 mod audit;
@@ -52,6 +53,7 @@ pub(super) mod cursor;
 pub(super) mod entry;
 mod extents;
 mod install;
+pub(super) mod layers;
 mod load;
 mod lookup;
 mod run;

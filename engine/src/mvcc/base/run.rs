@@ -167,7 +167,7 @@ impl<'v> Contents<'v> {
 /// The index.
 impl<'v> Run<'v> {
     #[inline]
-    fn parse(id: u64, index: &'v [u8]) -> Option<Run<'v>> {
+    pub(super) fn parse(id: u64, index: &'v [u8]) -> Option<Run<'v>> {
         let (header, mut rest) = index.split_first_chunk::<HEADER_BYTES>()?;
         let field = |index: usize| u32::from_le_bytes(header.as_chunks().0[index]) as usize;
         let checksums = rest.split_off(..field(0) * size_of::<PageChecksum>())?.as_chunks().0;

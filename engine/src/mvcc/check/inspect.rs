@@ -86,7 +86,7 @@ impl MetaPage {
             pages: meta.pages,
             revision: state.revision,
             compact_revision: state.compact,
-            compaction_pending: state.compaction_pending(),
+            compaction_pending: state.compaction_pending() || state.base.is_some_and(|base| !base.is_swept()),
             dropped_bytes: state.dropped_bytes,
             applied: state.applied,
         })

@@ -1,14 +1,14 @@
-//! Consistency check of a store's file: the tree's check, plus the format of extents and `dropped` entries.
+//! Consistency check of a store's file: the tree's check, plus the format of the entries of each bucket.
 
 pub(super) mod inspect;
 
 use std::cell::Cell;
 
 use super::Revision;
-use crate::btree::{self, Report};
+use crate::btree::{self, Report, Weight};
 use crate::error::Error;
 use crate::file::File;
-use crate::mvcc::base::BaseState;
+use crate::mvcc::base::{BaseState, layers};
 use crate::mvcc::inconsistencies::display_key;
 use crate::mvcc::layout::extent::{Dropped, Extent, Location};
 use crate::mvcc::layout::head::StoredHead;
@@ -38,12 +38,16 @@ pub struct History {
 
 /// Like [`check`], and also fills in `history`.
 pub(super) fn walk(file: &dyn File, history: &Cell<History>) -> Result<Report, Error> {
-    btree::check_with(file, &|bucket, key, value| {
+    let mut report = btree::check_with(file, &|bucket, key, value| {
         let mut counted = history.get();
         let found = check_entry(bucket, key, value, &mut counted);
         history.set(counted);
         found
-    })
+    })?;
+    if let Some(heads) = report.buckets.get_mut(schema::KEYS.name()) {
+        (heads.live, _) = Weight::split(heads.live);
+    }
+    Ok(report)
 }
 
 /// Validates the format of one entry of a bucket, and counts it in `history`.
@@ -72,6 +76,9 @@ pub(super) fn check_entry(
             Ok(())
         }
         schema::DICTIONARIES => super::compression::check_entry(key, value),
+        schema::SEGMENTS => layers::check_segment(key, value).map_err(|error| error.to_string()),
+        schema::RUNS => layers::check_run_value(key, value).map_err(|error| error.to_string()),
+        schema::KEPT_RECORDS => revision().map(drop),
         _ => Ok(()),
     }
 }

@@ -57,6 +57,12 @@ impl Usage {
         Ok(())
     }
 
+    pub(crate) fn add(&mut self, other: &Usage) {
+        for (id, change) in &other.0 {
+            *self.0.entry(*id).or_default() += change;
+        }
+    }
+
     /// Adds `change` references for each compressed record of an extent.
     pub(crate) fn count_extent(&mut self, extent: &Extent<'_>, change: i64) -> Result<(), Error> {
         for index in 0..extent.len() {

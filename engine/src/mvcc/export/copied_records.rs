@@ -9,6 +9,9 @@ use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::records::{first_of, parse_extent, record_in, revision_of};
 use crate::schema;
 
+/// A record that is further ahead than this is searched from the root.
+const EXTENTS_BEFORE_SEEK: usize = 4;
+
 /// Like [`crate::mvcc::read::records::Records`], but a record is borrowed from the iterator, which holds a copy of its extent.
 pub(crate) struct CopiedRecords<'v> {
     contents: Contents<'v>,
@@ -60,14 +63,29 @@ impl CopiedRecords<'_> {
                 self.index = index;
                 break;
             }
-            if matches!(self.position, Position::InTree(_)) {
-                let found = self.cursor.next()?;
-                self.enter_extent(found)?;
-            } else {
-                self.position = Position::After;
-            }
+            self.enter_next_extent()?;
         }
         Ok(())
+    }
+
+    /// Moves to the record of `revision`, if it is stored. The revisions of the calls must ascend.
+    pub(crate) fn find(&mut self, revision: Revision) -> Result<Option<Record<'_>>, Error> {
+        self.plain.clear();
+        if matches!(self.position, Position::Before(_)) {
+            self.seek(revision)?;
+        }
+        let mut passed_extents = 0;
+        while self.extent()?.is_some_and(|extent| extent.last() < Some(revision)) {
+            passed_extents += 1;
+            if passed_extents == EXTENTS_BEFORE_SEEK {
+                self.seek(revision)?;
+            } else {
+                self.enter_next_extent()?;
+            }
+        }
+        let Some(index) = self.extent()?.and_then(|extent| extent.find(revision)) else { return Ok(None) };
+        self.index = index;
+        self.current()
     }
 
     /// The current record, with its value decompressed; `None` after the last one.
@@ -139,6 +157,15 @@ impl CopiedRecords<'_> {
         self.enter_extent(found)?;
         self.index = self.extent()?.map_or(0, |extent| extent.at_or_after(from));
         Ok(())
+    }
+
+    fn enter_next_extent(&mut self) -> Result<(), Error> {
+        if !matches!(self.position, Position::InTree(_)) {
+            self.position = Position::After;
+            return Ok(());
+        }
+        let found = self.cursor.next()?;
+        self.enter_extent(found)
     }
 
     /// Moves to the start of the cursor's extent if it has `found` one, and otherwise to the open extent.

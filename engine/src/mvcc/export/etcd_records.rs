@@ -4,11 +4,15 @@ use base::mutants::fault;
 
 use super::Steps;
 use super::copied_records::CopiedRecords;
+use super::old_states::{OldStates, Taken};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{inconsistent, malformed_record};
 use crate::mvcc::layout::record::{KeyValue, Record, key_of};
-use crate::mvcc::read::contents::Contents;
-use crate::mvcc::{Head, Revision, Store, SystemBucket, View, Write};
+use crate::mvcc::read::contents::{Contents, decode_head};
+use crate::mvcc::{Head, Revision, Store, StoredRecord, SystemBucket, View, Write};
+
+/// The keys of one call of [`ExportedRecords::prepare`]: a few milliseconds.
+const PREPARED_KEYS: usize = 8192;
 
 /// A record as etcd stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +32,20 @@ pub struct ExportedRecords<'v> {
     bump: Option<Revision>,
     /// The current record of `records` is not returned yet, because the bump record came before it.
     is_pending: bool,
+    /// Set in a store with a sorted base.
+    layered: Option<Box<LayeredRecords<'v>>>,
+}
+
+/// The records of a store with a sorted base: the old states, and then the history that is complete.
+struct LayeredRecords<'v> {
+    contents: Contents<'v>,
+    old_states: OldStates,
+    old_records: CopiedRecords<'v>,
+    /// The revision of the current record, and whether it is a tombstone. `None` at the end.
+    current: Option<(Revision, bool)>,
+    /// Its bytes.
+    stored: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 // An export in steps moves between threads.
@@ -37,10 +55,24 @@ const _: () = {
 };
 
 impl View {
-    /// All stored records, for a snapshot or a backup. Obsolete records appear until compaction has dropped them.
+    /// All stored records, for a snapshot or a backup. Obsolete records appear only if
+    /// [`View::exports_obsolete_records`]. A store with a sorted base sorts its old keys, in an eighth of the memory and
+    /// beyond that in a temporary file.
     pub fn export_records(&self) -> Result<ExportedRecords<'_>, Error> {
-        let records = self.contents().copied_records(Revision::default());
-        Ok(ExportedRecords { records, bump: self.contents().bump()?, is_pending: false })
+        let contents = self.contents();
+        let layered = contents.has_base().then(|| Box::new(LayeredRecords::new(contents)));
+        let from = contents.base().map_or(Revision::default(), |base| base.limit());
+        Ok(ExportedRecords {
+            records: contents.copied_records(from),
+            bump: contents.bump()?,
+            is_pending: false,
+            layered,
+        })
+    }
+
+    /// Whether [`View::export_records`] has records that a compaction has yet to drop. It never has with a sorted base.
+    pub fn exports_obsolete_records(&self) -> bool {
+        !self.contents().has_base() && !self.is_compacted()
     }
 
     /// Calls `each` with a verified copy of every entry of a system bucket, in the order of their keys.
@@ -72,15 +104,31 @@ impl View {
 }
 
 impl ExportedRecords<'_> {
+    /// Does a short part of the sorting that must precede the next record. Returns false if there was none to do. Only a
+    /// caller that works in [`Steps`] needs this.
+    #[inline]
+    pub fn prepare(&mut self) -> Result<bool, Error> {
+        self.layered.as_mut().map_or(Ok(false), |layered| layered.prepare())
+    }
+
     /// The next record.
     pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'_>>, Error> {
-        if self.is_pending {
-            self.is_pending = false;
-        } else {
-            self.records.advance()?;
-        }
-        let next = self.records.current()?;
-        base::threads::pace_item(next.as_ref().map_or(0, |next| next.event().len()));
+        let advances = !std::mem::take(&mut self.is_pending);
+        let next = match &mut self.layered {
+            Some(layered) => {
+                if advances {
+                    layered.advance(&mut self.records)?;
+                }
+                layered.current()
+            }
+            None => {
+                if advances {
+                    self.records.advance()?;
+                }
+                self.records.current()?.as_ref().map(to_etcd).transpose()?
+            }
+        };
+        base::threads::pace_item(next.as_ref().map_or(0, |next| next.stored.len()));
 
         if let Some(revision) = self.bump
             && next.as_ref().is_none_or(|next| revision < next.revision)
@@ -89,7 +137,79 @@ impl ExportedRecords<'_> {
             self.is_pending = true;
             return Ok(Some(EtcdRecord { revision, tombstone: false, stored: &[] }));
         }
-        next.as_ref().map(to_etcd).transpose()
+        Ok(next)
+    }
+}
+
+impl Contents<'_> {
+    /// Whether a key has changed after its exported record of `revision`, in a store with a sorted base. Unlike a get, it
+    /// never reads the base, because each later change has left a head.
+    pub fn has_later_change(&self, key: &[u8], revision: Revision) -> Result<bool, Error> {
+        let Some(head) = self.head(key)? else { return Ok(false) };
+        Ok(decode_head(key, head)?.revision() > revision)
+    }
+}
+
+impl<'v> LayeredRecords<'v> {
+    fn new(contents: Contents<'v>) -> Self {
+        let revisions = Revision::default()..Revision::new(contents.oldest_change(), 0);
+        let copy = |_: &Contents<'_>, record: StoredRecord<'_>, out: &mut Vec<u8>| {
+            out.extend_from_slice(record.event);
+            Ok(())
+        };
+        LayeredRecords {
+            contents,
+            old_states: OldStates::new(contents.compact_revision(), revisions, copy),
+            old_records: contents.copied_records(Revision::default()),
+            current: None,
+            stored: Vec::new(),
+            buffer: Vec::new(),
+        }
+    }
+
+    fn prepare(&mut self) -> Result<bool, Error> {
+        let needs_scan = self.old_states.needs_scan();
+        if needs_scan {
+            self.old_states.scan_slice(&self.contents, PREPARED_KEYS)?;
+        }
+        Ok(needs_scan)
+    }
+
+    fn current(&self) -> Option<EtcdRecord<'_>> {
+        self.current.map(|(revision, tombstone)| EtcdRecord { revision, tombstone, stored: &self.stored })
+    }
+
+    /// `history` begins at the oldest change.
+    fn advance(&mut self, history: &mut CopiedRecords<'_>) -> Result<(), Error> {
+        while self.prepare()? {}
+        let LayeredRecords { contents, old_states, old_records, current, stored, buffer } = self;
+        if let Some((revision, taken)) = old_states.take(contents, old_records, stored)? {
+            let record = StoredRecord { revision, event: stored };
+            if matches!(taken, Taken::Summary) && record.plain().is_none() {
+                contents.read_record(record, buffer)?;
+                std::mem::swap(stored, buffer);
+            }
+            *current = Some((revision, false));
+            return Ok(());
+        }
+
+        *current = None;
+        let compact = contents.compact_revision();
+        while current.is_none() {
+            history.advance()?;
+            let Some(record) = history.current()? else { break };
+            if record.revision.main > compact || contents.verifying().is_last_change(&record, compact)? {
+                let record = if record.is_blind() {
+                    contents.verifying().with_exact_numbers(record, buffer)?
+                } else {
+                    record
+                };
+                stored.clear();
+                stored.extend_from_slice(to_etcd(&record)?.stored);
+                *current = Some((record.revision, record.is_tombstone()));
+            }
+        }
+        Ok(())
     }
 }
 

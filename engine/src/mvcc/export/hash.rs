@@ -10,13 +10,21 @@
 //! (C, R]. The compaction at R keeps every record of the first part. So only the changes must be hashed before it, and
 //! the first part can follow at any time until the next compaction. The two CRCs are then combined.
 //!
+//! A sorted base has the records up to C in key order. There the walk computes the CRC of each, sorts those by revision
+//! (`old_states.rs`), and combines them.
+//!
 //! Members compare their hashes, so a hash covers only verified copies of the records.
 
+use std::fmt;
+use std::sync::LazyLock;
+
+use super::old_states::{OldStates, Taken};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::record::Record;
+use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::{Contents, decode_head};
-use crate::mvcc::{KeyRange, Revision, SystemBucket};
+use crate::mvcc::{KeyRange, Revision, StoredRecord, SystemBucket};
 
 /// The lookups of heads for this many records, a few milliseconds, share their verifications.
 const LOOKUPS_PER_VERIFICATION: usize = 4096;
@@ -36,7 +44,6 @@ pub struct HashKv {
 }
 
 /// An incremental hash of the history. Each slice may use a newer view, so no view is held for long.
-#[derive(Clone, Debug)]
 pub struct HashWalk {
     revision: i64,
     compact: i64,
@@ -52,13 +59,41 @@ pub struct HashWalk {
     /// The length of what this walk has hashed.
     bytes: u64,
     /// The changes after `compact`, if an earlier walk has hashed them.
-    changes: Option<HashedChanges>,
+    changes: Option<Hashed>,
+    /// The records from `next` up to `compact`, once a view has had a sorted base.
+    old_states: Option<Box<OldStates>>,
 }
 
+impl fmt::Debug for HashWalk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let HashWalk { revision, compact, next, .. } = self;
+        write!(f, "the hash at revision {revision}, compacted at {compact}, from {next:?} on")
+    }
+}
+
+/// The CRC and the length of a part of the input.
 #[derive(Clone, Copy, Debug)]
-struct HashedChanges {
+struct Hashed {
     hash: u32,
     bytes: u64,
+}
+
+impl Hashed {
+    /// Appends the encoded CRC and length of a put's key and value in etcd.
+    fn summarize(contents: &Contents<'_>, record: StoredRecord<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+        let is_tombstone = false;
+        let (key, key_len) = record.revision.to_etcd_key(is_tombstone);
+        let mut buffer = Vec::new();
+        let value = contents.read_record(record, &mut buffer)?;
+        out.extend(crc_append(crc_append(0, &key[..key_len]), value).to_le_bytes());
+        varint::put(out, (key_len + value.len()) as u64);
+        Ok(())
+    }
+
+    fn decode(summary: &[u8]) -> Option<Hashed> {
+        let (hash, mut rest) = summary.split_first_chunk()?;
+        Some(Hashed { hash: u32::from_le_bytes(*hash), bytes: varint::take(&mut rest)? })
+    }
 }
 
 impl HashWalk {
@@ -78,6 +113,12 @@ impl HashWalk {
             let is_tombstone = false;
             push_key(input, revision, is_tombstone);
         }
+    }
+
+    /// A record up to `compact` is hashed if it is its key's newest at this revision. If no key is kept, etcd hashes what
+    /// the compaction left.
+    fn newest_at(&self) -> i64 {
+        if self.any_kept { self.revision } else { self.compact }
     }
 
     /// The last revision that this walk reads.
@@ -114,7 +155,8 @@ impl Contents<'_> {
     }
 
     /// Starts an incremental [`Contents::hash_at_compaction`] on a view from before that compaction. Later views may
-    /// include this and further compactions, but no compaction slice may run until the walk is done.
+    /// include this and further compactions, but no compaction slice and no step of the sweep may run until the walk is
+    /// done.
     pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
         // In this case etcd's set of kept revisions includes a tombstone exactly at `at`.
         let contents = self.verifying();
@@ -139,20 +181,20 @@ impl Contents<'_> {
 
     /// Starts the walk that turns the result and the length of [`Contents::hash_begin_changes`] into that of
     /// [`Contents::hash_at_compaction`]. A key must exist at the revision of `changes`. No view of this walk may include
-    /// a slice of a later compaction.
+    /// a slice or a step of a later compaction.
     pub fn hash_begin_before_changes(&self, changes: HashKv, bytes: u64) -> Result<HashWalk, Error> {
         let any_kept = true;
         let walk = self.walk(changes.revision, any_kept)?;
         let compact = changes.compact_revision;
         let bump = walk.bump.filter(|bump| bump.main <= compact);
-        let changes = Some(HashedChanges { hash: changes.hash, bytes });
+        let changes = Some(Hashed { hash: changes.hash, bytes });
         Ok(HashWalk { compact, bump, nothing_dropped: true, changes, ..walk })
     }
 
     /// Whether any key exists at a revision. Unlike a count, it stops at the first one.
     pub fn has_keys_at(&self, at: i64) -> Result<bool, Error> {
         let all = KeyRange::all();
-        if self.is_latest(at) {
+        if self.is_latest(at) && !self.has_base() {
             return Ok(self.count(&all, at)? > 0);
         }
         let mut keys = self.range(&all, at);
@@ -175,6 +217,7 @@ impl Contents<'_> {
             nothing_dropped: false,
             bytes: 0,
             changes: None,
+            old_states: None,
         })
     }
 
@@ -184,7 +227,17 @@ impl Contents<'_> {
             return Ok(HashProgress::Overtaken);
         }
 
+        if let Some(base) = self.base() {
+            if walk.next.main <= walk.compact && !self.hash_old_states(walk, max_records)? {
+                return Ok(HashProgress::More);
+            }
+            if walk.next < base.floor && walk.next.main <= walk.end() {
+                return Ok(HashProgress::Overtaken);
+            }
+        }
+
         let mut contents = *self;
+        let mut renumbered = Vec::new();
         let mut count = 0_usize;
         let mut is_full = false;
         let mut input = Vec::new();
@@ -199,7 +252,11 @@ impl Contents<'_> {
             if walk.bump.is_some_and(|bump| bump < record.revision) {
                 walk.push_bump(&mut input);
             }
-            contents.add_to_hash(walk, record, &mut input)?;
+            contents.add_to_hash(
+                walk,
+                &contents.with_exact_numbers(*record, &mut renumbered)?,
+                &mut input,
+            )?;
             count += 1;
             is_full = count >= max_records;
             Ok(!is_full)
@@ -215,6 +272,61 @@ impl Contents<'_> {
         Ok(if is_full { HashProgress::More } else { HashProgress::Done(walk.result()) })
     }
 
+    /// Does about `max_records` steps toward the records up to the walk's compact revision, in a store with a sorted base.
+    /// Returns whether all are hashed.
+    fn hash_old_states(&self, walk: &mut HashWalk, max_records: usize) -> Result<bool, Error> {
+        let end = Revision::new(walk.compact + 1, 0);
+        // After an error they are lost, and the next slice scans again for those from `walk.next` on.
+        let states = walk.old_states.take();
+        let mut states = states
+            .unwrap_or_else(|| Box::new(OldStates::new(walk.newest_at(), walk.next..end, Hashed::summarize)));
+        let mut contents = *self;
+        let mut records = self.for_scan().copied_records(walk.next);
+        let (mut input, mut taken_bytes) = (Vec::new(), Vec::new());
+        let mut count = 0;
+        while count < max_records.max(1) {
+            if states.needs_scan() {
+                let keys = (max_records.max(1) - count).min(LOOKUPS_PER_VERIFICATION);
+                states.scan_slice(self, keys)?;
+                count += keys;
+                contents = self.verifying();
+                continue;
+            }
+            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
+                contents = self.verifying();
+            }
+            let Some((revision, taken)) = states.take(&contents, &mut records, &mut taken_bytes)? else {
+                walk.next = end;
+                return Ok(true);
+            };
+
+            input.clear();
+            if walk.bump.is_some_and(|bump| bump < revision) {
+                walk.push_bump(&mut input);
+                walk.append(&input);
+                input.clear();
+            }
+            match taken {
+                Taken::Summary => {
+                    let Hashed { hash, bytes } =
+                        Hashed::decode(&taken_bytes).expect("this walk has encoded it");
+                    walk.hash = crc_combine(walk.hash, hash, bytes);
+                    walk.bytes += bytes;
+                }
+                Taken::Event => {
+                    let is_tombstone = false;
+                    push_key(&mut input, revision, is_tombstone);
+                    walk.append(&input);
+                    walk.append(&taken_bytes);
+                }
+            }
+            walk.next = revision.successor();
+            count += 1;
+        }
+        walk.old_states = Some(states);
+        Ok(false)
+    }
+
     /// `input` has the bytes that are not yet hashed.
     fn add_to_hash(
         &self,
@@ -223,9 +335,9 @@ impl Contents<'_> {
         input: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let at = record.revision;
-        // If no key is kept, etcd hashes what the compaction left: the newest records at the compact revision.
-        let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
-        if at.main > walk.compact || self.is_newest(record, newest_at)? {
+        if at.main > walk.compact
+            || (!record.is_tombstone() && self.is_last_change(record, walk.newest_at())?)
+        {
             let value = record.stored().ok_or_else(|| malformed_record(at))?;
             push_key(input, at, record.is_tombstone());
             if input.len() + value.len() < INPUT_BYTES {
@@ -272,12 +384,9 @@ impl Contents<'_> {
         }
     }
 
-    /// Whether the record is a put and its key's newest record at revision `at`.
-    fn is_newest(&self, record: &Record<'_>, at: i64) -> Result<bool, Error> {
+    /// Whether the record is its key's newest one at revision `at`. The sweep must not have passed it.
+    pub(super) fn is_last_change(&self, record: &Record<'_>, at: i64) -> Result<bool, Error> {
         let key = record.key().unwrap_or_default();
-        if record.is_tombstone() {
-            return Ok(false);
-        }
         let Some(bytes) = self.head(key)? else { return Ok(false) };
         let stored = decode_head(key, bytes)?;
         if stored.head.modified <= at {
@@ -324,16 +433,22 @@ fn crc_append(crc: u32, bytes: &[u8]) -> u32 {
 
 /// The CRC of two concatenated byte strings, from their CRCs and the length of the second.
 fn crc_combine(first: u32, second: u32, second_bytes: u64) -> u32 {
-    // Each byte multiplies the first CRC by x^8. The highest bit stands for x^0.
-    let mut shifted = first;
-    let mut power = 1 << (31 - 8);
-    for bit in 0..u64::BITS {
-        if (second_bytes >> bit) & 1 == 1 {
-            shifted = multiply(shifted, power);
-        }
-        power = multiply(power, power);
-    }
-    shifted ^ second
+    // Each byte multiplies the first CRC by x^8. So there is a factor for each value of each byte of the length.
+    static FACTORS: LazyLock<[[u32; 256]; 8]> = LazyLock::new(|| {
+        // The highest bit stands for x^0.
+        let mut unit = 1 << (31 - 8);
+        std::array::from_fn(|_| {
+            let mut power = 1 << 31;
+            let factors = std::array::from_fn(|_| {
+                let next = multiply(power, unit);
+                std::mem::replace(&mut power, next)
+            });
+            unit = power;
+            factors
+        })
+    });
+    let digits = second_bytes.to_le_bytes().into_iter().zip(&*FACTORS).filter(|(digit, _)| *digit != 0);
+    digits.fold(first, |crc, (digit, factors)| multiply(crc, factors[usize::from(digit)])) ^ second
 }
 
 /// The product of two polynomials, modulo [`POLYNOMIAL`].
@@ -348,7 +463,7 @@ fn multiply(left: u32, mut right: u32) -> u32 {
 
 #[cfg(any(test, not(feature = "crc32c")))]
 fn append_by_table(crc: u32, bytes: &[u8]) -> u32 {
-    static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
+    static TABLE: LazyLock<[u32; 256]> = LazyLock::new(|| {
         std::array::from_fn(|byte| (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL)))
     });
     let table = &*TABLE;
@@ -361,7 +476,7 @@ mod tests {
 
     #[test]
     fn the_table_gives_the_values_of_the_crate() {
-        let bytes: Vec<u8> = (0..4096_u32).map(|n| (n.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
+        let bytes: Vec<u8> = (0..70_000_u32).map(|n| (n.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
         for split in [0, 1, 7, 1000, bytes.len()] {
             let (start, rest) = bytes.split_at(split);
             assert_eq!(append_by_table(append_by_table(0, start), rest), crc32c::crc32c(&bytes));

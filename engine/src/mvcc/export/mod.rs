@@ -3,6 +3,8 @@
 pub(super) mod copied_records;
 pub(super) mod etcd_records;
 pub(super) mod hash;
+mod old_states;
+mod sorter;
 pub(super) mod stored_form;
 
 use std::future::poll_fn;
@@ -38,6 +40,11 @@ impl Steps {
             context.waker().wake_by_ref();
             Poll::Pending
         })
+    }
+
+    /// Awaiting the result ends the step.
+    pub fn end(&mut self) -> impl Future<Output = ()> + Send + use<> {
+        self.add(STEP_BYTES)
     }
 
     /// Runs all steps of an export on this thread.

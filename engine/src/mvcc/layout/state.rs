@@ -352,6 +352,7 @@ mod tests {
             progress: Progress::decode([500, 8, 1, 9]).unwrap(),
             long_keys: false,
             users: true,
+            base: None,
         };
         let mut expected = 6_u32.to_le_bytes().to_vec();
         for word in [900_u64, 450, 17, 4, 5000, 7, 99, 5, 11, 12, 13, 2, 451, 6, 14, 500, 8, 1, 9] {
@@ -393,8 +394,8 @@ mod tests {
             assert_eq!(compressed.encode()[0], 6, "releases without compression reject it");
         }
         let mut newer = state.encode();
-        newer[0] = 7;
-        assert!(matches!(State::decode(&newer), Err(Error::NewerFormat { found: 7, supported: 6 })));
+        newer[0] = 8;
+        assert!(matches!(State::decode(&newer), Err(Error::NewerFormat { found: 8, supported: 7 })));
         let mut older = state.encode();
         older[0] = 2;
         assert!(matches!(State::decode(&older), Err(Error::OlderFormat { found: 2, supported: 3 })));

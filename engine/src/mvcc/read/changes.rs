@@ -32,7 +32,8 @@ pub struct ChangeRef<'v> {
     pub kind: ChangeKind,
     /// The changed key.
     pub key: &'v [u8],
-    /// For its length. After a blind put, only [`Contents::read_change`] has the right numbers.
+    /// For its length. After a blind put, only [`Contents::read_change`] and [`Contents::record_of_change`] have the
+    /// right numbers.
     pub record: StoredRecord<'v>,
     with_links: Record<'v>,
 }
@@ -47,7 +48,7 @@ pub struct Changes<'v> {
 }
 
 impl<'v> Contents<'v> {
-    /// Every change whose main revision is at least `from`, which must not be below the compact revision.
+    /// Every change whose main revision is at least `from`, which must not be below [`Contents::oldest_change`].
     pub fn changes(&self, from: i64) -> Changes<'v> {
         self.changes_from(Revision::new(from.max(0), 0))
     }
@@ -63,22 +64,42 @@ impl<'v> Contents<'v> {
         change: &ChangeRef<'b>,
         buffer: &'b mut Vec<u8>,
     ) -> Result<&'b [u8], Error> {
-        match self.head_of_blind(change)? {
+        match self.head_of_blind(&change.with_links)? {
             Some(head) => self.read_renumbered(change.record, &head, buffer),
             None => self.read_record(change.record, buffer),
         }
     }
 
-    /// The exact head of a blind put. `None` for any other change.
-    fn head_of_blind(&self, change: &ChangeRef<'_>) -> Result<Option<Head>, Error> {
-        if !change.with_links.is_blind() {
+    /// The record of a change, without decompressing it. That of a blind put is a copy, which the view keeps.
+    #[inline]
+    pub fn record_of_change(&self, change: &ChangeRef<'v>) -> Result<StoredRecord<'v>, Error> {
+        let Some(head) = self.head_of_blind(&change.with_links)? else { return Ok(change.record) };
+        Ok(StoredRecord { revision: change.revision, event: self.retain_renumbered(change.record, &head)? })
+    }
+
+    /// A record from [`Contents::oldest_change`] on. That of a blind put gets the exact numbers, and may be written to
+    /// `buffer`.
+    #[inline]
+    pub(in crate::mvcc) fn with_exact_numbers<'b>(
+        &self,
+        record: Record<'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<Record<'b>, Error> {
+        let Some(head) = self.head_of_blind(&record)? else { return Ok(record) };
+        Ok(record.with_event(self.read_renumbered(record.as_stored(), &head, buffer)?))
+    }
+
+    /// The exact head of a blind put. `None` for any other record.
+    #[inline]
+    fn head_of_blind(&self, record: &Record<'_>) -> Result<Option<Head>, Error> {
+        if !record.is_blind() {
             return Ok(None);
         }
-        let KeyValue { create, modified, version, lease, .. } =
-            KeyValue::parse(change.record.event).ok_or_else(|| malformed_record(change.revision))?;
-        let head = Head { create, modified, sub: change.revision.sub, version, lease };
+        let KeyValue { key, create, modified, version, lease, .. } =
+            KeyValue::parse(record.event()).ok_or_else(|| malformed_record(record.revision))?;
+        let head = Head { create, modified, sub: record.revision.sub, version, lease };
         let blind = KeyState { head, stored: Stored::Kept, is_first: false };
-        Ok(Some(self.resolve_blind(change.key, blind)?.0.head))
+        Ok(Some(self.resolve_blind(key, blind)?.0.head))
     }
 }
 
@@ -129,10 +150,8 @@ impl<'v> Changes<'v> {
 
     fn next_decompressed(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
         let Some(change) = self.try_next()? else { return Ok(None) };
-        let ChangeRef { revision, kind, key, mut record, .. } = change;
-        if let Some(head) = self.contents.head_of_blind(&change)? {
-            record.event = self.contents.retain_renumbered(record, &head)?;
-        }
+        let ChangeRef { revision, kind, key, .. } = change;
+        let record = self.contents.record_of_change(&change)?;
         Ok(Some(StoredChange { revision, kind, key, record: self.contents.retain_record(record)? }))
     }
 }

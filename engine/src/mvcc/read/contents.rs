@@ -310,8 +310,15 @@ impl<'v> Contents<'v> {
     }
 
     /// The record of a key with this head, which is from these contents. A caller that collects heads can so read only
-    /// the records that it needs in the end.
-    pub fn record_of_head(&self, head: &Head) -> Result<StoredRecord<'v>, Error> {
+    /// the records that it needs in the end. `key` is used only if the store [has a base](Contents::has_base).
+    pub fn record_of_head(&self, key: &[u8], head: &Head) -> Result<StoredRecord<'v>, Error> {
+        if self.has_base() {
+            let item = self.get(key, head.modified.max(self.compact_revision()))?;
+            return item
+                .filter(|item| item.head == *head)
+                .ok_or_else(|| misplaced_record(head))?
+                .stored_record();
+        }
         let record = self.record(head.revision())?;
         match Event::parse(record.event(), head.modified) {
             Some(_) if !record.is_tombstone() => Ok(record.as_stored()),

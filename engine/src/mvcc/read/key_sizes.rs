@@ -6,10 +6,13 @@
 use std::ops::ControlFlow;
 
 use super::contents::Contents;
+use super::key_state::KeyState;
 use super::records::first_of;
 use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::mmap::prefetch;
+use crate::mvcc::base::Numbers;
+use crate::mvcc::base::layers::LayeredKey;
 use crate::mvcc::inconsistencies::{invalid_link, malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::extent::Extent;
 use crate::mvcc::layout::head::{Newest, SKIP_WIDTH, level_of};
@@ -40,7 +43,7 @@ pub struct KeySizes {
 
 impl Contents<'_> {
     /// Calls `each` for every key of `range` that exists or has history, in order, until it breaks. For a key that was
-    /// written only once, this reads only its head.
+    /// written only once, this reads only its head, or its entry in the sorted base.
     pub fn key_sizes(
         &self,
         range: &KeyRange,
@@ -81,6 +84,23 @@ impl Contents<'_> {
         sizes_of: impl Fn(&Self, &[u8], &[u8]) -> Result<KeySizes, Error>,
         mut each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
+        if self.has_base() {
+            return self.for_scan().visit_layers(range, |LayeredKey { key, head, entry }| {
+                let sizes = match head {
+                    Some(head) => sizes_of(self, key, head)?,
+                    None => {
+                        let live_bytes =
+                            self.bytes_of(key, entry.map_or(Ok(None), |entry| entry.state())?)?;
+                        KeySizes {
+                            keys: i64::from(live_bytes.is_some()),
+                            live_bytes: live_bytes.unwrap_or(0),
+                            history_bytes: 0,
+                        }
+                    }
+                };
+                Ok(if sizes == KeySizes::default() { ControlFlow::Continue(()) } else { each(key, sizes) })
+            });
+        }
         let range = if range.is_long() { self.tree_range_of(range)? } else { range.clone() };
         let mut cursor = self.cursor(schema::KEYS);
         let mut tree_key = Vec::new();
@@ -133,7 +153,7 @@ impl Contents<'_> {
             for (record, found) in batch.iter().zip(previous_records) {
                 let Some(record) = record else { return Ok(()) };
                 let previous = if found.is_some() { found } else { self.previous_of(record)? };
-                let (key, effect) = effect_of(record, previous)?;
+                let (key, effect) = self.effect_of(record, previous)?;
                 if each(record.revision.main, key, effect).is_break() {
                     return Ok(());
                 }
@@ -147,12 +167,15 @@ impl Contents<'_> {
         let ordinal = varint::take(&mut rest).ok_or_else(|| malformed_head(key))?;
         if ordinal == 1 && !newest.deleted {
             let value = value_len(key, &newest, 0).ok_or_else(|| malformed_head(key))?;
-            return Ok(KeySizes { keys: 1, live_bytes: (key.len() + value) as i64, history_bytes: 0 });
+            let may_replace_entry = (newest.link.is_in_base || newest.link.is_blind)
+                && newest.head.modified > self.compact_revision();
+            let history_bytes = if may_replace_entry { self.bytes_in_base(key)?.unwrap_or(0) } else { 0 };
+            return Ok(KeySizes { keys: 1, live_bytes: (key.len() + value) as i64, history_bytes });
         }
-        self.sizes_from_records(&newest)
+        self.sizes_from_records(key, &newest)
     }
 
-    fn sizes_from_records(&self, newest: &Newest) -> Result<KeySizes, Error> {
+    fn sizes_from_records(&self, key: &[u8], newest: &Newest) -> Result<KeySizes, Error> {
         let Newest { head, deleted, location, .. } = newest;
         let revision = head.revision();
 
@@ -175,7 +198,13 @@ impl Contents<'_> {
         };
         // Links lead strictly backward, so this loop ends.
         while record.revision.main > self.compact_revision() {
-            let Some(previous) = self.previous_of(&record)? else { break };
+            let Some(previous) = self.previous_of(&record)? else {
+                sizes.history_bytes += self.bytes_in_base(key)?.unwrap_or(0);
+                break;
+            };
+            if previous.is_tombstone() && previous.revision.main <= self.compact_revision() {
+                break;
+            }
             sizes.history_bytes += measure(previous.event(), previous.revision)?.bytes;
             record = previous;
         }
@@ -222,36 +251,45 @@ impl<'v> Contents<'v> {
         })
     }
 
-    /// The previous record of a change after the compact revision, unless it is a compacted deletion.
-    pub(super) fn previous_of(&self, record: &Record<'v>) -> Result<Option<Record<'v>>, Error> {
+    /// The previous record of a change after the compact revision. If there is none, the sorted base may have it.
+    fn previous_of(&self, record: &Record<'v>) -> Result<Option<Record<'v>>, Error> {
         let Some(link) = record.previous() else { return Ok(None) };
         let link = link.map_err(|_| invalid_link(record.revision))?;
-        if link.main > self.compact_revision() {
-            return self.record(link).map(Some);
-        }
-        Ok(self.find_record(link)?.filter(|previous| !previous.is_tombstone()))
+        self.record_if_kept(link)
     }
-}
 
-/// The key of a change, and how it moves the key's sizes.
-pub(super) fn effect_of<'v>(
-    record: &Record<'v>,
-    previous: Option<Record<'v>>,
-) -> Result<(&'v [u8], KeySizes), Error> {
-    let Measured { key, bytes } = measure(record.event(), record.revision)?;
-    let old_bytes = match previous {
-        Some(old) if !old.is_tombstone() => measure(old.event(), old.revision)?.bytes,
-        _ => 0,
-    };
-    let existed = old_bytes > 0;
-    let effect = if record.is_tombstone() {
-        let keys = if existed { -1 } else { 0 };
-        KeySizes { keys, live_bytes: -old_bytes, history_bytes: old_bytes + bytes }
-    } else {
-        let keys = if existed { 0 } else { 1 };
-        KeySizes { keys, live_bytes: bytes - old_bytes, history_bytes: old_bytes }
-    };
-    Ok((key, effect))
+    /// The length of a key and its value in the sorted base, if that has the key.
+    fn bytes_in_base(&self, key: &[u8]) -> Result<Option<i64>, Error> {
+        self.bytes_of(key, self.base_state(key, Numbers::Unused)?)
+    }
+
+    fn bytes_of(&self, key: &[u8], state: Option<KeyState<'v>>) -> Result<Option<i64>, Error> {
+        let value_len = state.map(|state| state.item(key, *self).value_len()).transpose()?;
+        Ok(value_len.map(|value_len| (key.len() + value_len) as i64))
+    }
+
+    /// The key of a change, and how it moves the key's sizes.
+    fn effect_of(
+        &self,
+        record: &Record<'v>,
+        previous: Option<Record<'v>>,
+    ) -> Result<(&'v [u8], KeySizes), Error> {
+        let Measured { key, bytes } = measure(record.event(), record.revision)?;
+        let old_bytes = match previous {
+            Some(old) if old.is_tombstone() => 0,
+            Some(old) => measure(old.event(), old.revision)?.bytes,
+            None => self.bytes_in_base(key)?.unwrap_or(0),
+        };
+        let existed = old_bytes > 0;
+        let effect = if record.is_tombstone() {
+            let keys = if existed { -1 } else { 0 };
+            KeySizes { keys, live_bytes: -old_bytes, history_bytes: old_bytes + bytes }
+        } else {
+            let keys = if existed { 0 } else { 1 };
+            KeySizes { keys, live_bytes: bytes - old_bytes, history_bytes: old_bytes }
+        };
+        Ok((key, effect))
+    }
 }
 
 /// The key and the size of an event.
@@ -304,7 +342,7 @@ fn field_bytes(number: u64) -> usize {
 impl Contents<'_> {
     /// The length of a key and its value; `None` if the key does not exist.
     pub fn live_bytes(&self, key: &[u8]) -> Result<Option<i64>, Error> {
-        let Some(head) = self.head(key)? else { return Ok(None) };
+        let Some(head) = self.head(key)? else { return self.bytes_in_base(key) };
         let sizes = self.live_sizes_of(key, head)?;
         Ok((sizes.keys > 0).then_some(sizes.live_bytes))
     }
@@ -336,10 +374,14 @@ impl Contents<'_> {
         while let Some(record) = records.try_next()? {
             let revision = record.revision;
             let key = record.key().ok_or_else(|| malformed_record(revision))?;
-            let keys = i64::from(record.creates()) - i64::from(record.is_tombstone());
+            let creates =
+                record.creates() && !(record.is_blind() && self.base_state(key, Numbers::Unused)?.is_some());
+            let keys = i64::from(creates) - i64::from(record.is_tombstone());
             let bytes = || {
-                let previous = if record.creates() { None } else { self.previous_of(&record)? };
-                let (_, effect) = effect_of(&record, previous)?;
+                if creates {
+                    return Ok(measure(record.event(), revision)?.bytes);
+                }
+                let (_, effect) = self.effect_of(&record, self.previous_of(&record)?)?;
                 Ok(effect.live_bytes)
             };
             if each(revision, key, keys, &bytes)?.is_break() {

@@ -180,8 +180,10 @@ fn finish(
     max_compact: i64,
 ) -> Result<Option<HashKv>, engine::Error> {
     loop {
-        if let HashProgress::Done(hash) = view.hash_slice(walk, SLICE_RECORDS)? {
-            return Ok(Some(hash));
+        match view.hash_slice(walk, SLICE_RECORDS)? {
+            HashProgress::Done(hash) => return Ok(Some(hash)),
+            HashProgress::Overtaken => return Ok(None),
+            HashProgress::More => {}
         }
         let Some(newer) = reader.view_after(view) else { return Ok(None) };
         if newer.compact_revision() <= max_compact {
@@ -196,7 +198,7 @@ fn has_few_older_records(view: &View, store_bytes: u64, changed_bytes: u64) -> R
     if store_bytes > SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes {
         return Ok(false);
     }
-    let keys = view.contents().count(&KeyRange::all(), 0)?;
+    let keys = view.contents().count_at_most(&KeyRange::all())?;
     Ok(keys <= MAX_KEYS)
 }
 

@@ -127,6 +127,11 @@ impl<W: Write> Write for Hashing<W> {
 pub(crate) trait Pass {
     fn bucket(&mut self, name: &str) -> Result<(), bolt::Error>;
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error>;
+
+    /// Fails if the snapshot is known to be no longer wanted.
+    fn check_wanted(&self) -> Result<(), bolt::Error> {
+        Ok(())
+    }
 }
 
 struct Measuring<F> {
@@ -145,10 +150,12 @@ impl<F: Fn() -> bool> Pass for Measuring<F> {
     }
 
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
-        if !(self.is_wanted)() {
-            return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
-        }
+        self.check_wanted()?;
         self.sizes.record(key.len(), value.len())
+    }
+
+    fn check_wanted(&self) -> Result<(), bolt::Error> {
+        if (self.is_wanted)() { Ok(()) } else { Err(io::Error::from(io::ErrorKind::BrokenPipe).into()) }
     }
 }
 
@@ -194,7 +201,12 @@ pub(crate) async fn emit_buckets(
 async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result<(), Error> {
     let mut steps = Steps::default();
     let mut records = view.export_records()?;
-    while let Some(record) = records.try_next()? {
+    loop {
+        while records.prepare()? {
+            pass.check_wanted()?;
+            steps.end().await;
+        }
+        let Some(record) = records.try_next()? else { return Ok(()) };
         let is_omitted = match obsolete {
             Obsolete::Saved => false,
             Obsolete::Omitted => is_obsolete(view, &record)?,
@@ -209,7 +221,6 @@ async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> 
         pass.record(&key[..length], record.stored)?;
         steps.add(length + record.stored.len()).await;
     }
-    Ok(())
 }
 
 async fn emit_leases(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
@@ -298,7 +309,7 @@ fn emit_meta(
     let was_compacted = compact_revision >= 0;
     let (revision, length) = Revision::new(compact_revision.max(0), 0).to_etcd_key(false);
     // Without this key, a member that starts on the snapshot resumes the compaction.
-    if was_compacted && (view.is_compacted() || obsolete != Obsolete::Saved) {
+    if was_compacted && (!view.exports_obsolete_records() || obsolete != Obsolete::Saved) {
         pass.record(b"finishedCompactRev", &revision[..length])?;
     }
     emit_library_records(view, pass)?;
@@ -348,7 +359,7 @@ pub(crate) enum Obsolete {
 /// unless that is an older tombstone.
 fn is_obsolete(view: &View, record: &EtcdRecord<'_>) -> Result<bool, engine::Error> {
     let compact_revision = view.compact_revision();
-    if view.is_compacted() || record.revision.main > compact_revision {
+    if !view.exports_obsolete_records() || record.revision.main > compact_revision {
         return Ok(false);
     }
     if record.tombstone && record.revision.main < compact_revision {
@@ -363,6 +374,9 @@ fn is_replaced_at(view: &View, record: &EtcdRecord<'_>, revision: i64) -> Result
     let Some((KEY_FIELD, _, Some(key))) = api::fields(record.stored).next() else { return Ok(false) };
 
     let is_replaced = |contents: Contents<'_>| {
+        if contents.has_base() && revision == contents.revision() {
+            return contents.has_later_change(key, record.revision);
+        }
         Ok::<_, engine::Error>(match contents.get_for_value(key, revision)? {
             Some(item) => Revision::new(item.head.modified, item.head.sub) != record.revision,
             None => !record.tombstone,

@@ -1,9 +1,8 @@
 //! Compares a view with the model. Every difference is an `Err`, and `canaries` proves that the checks can fail.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
-use engine::{ChangeKind, Contents, End, HashProgress, Head, KeyRange, KeyValues, Range, View};
+use engine::{ChangeKind, Contents, End, HashProgress, Head, KeyRange, KeyValues, Range, Revision, View};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -144,24 +143,6 @@ pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut Ch
     let revision = view.revision();
     let compact = view.compact_revision();
     let at = rng.random_range(compact.max(1)..=revision);
-    if view.contents().has_base() {
-        let from = view.contents().oldest_change();
-        let mut stored = Vec::new();
-        for change in view.changes(from) {
-            let change = change.map_err(|error| error.to_string())?;
-            stored.push((
-                change.revision.main,
-                change.revision.sub,
-                change.kind,
-                Cow::Borrowed(change.record),
-            ));
-        }
-        let records = model.records.iter().filter(|record| (from..=revision).contains(&record.main));
-        let expected: Vec<_> =
-            records.map(|record| (record.main, record.sub, record.kind, record.event())).collect();
-        agree!(stored, expected, "records from {from} on");
-        return check_leases(view, model);
-    }
     let hash = view.hash_kv(at).map_err(|error| error.to_string())?;
     agree!(hash.hash, model.hash_kv(at, compact), "hash at {at}, compacted at {compact}");
     let hash = view.hash_at_compaction(at).map_err(|error| error.to_string())?;
@@ -172,29 +153,56 @@ pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut Ch
         agree!(parts, HashProgress::Done(hash), "hash in two parts at {at} after a compaction at {compact}");
     }
 
-    let kept = model.kept(compact, revision);
+    check_changes(view, model, pending)?;
+    check_export(view, model)?;
+    check_leases(view, model)
+}
+
+fn check_changes(view: &View, model: &Model, pending: bool) -> Check {
+    let (revision, compact) = (view.revision(), view.compact_revision());
+    let (from, records) = if view.contents().has_base() {
+        let until_revision = model.records.iter().filter(|record| record.main <= revision);
+        (view.contents().oldest_change(), until_revision.collect())
+    } else {
+        // During a compaction, obsolete records that are not yet scanned still exist.
+        (if pending { compact + 1 } else { 0 }, model.kept(compact, revision))
+    };
     let mut stored = Vec::new();
-    for change in view.changes(0) {
+    for change in view.changes(from) {
         let change = change.map_err(|error| error.to_string())?;
         stored.push((change.revision.main, change.revision.sub, change.kind, Cow::Borrowed(change.record)));
     }
-    // During a compaction, obsolete records that are not yet scanned still exist.
-    let from = if pending { compact + 1 } else { 0 };
-    let after = |main: &i64| *main >= from;
-    let expected: Vec<_> = kept
+    let expected: Vec<_> = records
         .iter()
-        .filter(|record| after(&record.main))
+        .filter(|record| record.main >= from)
         .map(|record| (record.main, record.sub, record.kind, record.event()))
         .collect();
-    let actual: Vec<_> = stored.iter().filter(|stored| after(&stored.0)).cloned().collect();
-    agree!(actual, expected, "records from {from} on, compacted at {compact}");
-    let stored: BTreeSet<_> = stored.iter().map(|stored| (stored.0, stored.1)).collect();
-    for record in kept {
-        let there = stored.contains(&(record.main, record.sub));
-        agree!(there, true, "record {}.{} is kept", record.main, record.sub);
-    }
+    agree!(stored, expected, "records from {from} on, compacted at {compact}");
+    Ok(())
+}
 
-    check_leases(view, model)
+fn check_export(view: &View, model: &Model) -> Check {
+    let mut kept = model.kept(view.compact_revision(), view.revision()).into_iter().peekable();
+    let mut records = view.export_records().map_err(|error| error.to_string())?;
+    while let Some(record) = records.try_next().map_err(|error| error.to_string())? {
+        let Revision { main, sub } = record.revision;
+        let Some(expected) = kept.next_if(|kept| (kept.main, kept.sub) == (main, sub)) else {
+            agree!(
+                view.exports_obsolete_records(),
+                true,
+                "the export has {main}.{sub}, so it has obsolete records"
+            );
+            continue;
+        };
+        let is_tombstone = expected.kind == ChangeKind::Delete;
+        agree!(
+            (record.tombstone, record.stored),
+            (is_tombstone, &expected.stored[..]),
+            "export of {main}.{sub}"
+        );
+    }
+    agree!(kept.next().map(|kept| (kept.main, kept.sub)), None, "the first kept record that is not exported");
+    Ok(())
 }
 
 fn check_leases(view: &View, model: &Model) -> Check {

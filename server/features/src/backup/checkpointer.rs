@@ -239,7 +239,7 @@ pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) 
         if change.revision.main > recent.base.revision {
             break;
         }
-        Effect::change(change.revision, change.kind, contents.read_record(change.record, &mut plain)?)
+        Effect::change(change.revision, change.kind, contents.read_change(&change, &mut plain)?)
             .encode(&mut effects);
         if effects.len() + at_end.len() > buffer.max_bytes {
             return Ok(None);

@@ -208,6 +208,6 @@ pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>> {
     let contents = view.contents().verifying();
     let first = contents.changes(revision).try_next()?.filter(|change| change.revision.main == revision);
     let Some(change) = first else { return Ok(None) };
-    let hash = digest(&SHA256, contents.read_record(change.record, &mut Vec::new())?);
+    let hash = digest(&SHA256, contents.read_change(&change, &mut Vec::new())?);
     Ok(hash.as_ref().first_chunk().copied().map(u64::from_be_bytes))
 }

@@ -50,7 +50,7 @@ impl Digest {
                 break;
             }
             let tombstone = change.kind == ChangeKind::Delete;
-            let stored = contents.read_record(change.record, &mut buffer)?;
+            let stored = contents.read_change(&change, &mut buffer)?;
             self.add_record(EtcdRecord { revision: change.revision, tombstone, stored });
         }
         Ok(Some(self))

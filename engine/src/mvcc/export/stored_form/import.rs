@@ -5,6 +5,7 @@
 //! | the stream | its length, and the checksum, size and order of each entry |
 //! | each head, extent, record and dictionary | its format, and that no revision is later than the store's |
 //! | the whole store | the counts of references to dictionaries, of keys with a lease, and of dropped records |
+//! | the sorted base | all that its audit checks, which reads it in key order |
 //! | a sample of keys | that the head leads to the record of that key, whose value decompresses |
 //!
 //! Checking every head against its record would read the history in random order.
@@ -19,9 +20,10 @@ use super::{
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::MAX_INLINE_BYTES;
+use crate::mvcc::base::layers::segment_for_copy;
 use crate::mvcc::check::{self, History};
 use crate::mvcc::compression::Usage;
-use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, Extent};
+use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, Extent, REPACKED};
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::KeyValue;
 use crate::mvcc::layout::state::State;
@@ -181,8 +183,15 @@ impl<R: Read> StoredImport<R> {
         check::check_entry(bucket, key, value, &mut History::default()).or_else(invalid)?;
         match bucket {
             schema::KEYS => self.verify_head(weight, key, value),
-            schema::REVISIONS => self.verify_extent(store, key, value),
-            _ if weight == Weight::Dead => invalid(format!("the bucket {} has a dead entry", bucket.name())),
+            schema::REVISIONS if [AS_APPENDED, REPACKED].contains(&weight) => {
+                self.verify_extent(store, key, value)
+            }
+            _ if weight != Weight::Live => {
+                invalid(format!("the bucket {} has an entry that is not live", bucket.name()))
+            }
+            schema::SEGMENTS | schema::RUNS | schema::KEPT_RECORDS if self.state.base.is_none() => {
+                invalid(format!("it has the bucket {}, but no sorted base", bucket.name()))
+            }
             schema::DROPPED => {
                 self.unmatched_dropped += 1;
                 Ok(())
@@ -217,8 +226,11 @@ impl<R: Read> StoredImport<R> {
 
     fn verify_head(&mut self, weight: Weight, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
         let stored = decode_head(key, value)?;
-        let is_dead = weight == Weight::Dead;
-        if is_dead != stored.deleted || stored.head.modified > self.state.revision {
+        let needs_base = stored.link.is_blind || stored.link.is_in_base;
+        if weight != stored.weight()
+            || (needs_base && self.state.base.is_none())
+            || stored.head.modified > self.state.revision
+        {
             return invalid(format!("a head has the weight {weight:?}: {stored:?}"));
         }
         if stored.head.lease != 0 {
@@ -258,7 +270,9 @@ impl<R: Read> StoredImport<R> {
         if self.unmatched_dropped > 0 || self.dropped_bytes != self.state.dropped_bytes {
             findings.push("its state and its extents disagree on the dropped records".to_owned());
         }
-        contents.audit_leases(self.leased_keys, &mut findings)?;
+        let base = contents.audit_base(&mut findings)?;
+        self.references.add(&base.dictionaries);
+        contents.audit_leases(self.leased_keys + base.leased_keys, &mut findings)?;
         contents.audit_references(&self.references, &mut findings)?;
         let has_references = self.references != Usage::default();
         if self.state.compressed != has_references {
@@ -287,6 +301,9 @@ fn append_entry(
     key: &[u8],
     value: &[u8],
 ) -> Result<(), Error> {
+    if bucket == schema::SEGMENTS {
+        return store.tree.put(bucket, key, &segment_for_copy(key, value)?, weight);
+    }
     let would_be_inline = key.len() + value.len() <= MAX_INLINE_BYTES;
     if bucket == schema::REVISIONS && weight == AS_APPENDED && would_be_inline {
         // The locations in heads refer to a run, however short the extent is.

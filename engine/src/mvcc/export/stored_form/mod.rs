@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! header      magic 8 | version u32 | length of the whole stream u64 | the state (`state.rs`) 256 | checksum u32
-//! each entry  bucket u8 | 1 if it is live u8 | key length u16 | value length u32 | key | value | checksum u32
+//! each entry  bucket u8 | weight u8 | key length u16 | value length u32 | key | value | checksum u32
 //! ```
 //!
 //! Numbers are little endian, and each checksum is the CRC-32 of the header or entry before it. Entries ascend by
 //! bucket and key, except that the bucket `dropped` is the first: the receiver compares it with each extent as that
 //! arrives. The open extent is an ordinary entry. Pages are not copied, so the copy has no free space, and the work on
-//! both sides follows the stored bytes.
+//! both sides follows the stored bytes. The runs of a sorted base are ordinary values, so the copy is swept as far as its
+//! original.
 
 mod import;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use super::Steps;
 use crate::btree::{CopyingCursor, Weight};
 use crate::error::Error;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, USER_META_BYTES};
+use crate::mvcc::base::layers::run_value_may_have;
 use crate::mvcc::layout::extent::{self, EXTENT_HEADER_BYTES, Extent};
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Contents, View};
@@ -39,10 +41,13 @@ const HEADER_BYTES: usize = STATE_FIELD.end;
 
 // The fields of an entry's header.
 const BUCKET_AT: usize = 0;
-const IS_LIVE_AT: usize = 1;
+const WEIGHT_AT: usize = 1;
 const KEY_LEN_FIELD: Range<usize> = 2..4;
 const VALUE_LEN_FIELD: Range<usize> = 4..8;
 const ENTRY_HEADER_BYTES: usize = VALUE_LEN_FIELD.end;
+
+/// The weights by their numbers in the stream.
+const WEIGHTS: [Weight; 4] = [Weight::Dead, Weight::Live, Weight::Hiding, Weight::Replacing];
 
 /// What precedes the key and the value of an entry.
 struct EntryHeader {
@@ -58,7 +63,8 @@ impl EntryHeader {
         let value_len = u32::try_from(self.value_len).expect("values are below 4 GiB");
         let mut bytes = [0; ENTRY_HEADER_BYTES];
         bytes[BUCKET_AT] = self.bucket.0;
-        bytes[IS_LIVE_AT] = u8::from(self.weight == Weight::Live);
+        bytes[WEIGHT_AT] =
+            WEIGHTS.iter().position(|weight| *weight == self.weight).expect("all are listed") as u8;
         bytes[KEY_LEN_FIELD].copy_from_slice(&key_len.to_le_bytes());
         bytes[VALUE_LEN_FIELD].copy_from_slice(&value_len.to_le_bytes());
         bytes
@@ -67,11 +73,7 @@ impl EntryHeader {
     /// `None` if a field is out of range.
     fn decode(bytes: &[u8; ENTRY_HEADER_BYTES]) -> Option<EntryHeader> {
         let bucket = Bucket(bytes[BUCKET_AT]);
-        let weight = match bytes[IS_LIVE_AT] {
-            0 => Weight::Dead,
-            1 => Weight::Live,
-            _ => return None,
-        };
+        let weight = *WEIGHTS.get(usize::from(bytes[WEIGHT_AT]))?;
         let key_len = usize::from(u16::from_le_bytes(bytes[KEY_LEN_FIELD].try_into().expect("two bytes")));
         let value_len = u32::from_le_bytes(bytes[VALUE_LEN_FIELD].try_into().expect("four bytes")) as usize;
         let is_valid = usize::from(bucket.0) < schema::ALL.len()
@@ -90,7 +92,7 @@ pub struct StoredForm {
 impl StoredForm {
     /// Stores exchange this form only at the same version. Raise it with every change of this stream, of the state, or
     /// of the entries of any bucket.
-    pub const VERSION: u32 = 2;
+    pub const VERSION: u32 = 3;
 
     /// The length of a stream that begins with `start`, if it has this form.
     pub fn declared_bytes(start: &[u8]) -> Option<u64> {
@@ -196,9 +198,10 @@ fn may_have_secret(prefixes: &[Vec<u8>], bucket: Bucket, key: &[u8], value: &[u8
     let is_secret = |key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     match bucket {
         schema::KEYS => Ok(is_secret(key)),
-        schema::REVISIONS if prefixes.is_empty() => Ok(false),
+        schema::REVISIONS | schema::RUNS if prefixes.is_empty() => Ok(false),
+        schema::RUNS => run_value_may_have(key, value, is_secret),
         schema::REVISIONS => has_key(&parse_extent(revision_of(key)?, value)?, is_secret),
-        schema::DROPPED | schema::DICTIONARIES => Ok(false),
+        schema::DROPPED | schema::DICTIONARIES | schema::KEPT_RECORDS => Ok(false),
         _ => Ok(true),
     }
 }

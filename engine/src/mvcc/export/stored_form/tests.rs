@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 use crate::tests::memory_file;
-use crate::{Compression, File, Options, Store, SystemBucket};
+use crate::{BaseShape, Compression, File, Options, Store, SystemBucket};
 
 const SECRET: &[u8] = b"a password";
 
@@ -18,7 +18,20 @@ fn open(file: &Arc<dyn File>) -> Store {
 
 /// A store whose keys are short, long, secret or leased, and whose compaction may be unfinished.
 fn random_store(seed: u64, writes: usize) -> Store {
+    fill(open(&(Arc::new(memory_file()) as _)), seed, writes)
+}
+
+fn random_store_with_base(seed: u64, writes: usize) -> Store {
     let mut store = open(&(Arc::new(memory_file()) as _));
+    store.add_base().unwrap();
+    store.set_base_shape(BaseShape::TINY);
+    store.set_blind_puts(true);
+    let mut store = fill(store, seed, writes);
+    while !store.compact_slice(50).unwrap().done {}
+    fill(store, seed, writes / 4)
+}
+
+fn fill(mut store: Store, seed: u64, writes: usize) -> Store {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     store
         .set_compression(Some(Compression { min_batch_bytes: 32 << 10, ..Compression::except(["secret/"]) }));
@@ -115,6 +128,23 @@ fn a_copy_equals_its_original_and_continues_like_it() {
     }
 }
 
+#[test]
+fn the_runs_of_a_sorted_base_do_not_reveal_a_secret() {
+    let mut store = random_store_with_base(3, 800);
+    let mut write = store.begin();
+    write.put(b"secret/swept", SECRET, 0).unwrap();
+    write.finish().unwrap();
+    let mut store = fill(store, 4, 10);
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(50).unwrap().done {}
+    store.publish();
+    let (stream, public) = export(&store);
+    for hidden in [SECRET, b"secret/"] {
+        assert!(!public.windows(hidden.len()).any(|bytes| bytes == hidden));
+    }
+    assert!(public.len() > stream.len() / 4);
+}
+
 /// The ranges of the header and of each entry, with their checksums.
 fn parts(stream: &[u8]) -> Vec<std::ops::Range<usize>> {
     let next = |last: &std::ops::Range<usize>| {
@@ -132,7 +162,11 @@ fn with_checksum(stream: &mut [u8], part: &std::ops::Range<usize>) {
 
 #[test]
 fn rejects_a_damaged_stream_and_survives_a_forged_one() {
-    let stream = export(&random_store(5, 200)).0;
+    damage_and_forge(export(&random_store(5, 200)).0);
+    damage_and_forge(export(&random_store_with_base(5, 400)).0);
+}
+
+fn damage_and_forge(stream: Vec<u8>) {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let parts = parts(&stream);
     assert!(import(&[&stream[..], &[0]].concat()).is_err());
@@ -178,10 +212,17 @@ fn rejects_dropped_records_that_do_not_match_an_extent() {
 
 #[test]
 fn rejects_a_stream_without_a_bucket_that_others_refer_to() {
-    let stream = export(&with_dropped_records()).0;
-    for bucket in [schema::REVISIONS, schema::LEASE_KEYS, schema::DICTIONARIES, schema::DROPPED] {
-        let kept =
-            parts(&stream).into_iter().filter(|part| part.start == 0 || stream[part.start] != bucket.0);
+    let buckets = [schema::REVISIONS, schema::LEASE_KEYS, schema::DICTIONARIES, schema::DROPPED];
+    assert_missed(&export(&with_dropped_records()).0, &buckets);
+    assert_missed(
+        &export(&random_store_with_base(5, 800)).0,
+        &[schema::SEGMENTS, schema::RUNS, schema::LEASE_KEYS],
+    );
+}
+
+fn assert_missed(stream: &[u8], buckets: &[Bucket]) {
+    for bucket in buckets {
+        let kept = parts(stream).into_iter().filter(|part| part.start == 0 || stream[part.start] != bucket.0);
         let mut forged: Vec<u8> = kept.flat_map(|part| stream[part].to_vec()).collect();
         let bytes = forged.len() as u64;
         forged[12..20].copy_from_slice(&bytes.to_le_bytes());

@@ -153,7 +153,10 @@ impl Maintainer {
 
     fn begin_sweeps(&mut self, store: &mut Store) -> Result<(), Error> {
         self.schedules.is_compaction_awaited = self.is_compaction_awaited || self.has_waiting_caller;
-        while let Some(step) = self.schedules.begin_sweep(store, Sweepers::MAX_STEPS)? {
+        // A step would replace the states that the hash of a compaction still reads.
+        while !self.background.is_hashing()
+            && let Some(step) = self.schedules.begin_sweep(store, Sweepers::MAX_STEPS)?
+        {
             #[cfg(feature = "testing")]
             if self.inline.is_some() {
                 self.sweepers.run_here(step);
