@@ -53,6 +53,8 @@ pub(super) struct Queued {
     /// `None` if the request only waits until all earlier ones are durable.
     pub(super) entry: Option<NewEntry>,
     pub(super) ticket: Ticket,
+    /// The size of the entry when it was queued. Its admission may make it longer.
+    size_bytes: usize,
     /// No thread will wait for it, so `graven-store` may have to commit it.
     pub(super) is_detached: bool,
     /// It has no entry, and is answered when its exclusive transaction begins.
@@ -62,7 +64,8 @@ pub(super) struct Queued {
 impl Queued {
     /// A request for which a thread will wait.
     pub(super) fn new(entry: Option<NewEntry>, ticket: Ticket) -> Queued {
-        Queued { entry, ticket, is_detached: false, begins_exclusive: false }
+        let size_bytes = entry.as_ref().map_or(0, |entry| entry.data.len());
+        Queued { entry, ticket, size_bytes, is_detached: false, begins_exclusive: false }
     }
 
     /// A request that only waits for a sync.
@@ -72,7 +75,7 @@ impl Queued {
     }
 
     pub(super) fn size_bytes(&self) -> usize {
-        self.entry.as_ref().map_or(0, |entry| entry.data.len())
+        self.size_bytes
     }
 
     pub(super) fn has_conditions(&self) -> bool {

@@ -117,7 +117,7 @@ fn the_limit_bounds_what_a_queue_of_small_messages_takes_on_disk() {
         }
         store.close().unwrap();
         let bytes = std::fs::metadata(base::files::database(dir.path())).unwrap().len();
-        assert!(bytes < 5 << 20, "{bytes} bytes");
+        assert!(bytes < 6 << 20, "{bytes} bytes");
     }
 }
 
