@@ -155,7 +155,8 @@ async fn a_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() -> Result<
 #[tokio::test]
 async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
     let dir = memory_dir();
-    let (store, file) = (Store::open(dir.path().join("source"))?, dir.path().join("snapshot"));
+    let store = graven::Options::new().retention(graven::Retention::All).open(dir.path().join("source"))?;
+    let file = dir.path().join("snapshot");
     fill(&store, "library")?;
     let written = Contents::of_store(&store)?;
     store.snapshot(&file)?;

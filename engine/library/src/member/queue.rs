@@ -54,7 +54,7 @@ pub(super) struct Queued {
     pub(super) entry: Option<NewEntry>,
     pub(super) ticket: Ticket,
     /// The size of the entry when it was queued. Its admission may make it longer.
-    size_bytes: usize,
+    pub(super) size_bytes: usize,
     /// No thread will wait for it, so `graven-store` may have to commit it.
     pub(super) is_detached: bool,
     /// It has no entry, and is answered when its exclusive transaction begins.
