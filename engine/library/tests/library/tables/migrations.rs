@@ -1,9 +1,9 @@
 //! Migrations, and the tables that were opened before one.
 
+use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use graven::{Batch, Error, Store, Table, TableDefinition};
-use harness::test_support::{Process, child_argument, child_command};
 
 use super::recorded_types::assert_wrong_type;
 use crate::setup::{Clock, contents, new_store, small};
@@ -130,6 +130,30 @@ fn a_migration_of_any_size_keeps_deadlines_and_leases() {
     }
 }
 
+#[test]
+fn a_migration_does_not_trust_an_earlier_read() {
+    let options = small().compression(false);
+    let (dir, store) = new_store(&options);
+    let open = |store: &Store| Table::<u8, String>::new(store.keyspace("accounts").unwrap());
+    open(&store).put(0, format!("balance=1000{}", ".".repeat(20_000))).unwrap();
+    store.close().unwrap();
+
+    let store = options.open(&dir).unwrap();
+    let accounts = open(&store);
+    accounts.get(0).unwrap();
+    let path = dir.path().join("member/db");
+    let at = std::fs::read(&path).unwrap().windows(12).position(|bytes| bytes == b"balance=1000").unwrap();
+    std::fs::File::options().write(true).open(&path).unwrap().write_all_at(b"9", at as u64 + 8).unwrap();
+    let migrated = accounts.migrate(|id, text| Ok((id, text.into_bytes())));
+    assert!(matches!(migrated, Err(Error::Corrupt { .. })), "{migrated:?}");
+
+    // Closing a poisoned store unlocks it too.
+    assert!(store.close().is_err());
+    std::fs::File::options().write(true).open(&path).unwrap().write_all_at(b"1", at as u64 + 8).unwrap();
+    assert!(open(&options.open(&dir).unwrap()).get(0).unwrap().unwrap().starts_with("balance=1000"));
+}
+
+#[cfg(target_os = "linux")]
 fn status_bytes(field: &str) -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap();
@@ -140,9 +164,12 @@ fn status_bytes(field: &str) -> usize {
 #[cfg(target_os = "linux")]
 #[test]
 fn typed_reads_and_a_migration_of_compressed_values_need_little_memory() {
+    use harness::test_support::{Process, child_argument, child_command};
+
     const TEXTS: TableDefinition<u32, String> = TableDefinition::new("texts");
-    let entries: u32 = harness::test_size::sized(4000, 37_500);
     let Some(dir) = child_argument() else {
+        // 64 MB, or 600 MB.
+        let entries: u32 = harness::test_size::sized(4000, 37_500);
         let (dir, store) = new_store(&small());
         let (texts, text) = (store.table(TEXTS).unwrap(), "some text".repeat(1780));
         store.load(|loader| (0..entries).try_for_each(|id| loader.table(&texts).put(id, &text))).unwrap();
@@ -155,6 +182,7 @@ fn typed_reads_and_a_migration_of_compressed_values_need_little_memory() {
 
     let store = small().open(dir).unwrap();
     let texts = store.table(TEXTS).unwrap();
+    let entries = u32::try_from(texts.count(..).unwrap()).unwrap();
     let before = status_bytes("RssAnon:");
     let view = store.view().unwrap();
     assert_eq!(view.table(&texts).range(..).flatten().count(), entries as usize);
