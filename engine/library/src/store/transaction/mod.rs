@@ -296,6 +296,7 @@ impl Transaction {
 
     /// Call it before the first write.
     pub(super) fn with_buffer_bytes(self, max_buffer_bytes: usize) -> Transaction {
+        self.state().sorted_files.max_buffer_bytes = Some(max_buffer_bytes.min(self.buffer_bytes()));
         Transaction { max_buffer_bytes, ..self }
     }
 

@@ -57,6 +57,8 @@ pub(super) struct SortedFiles {
     /// so a transaction without reads has none.
     filter: OnceCell<KeyFilter>,
     filter_bytes: usize,
+    /// The size of the transaction's buffer, if that is below the store's.
+    pub(super) max_buffer_bytes: Option<usize>,
     /// The searches that a single file would have saved since the last merge of all files.
     extra_searches: Cell<u64>,
 }
@@ -110,7 +112,8 @@ impl SortedFiles {
     }
 
     pub(super) fn begin_file<'s>(&'s mut self, store: &'s Store) -> NewFile<'s> {
-        self.filter_bytes = (store.sequencer.buffer_bytes / 2).min(MAX_FILTER_BYTES);
+        let buffer_bytes = self.max_buffer_bytes.unwrap_or(store.sequencer.buffer_bytes);
+        self.filter_bytes = (buffer_bytes / 2).min(MAX_FILTER_BYTES);
         NewFile { store, sorted_files: self, writer: None, is_continuation: false }
     }
 
