@@ -215,9 +215,10 @@ impl Options {
 
     /// Limits the memory of changes that wait for a checkpoint, to at least 4 MiB. Writes that add data wait at half of
     /// it, and all others at the limit. The default follows the machine's memory or the cgroup's current limit: an
-    /// eighth of the first 8 GiB and a quarter of the rest, from 128 MiB to 8 GiB, and just an eighth of less than
-    /// 256 MiB. Random writes are fastest while the index of the keys fits into a quarter of the limit. So the default rises to at most half of the memory for an
-    /// index that then fits. In a [shared](Options::shared) store, the limit is at most 16 MiB.
+    /// eighth of the first 8 GiB and a quarter of the rest, from 128 MiB to 8 GiB, and just an eighth of less than 256
+    /// MiB. Random writes are fastest while the index of the keys fits into a quarter of the limit. So the default
+    /// rises to at most half of the memory for an index that then fits. In a [shared](Options::shared) store, the limit
+    /// is at most 16 MiB.
     ///
     /// A write whose changes would take more than a quarter of the limit goes directly to the database. The limit does not
     /// count the copies of a request in progress, what views and watchers hold, or the page cache.
