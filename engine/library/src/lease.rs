@@ -8,7 +8,7 @@ use state::lease::{MAX_TTL_SECONDS, provisional_lease};
 
 use crate::{Error, Result};
 
-const NANOS_PER_SECOND: u128 = 1_000_000_000;
+const NANOS_PER_MILLISECOND: u128 = 1_000_000;
 
 /// The id of a lease, from [`Store::grant_lease`](crate::Store::grant_lease) or an [`Entry`](crate::Entry). It stays
 /// valid when the store is opened again. It is displayed in hexadecimal, as `etcdctl` shows it.
@@ -29,7 +29,7 @@ impl LeaseId {
 
     /// The id that a put with this TTL has until its commit grants its lease.
     pub(crate) fn provisional(ttl: Duration) -> Result<LeaseId> {
-        Ok(LeaseId::new(provisional_lease(ttl_seconds(ttl)?)).expect("a provisional id is not 0"))
+        Ok(LeaseId::new(provisional_lease(rounded_ttl(ttl)?)).expect("a provisional id is not 0"))
     }
 }
 
@@ -39,13 +39,11 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// Rounds a TTL up, and checks its limit.
-pub(crate) fn ttl_seconds(ttl: Duration) -> Result<i64> {
-    let seconds = ttl.as_nanos().div_ceil(NANOS_PER_SECOND);
-    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-    if seconds > MAX_TTL_SECONDS {
+/// Rounds a TTL up to milliseconds, and checks its limit.
+pub(crate) fn rounded_ttl(ttl: Duration) -> Result<Duration> {
+    if ttl > Duration::from_secs(MAX_TTL_SECONDS.unsigned_abs()) {
         let reason = format!("the TTL is {ttl:?}, and the limit is {MAX_TTL_SECONDS}s");
         return Err(Error::InvalidArgument { reason });
     }
-    Ok(seconds)
+    Ok(Duration::from_millis(ttl.as_nanos().div_ceil(NANOS_PER_MILLISECOND) as u64))
 }

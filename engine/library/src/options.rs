@@ -87,7 +87,7 @@ impl Options {
     }
 
     /// Opens an existing store without changing any file, so its directory may be read-only. The store has no threads,
-    /// its leases age only with [`Options::age_leases_while_closed`], and writes fail with [`Error::ReadOnly`].
+    /// and writes fail with [`Error::ReadOnly`].
     ///
     /// Several processes may read a store in this way, but none while it is open for writing, unless it is
     /// [shared](Options::shared). After a crash, the writes that only the log has are applied in memory.
@@ -174,33 +174,6 @@ impl Options {
     /// way, and no read returns a wrong value.
     pub fn read_back(mut self, reads_back: bool) -> Options {
         self.0.reads_back = reads_back;
-        self
-    }
-
-    /// Whether leases also age while the store is closed or the machine is suspended, and keep their deadlines in a
-    /// [restore](Options::restore). It is off by default.
-    ///
-    /// Opening then deletes the keys whose time is up before it returns. That takes time for each such lease. A
-    /// [read-only](Options::read_only) store only hides them. A reader of a [shared](Options::shared) store follows the
-    /// writer's choice, so it rejects this option.
-    ///
-    /// - Leases also age after a crash, because each grant and each [`Store::keep_alive`](crate::Store::keep_alive)
-    ///   stores its deadline. So a keep-alive costs as much as a put.
-    /// - Until the machine restarts, the time comes from Linux's boot clock, so setting the wall clock changes nothing.
-    /// - Across a restart, and on other systems between two runs, it comes from the wall clock. If the store has seen
-    ///   that clock with several settings, it takes the shortest time that fits one of them, so leases may live longer.
-    /// - It cannot notice a wall clock that is ahead for the first time after a restart, or that was behind for all the
-    ///   time that the store has seen it. Leases then expire that much earlier.
-    /// - After a server or Graven 0.4.0 has written to the directory, leases age only from the next opening on.
-    ///
-    /// ```
-    /// # let dir = tempfile::tempdir()?;
-    /// let cache = graven::Options::new().age_leases_while_closed(true).open(&dir)?;
-    /// cache.put_with_ttl("token", "secret", std::time::Duration::from_secs(3600))?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn age_leases_while_closed(mut self, ages: bool) -> Options {
-        self.0.ages_leases_while_closed = ages;
         self
     }
 
@@ -296,7 +269,6 @@ impl fmt::Debug for Options {
             .field("sync_writes", &self.0.syncs_writes)
             .field("buffer_writes", &self.0.buffers_writes)
             .field("read_back", &self.0.reads_back)
-            .field("age_leases_while_closed", &self.0.ages_leases_while_closed)
             .field("file_mode", &self.0.file_mode.map(|mode| format!("{mode:#o}")))
             .field("memory_bytes", &self.0.memory_bytes)
             .field("total_memory_bytes", &self.0.total_memory_bytes)

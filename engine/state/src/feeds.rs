@@ -52,10 +52,8 @@ impl Feed {
     /// All feeds, in the order of their names.
     pub fn all(contents: Contents<'_>) -> Result<Vec<(String, Feed)>, Error> {
         let mut feeds = Vec::new();
-        contents.system_entries::<Error>(SystemBucket::Meta, |key, value| {
-            if let Some(name) = key.strip_prefix(KEY_PREFIX) {
-                feeds.push((String::from_utf8_lossy(name).into_owned(), Feed::parse(value)?));
-            }
+        contents.system_entries_with_prefix::<Error>(SystemBucket::Meta, KEY_PREFIX, |key, value| {
+            feeds.push((String::from_utf8_lossy(&key[KEY_PREFIX.len()..]).into_owned(), Feed::parse(value)?));
             Ok(())
         })?;
         Ok(feeds)

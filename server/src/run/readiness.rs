@@ -110,13 +110,16 @@ pub(super) fn wait(
     Ok(())
 }
 
-/// Waits until the library's lease deadlines are converted. Before that, clients would see each lease's full TTL.
+/// Waits until the library's lease deadlines are converted, and those that have passed are revoked. Before that,
+/// clients would see each lease's full TTL, and expired keys.
 fn wait_for_deadlines_of_library(member: &Member, links: &PeerLinks) -> Result<()> {
     let started = Instant::now();
-    while has_clock_of_library(member) {
+    let lessor = &member.handles.lessor;
+    let has_expired = || lessor.time_to_next_expiry() == Some(Duration::ZERO) || lessor.revocations_in_flight() > 0;
+    while has_clock_of_library(member) || has_expired() {
         links.check()?;
         if started.elapsed() >= DEADLINES_TIMEOUT {
-            warn!("the library's lease deadlines are not converted yet, so leases may show their full TTL");
+            warn!("the library's lease deadlines are not all applied yet, so leases may live longer");
             break;
         }
         std::thread::sleep(MIN_POLL_INTERVAL);

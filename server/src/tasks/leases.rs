@@ -40,6 +40,10 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
             clear_checkpoints_under_etcd(member, peer_kinds).await;
             continue;
         }
+        // A checkpoint would replace a deadline of the library that is not converted yet.
+        if super::has_clock_of_library(member) {
+            continue;
+        }
         let wanted = checkpoints_wanted(member, peer_kinds, &added.borrow());
         let Some((term, wanted)) = member.handles.lessor.term().zip(wanted) else { continue };
         let now = member.handles.lessor.now();

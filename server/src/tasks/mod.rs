@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
 use api::graven::MemberRecord;
-use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+use api::membershippb::Attributes;
 use base::threads::{Kind, Pool};
 pub(crate) use corruption_check::{
     CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
@@ -38,7 +38,7 @@ use prost::Message;
 use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
 use state::kv::{Operation, Proposal};
-use state::lease::{CLOCK_KEY, Lessor};
+use state::lease::{CLOCK_KEY, ClockReading, LeaseClock, Lessor, Publication, SystemClocks};
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
@@ -292,10 +292,6 @@ fn propose(member: &Member, revision: i64) {
 
 /// Publishes the member's name and client URLs, unless the cluster already has them.
 async fn publish(member: &Member, attributes: Attributes) {
-    let request = ClusterMemberAttrSetRequest {
-        member_id: member.member_id(),
-        member_attributes: Some(attributes.clone()),
-    };
     let is_match =
         |known: &MemberRecord| known.name == attributes.name && known.client_urls == attributes.client_urls;
     let is_known = || member.members().get().member(member.member_id()).is_some_and(is_match);
@@ -309,6 +305,11 @@ async fn publish(member: &Member, attributes: Attributes) {
             if is_known() && !has_clock_of_library(member) {
                 Ok(())
             } else {
+                let request = Publication {
+                    member_id: member.member_id(),
+                    member_attributes: Some(attributes.clone()),
+                    clock_micros: time_of_library(member).unwrap_or(0),
+                };
                 member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
             }
         };
@@ -330,6 +331,13 @@ async fn publish(member: &Member, attributes: Attributes) {
 pub(crate) fn has_clock_of_library(member: &Member) -> bool {
     let view = member.reader().view();
     matches!(view.contents().system_get(SystemBucket::Meta, CLOCK_KEY), Ok(Some(_)))
+}
+
+/// The time on the library's lease clock, which has continued since the library closed the store.
+fn time_of_library(member: &Member) -> Option<u64> {
+    // Apply reads the same page, and handles an error.
+    let reading = ClockReading::stored(member.reader().view().contents()).ok()??;
+    Some(LeaseClock::resume(Some(&reading), SystemClocks::real()).now_micros())
 }
 
 /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,

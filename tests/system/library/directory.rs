@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{
@@ -94,14 +93,16 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
 async fn a_server_shows_the_deadline_of_a_key_as_a_lease_with_the_time_that_is_left() -> Result<()> {
     let mut server = Server::start(&[])?;
     server.kill()?;
-    let days = Arc::new(AtomicU32::new(0));
-    let passed = Arc::clone(&days);
-    let clock = move || Instant::now() + DAY * passed.load(Ordering::SeqCst);
-    let store =
-        Options::new().member_options(|options| options.clock = Arc::new(clock)).open(server.data_dir())?;
+    // The store was written two days ago, before a restart of the machine.
+    let options = Options::new().member_options(|options| {
+        let now = Arc::clone(&options.wall_clock);
+        options.wall_clock = Arc::new(move || now() - 2 * DAY);
+        options.boot_id = 0;
+    });
+    let store = options.open(server.data_dir())?;
     store.write(Batch::new().put_with_ttl("token", "", 3 * DAY))?;
     let id = store.leases()?[0].get();
-    days.store(2, Ordering::SeqCst);
+    store.put_with_ttl("expired", "", DAY)?;
     store.close()?;
 
     server.restart()?;
@@ -110,6 +111,7 @@ async fn a_server_shows_the_deadline_of_a_key_as_a_lease_with_the_time_that_is_l
         client.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await?.into_inner();
     let day_seconds = DAY.as_secs().cast_signed();
     assert_eq!(lease.keys, ["token"]);
+    ensure!(client.get("expired").await?.is_none());
     assert_eq!(lease.granted_ttl, 3 * day_seconds);
     ensure!(lease.ttl.abs_diff(day_seconds) < 3600, "{lease:?}");
     Ok(())

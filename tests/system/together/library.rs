@@ -213,7 +213,7 @@ pub(crate) fn expire_lease(run: &mut Run) -> Result<bool> {
     let first = run.rng.below(data::OBJECT_COUNT * run.size);
     let puts = [first, first + 1].map(|n| put(data::key(OBJECTS, n), data::text(n, OBJECT_BYTES)));
     let lease = loop {
-        let (lease, mut batch) = (store.grant_lease(Duration::from_secs(1))?, Batch::new());
+        let (lease, mut batch) = (store.grant_lease(Duration::from_secs(2))?, Batch::new());
         puts.iter().for_each(|put| _ = batch.put_with_lease(&put.key, &put.value, lease));
         match store.write(&batch) {
             Err(Error::LeaseNotFound) => {}

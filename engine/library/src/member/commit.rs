@@ -5,7 +5,7 @@
 //! applies and answers the requests, and `maintenance.rs` has the work between two groups. `log.rs` passes a group to
 //! the write-ahead log as one batch. A *tick* is [`Settings::tick`], 100 ms by default.
 //! `route.rs` decides which writes bypass the log, and `without_log.rs` and `key_writer.rs` write those.
-//! `key_leases.rs` and `expired_keys.rs` add the entries that puts with a TTL need.
+//! `key_leases.rs` and `expired_keys.rs` add the entries that deadlines need.
 //!
 //! Closing writes a last checkpoint, so that the next opening has no log to read. Processes that take turns at a store
 //! ([`Settings::lock_timeout`]) hold its lock meanwhile, and that checkpoint takes
@@ -55,6 +55,8 @@ pub(super) struct Committer {
     feed_changes: Vec<state::feeds::FeedChange>,
     /// An empty queue, kept for its memory.
     pub(super) spare_queue: VecDeque<Queued>,
+    /// An exclusive transaction is open, so the round must change no key. The queue sets it.
+    pub(super) is_held_back: bool,
     write_mode: WriteMode,
     /// See [`Settings::tick`].
     tick: Duration,
@@ -97,7 +99,7 @@ impl Committer {
             // 3. Give its entry the next index of the log, unless step 2 has decided it. The entry is only in memory.
             self.move_to_group(requests, early_outcome, now);
         }
-        // The revocations of the leases that have lost their keys share that sync too.
+        // The revocations of the leases that have expired or lost their keys share that sync too.
         self.end_unneeded_leases(now)?;
 
         // 4. `sync_writes(false)`: copy the entries to a file without a sync. They now survive the end of the process,
@@ -127,7 +129,7 @@ impl Committer {
         // 9. Run a step of maintenance. It starts a checkpoint when one is due, which writes the tree to its file in
         //    the background, and it releases the part of the log that a finished checkpoint contains.
         let time_to_maintenance = self.maintain(now)?;
-        Ok([time_to_maintenance, self.time_to_unneeded_leases()].into_iter().flatten().min())
+        Ok([time_to_maintenance, self.time_to_unneeded_leases(now)?].into_iter().flatten().min())
     }
 
     /// Calls [`Committer::commit`] unless the member is poisoned. Any error poisons it.
@@ -282,6 +284,7 @@ impl Committer {
             key_leases,
             feed_changes: Vec::new(),
             spare_queue: VecDeque::new(),
+            is_held_back: false,
             write_mode: options.write_mode(),
             tick: options.tick,
             last_request: now,
@@ -314,6 +317,11 @@ impl Committer {
     }
 
     #[cfg(test)]
+    pub(super) fn tracked_leases(&self) -> usize {
+        self.machine.state().lessor().count()
+    }
+
+    #[cfg(test)]
     pub(super) fn durable_index(&self) -> u64 {
         self.log.durable_index()
     }
@@ -335,7 +343,7 @@ impl Committer {
             return Ok(());
         }
         self.abort_exclusive()?;
-        self.end_all_empty_leases()?;
+        self.end_leases_before_close()?;
         self.log.append_and_sync(&self.shared, None)?;
         if self.may_leave_entries_in_log() {
             // That write usually only grows the file. But it may be a checkpoint, or find the disk full.

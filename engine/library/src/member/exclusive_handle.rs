@@ -40,7 +40,7 @@ impl Member {
         self.proposals.begin_exclusive()?;
         Ok(Exclusive {
             proposals: Arc::clone(&self.proposals),
-            expired: Expired::now(&self.leases.lessor),
+            expired: self.leases.deadlines.expired(),
             has_written: false,
             has_ended: false,
             error: None,

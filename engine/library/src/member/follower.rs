@@ -17,10 +17,10 @@ use std::time::Duration;
 use engine::{OsFile, PinnedFile, ReaderLocks, Store};
 use entries::Identity;
 use state::data_dir::DataDir;
-use state::lease::Lessor;
 use state::storage::StorageError;
 
 use super::failures::{Paths, io_error, unusable};
+use super::leases::Deadlines;
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::{Error, MaintenanceStatus, Member, Settings, directory, on_own_stack};
@@ -45,7 +45,6 @@ pub(super) struct Source {
     pub(super) data_dir: Arc<DataDir>,
     pub(super) options: Settings,
     pub(super) config: entries::Config,
-    pub(super) lessor: Arc<Lessor>,
 }
 
 pub(super) struct Follower {
@@ -89,7 +88,7 @@ impl Follower {
     }
 
     /// Gives the member's readers all entries that were durable before the call. After an error they keep their view.
-    fn refresh(&mut self, member: &MemberState) -> Result<i64, Error> {
+    fn refresh(&mut self, member: &MemberState, deadlines: &Deadlines) -> Result<i64, Error> {
         member.check()?;
         let source = &self.source;
         source.data_dir.check().map_err(io_error(&source.paths.dir))?;
@@ -109,7 +108,13 @@ impl Follower {
                 format!("its files end at revision {revision}, but revision {shown} was read from them");
             return Err(Error::Unusable { path: source.paths.dir.clone(), reason });
         }
-        member.reader.show_view_of(&replica.machine_state.reader);
+        let reader = &replica.machine_state.reader;
+        let show = || member.reader.show_view_of(reader);
+        if reader.view().applied() == member.reader.view().applied() {
+            show();
+        } else {
+            deadlines.follow(&reader.view(), show).map_err(|error| source.paths.of_engine(error))?;
+        }
         let sizes = replica.store().sizes();
         let changed_bytes = replica.store().checkpoint_backlog().dirty_bytes;
         member.set_status(MaintenanceStatus { sizes, changed_bytes, ..member.status() });
@@ -124,15 +129,14 @@ impl Follower {
 impl Replica {
     /// Opens the newest checkpoint, and applies the log.
     pub(super) fn start(source: &Source) -> Result<Replica, Error> {
-        let Source { paths, data_dir, options, lessor, .. } = source;
+        let Source { paths, data_dir, options, .. } = source;
         let Found { file, log, entries, identity } = retry(|| source.find())?;
 
         let store = Store::open(file.clone(), engine::Options::default());
         let store = store.map_err(|error| paths.of_engine(error))?;
         store.set_process_memory((options.read_memory)());
         let machine_state = Arc::new(MemberState::new(paths.clone(), data_dir, &store));
-        let (machine, _worker) =
-            Machine::new(store, Arc::clone(lessor), Arc::clone(&machine_state), data_dir, options)?;
+        let (machine, _worker) = Machine::new(store, Arc::clone(&machine_state), data_dir, options)?;
         let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };
         replica.apply(entries, source)?;
 
@@ -227,7 +231,12 @@ impl Member {
         self.check()?;
         let Sharing::Reader(follower) = &self.sharing else { return Ok(self.reader().view().revision()) };
         // A refresh that has panicked has left no replica, so the next one starts again.
-        let refresh = || follower.lock().unwrap_or_else(PoisonError::into_inner).refresh(&self.shared);
+        let refresh = || {
+            follower
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .refresh(&self.shared, &self.leases.deadlines)
+        };
         // Like opening, it moves the store through several frames.
         on_own_stack(refresh).map_err(io_error(&self.shared.paths.dir))?
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use state::lease::StoredLease;
 use wal::Unavailable;
 
 use super::failures::{io_error, unavailable};
@@ -112,9 +113,14 @@ impl Member {
         self.proposals.queue().map(drop)
     }
 
-    /// The ids of all leases, in the order of their expiry.
+    /// The ids of all stored leases, also of those that callers no longer find. For tests.
     pub fn leases(&self) -> Vec<i64> {
-        self.leases.lessor.list()
+        let mut ids = Vec::new();
+        let listed = StoredLease::for_each(self.reader().view().contents(), |lease| {
+            ids.push(lease.id);
+            Ok(())
+        });
+        listed.map_or(Vec::new(), |()| ids)
     }
 
     /// Durably makes `revision` the oldest readable one. The older records are removed in the background.

@@ -1,142 +1,77 @@
-//! Grants, renews and expires leases.
+//! Grants, renews and revokes leases.
 //!
-//! `leases/checkpoints.rs` stores their deadlines, on the clock of `leases/clock.rs`. `leases/expired.rs` hides the
-//! keys whose deletion is overdue. `commit/key_leases.rs` grants and ends the leases of puts with a TTL. Only opening,
-//! listing and snapshots visit all leases.
+//! Each lease has its deadline in its record and in an index by time (`lease/stored.rs`), so an open store keeps nothing
+//! in memory for it, and opening visits none. A key has expired once the lease clock (`lease/clock.rs`) has reached that
+//! deadline. The clock never goes back, so this needs no write, and holds in every process and after a crash.
+//!
+//! `leases/expired.rs` hides such keys from reads. The committer deletes them later (`commit/expired_keys.rs`), and
+//! grants the leases of puts with a TTL (`commit/key_leases.rs`).
 
-mod checkpoints;
-mod clock;
+mod deadlines;
 mod expired;
 mod snapshots;
-mod stored_deadlines;
-mod wall_times;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
+use engine::{Contents, SystemBucket};
 use entries::SpaceEffect;
 use prost::Message;
 use state::kv::Operation;
-use state::lease::{
-    ExactCheckpoint, Grant, KEY_LEASE_IDS, Lessor, Remaining, Renewal, RevocationPacer, lease_exists,
-};
+use state::lease::{CheckpointTimes, Grant, GrantTimes, KEY_LEASE_IDS, StoredLease, micros};
 
+use super::Error;
 use super::propose::Proposals;
 use super::request::{Origin, Request};
-use super::{Error, Response, Settings};
-use stored_deadlines::StoredClock;
 
-pub(super) use checkpoints::encode_checkpoints;
-pub(crate) use clock::{BOOT_ID, LeaseClock, Resumed, lessor_clock, resume};
+pub(super) use deadlines::Deadlines;
 pub(crate) use expired::Expired;
 pub(crate) use snapshots::restore_deadlines;
 
-/// The maximum number of checkpoints in one entry, as in etcd.
-pub(super) const MAX_CHECKPOINTS: usize = 1000;
-/// An upper bound of their entry without them: its header, and the reading of the clock.
-pub(super) const CHECKPOINT_HEADER_BYTES: usize = 224;
-
-/// Opening queues this many revocations before it waits for them.
-const REVOCATIONS_PER_SYNC: usize = 1000;
-
-/// A lease needs neither a revocation nor a checkpoint this soon after its grant or renewal.
-pub(super) const MAX_WAKE_DELAY: Duration = Duration::from_secs(1);
-
 pub(crate) struct Leases {
-    pub(super) lessor: Arc<Lessor>,
+    pub(super) deadlines: Arc<Deadlines>,
     proposals: Arc<Proposals>,
-    /// Held while checkpoints are queued, so that the entry of a renewal comes after those with an older deadline.
-    checkpointing: Mutex<()>,
-    clock: Arc<LeaseClock>,
-    ages_while_closed: bool,
-    /// Each grant and renewal stores its deadline, for the next opening or for readers in other processes.
-    stores_deadlines: bool,
-    /// Only in a read-only member.
-    stored: Option<StoredClock>,
-    ids: Arc<LeaseIds>,
-    /// The leases whose time was up at the opening, until they are revoked.
-    expired_while_closed: Mutex<Vec<i64>>,
 }
 
 impl Leases {
-    pub(super) fn new(
-        lessor: Arc<Lessor>,
-        proposals: Arc<Proposals>,
-        resumed: Resumed,
-        options: &Settings,
-    ) -> Leases {
-        Leases {
-            ids: resumed.ids,
-            stored: (options.is_read_only).then(|| StoredClock::new(&lessor, options)),
-            lessor,
-            proposals,
-            checkpointing: Mutex::default(),
-            clock: resumed.clock,
-            ages_while_closed: options.ages_leases_while_closed,
-            stores_deadlines: options.ages_leases_while_closed || options.is_shared,
-            expired_while_closed: Mutex::new(resumed.expired),
-        }
+    pub(super) fn new(deadlines: Arc<Deadlines>, proposals: Arc<Proposals>) -> Leases {
+        Leases { deadlines, proposals }
     }
 
-    /// The last step of opening for writing. It may wait for maintenance, so it must not run on `graven-store`.
-    pub(super) fn finish_opening(&self) -> Result<(), Error> {
-        let expired = std::mem::take(&mut *base::threads::lock(&self.expired_while_closed));
-        // A program that runs only briefly would never reach the paced expiry.
-        expired.chunks(REVOCATIONS_PER_SYNC).try_for_each(|ids| self.revoke_together(ids))?;
-        if !self.stores_deadlines {
-            return Ok(());
-        }
-        self.store_deadlines(&self.lessor.without_exact_deadline())
+    /// Returns the id of the new lease. The TTL is whole milliseconds.
+    pub(crate) fn grant(&self, ttl: Duration) -> Result<i64, Error> {
+        let id = self.deadlines.ids.next();
+        let (_kept, called_at) = self.deadlines.keep_new(id);
+        let lease = StoredLease::new(id, ttl, called_at + micros(ttl));
+        self.proposals.propose(Request::encoded(Operation::LeaseGrant, &encode_grant(&lease)))?;
+        self.renew_after_long_wait(lease, called_at)?;
+        Ok(id)
     }
 
-    /// A lease that finds no room stays expired. Its keys are hidden, and the store's thread repeats its revocation.
-    fn revoke_together(&self, ids: &[i64]) -> Result<(), Error> {
-        let mut revocations = Vec::new();
-        for &id in ids {
-            let request = Request::end_lease(id);
-            revocations.push(self.proposals.submit(request)?);
-        }
-        for revocation in revocations {
-            match revocation.wait() {
-                // The store's thread may have been first.
-                Ok(_) | Err(Error::LeaseNotFound) => {}
-                Err(Error::NoSpace { .. } | Error::Rejected { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+    /// Returns the TTL, which counts from this call. The lease does not expire while the call waits for other writes.
+    pub(crate) fn keep_alive(&self, id: i64) -> Result<Duration, Error> {
+        let shared = &self.proposals.shared;
+        let kept = self.deadlines.keep(id, &shared.reader).map_err(|error| shared.read_failed(error))?;
+        let (_kept, called_at, lease) = kept.ok_or(Error::LeaseNotFound)?;
+        self.renew(lease, called_at)?;
+        self.renew_after_long_wait(lease, called_at)?;
+        Ok(lease.exact_ttl())
     }
 
-    /// Returns the id of the new lease.
-    pub(crate) fn grant(&self, ttl_seconds: i64) -> Result<i64, Error> {
-        let id = self.ids.next();
-        let ttl = ttl_seconds.max(self.lessor.min_ttl());
-        let body = Grant { ttl, id, is_final: true }.encode_to_vec();
-        let request = Request::encoded(Operation::LeaseGrant, &body);
-        let grant = self.proposals.submit(request)?;
-
-        let mut checkpoint = None;
-        // Apply rejects a TTL that is too large for an `Instant`.
-        if self.stores_deadlines
-            && let Some(deadline) = self.lessor.now().checked_add(Duration::from_secs(ttl.unsigned_abs()))
-        {
-            let exact = ExactCheckpoint { id, remaining_ttl: ttl, deadline };
-            checkpoint = self.submit_exact(&[exact], SpaceEffect::Needs, Origin::Task).ok();
-        }
-
-        let granted = grant.wait();
-        // A lease whose checkpoint is rejected exists, and gets another when that is due.
-        if let Some(checkpoint) = checkpoint {
-            let _ = checkpoint.wait();
-        }
-        self.wake_tasks();
-        granted.map(|_| id)
+    /// The caller could not renew the lease while it waited, so this does it in its place.
+    fn renew_after_long_wait(&self, lease: StoredLease, called_at: u64) -> Result<(), Error> {
+        let now = self.deadlines.clock.now_micros();
+        let ttl = micros(lease.exact_ttl());
+        if ttl > 0 && now.saturating_sub(called_at) > ttl / 2 { self.renew(lease, now) } else { Ok(()) }
     }
 
-    /// The thread of the tasks may be asleep for longer than a lease can wait.
-    fn wake_tasks(&self) {
-        self.proposals.shared.timer.set_within(MAX_WAKE_DELAY);
+    /// A renewal waits for no memory, and may use the reserve of a full disk.
+    fn renew(&self, lease: StoredLease, from_micros: u64) -> Result<(), Error> {
+        let body = encode_deadlines(&[lease.until(from_micros + micros(lease.exact_ttl()))]);
+        let request = Request::encoded(Operation::LeaseCheckpoint, &body);
+        self.proposals.propose(request.with_effect(SpaceEffect::Frees).with_origin(Origin::Task)).map(drop)
     }
 
     /// Deletes a lease with its keys, and returns the revision.
@@ -145,109 +80,34 @@ impl Leases {
         Ok(response.revision)
     }
 
-    /// Returns the TTL. [`Error::LeaseNotFound`] means that the keys are deleted too.
-    pub(crate) fn keep_alive(&self, id: i64) -> Result<i64, Error> {
-        // A read-only member renews no lease.
-        self.proposals.queue()?;
-        loop {
-            self.proposals.shared.check()?;
-            match self.lessor.renew(id) {
-                Renewal::Renewed(_) | Renewal::Checkpointed { .. } if self.stores_deadlines => {
-                    self.store_renewal(id)?;
-                    return Ok(self.time(id)?.ttl);
-                }
-                Renewal::Renewed(ttl) => return Ok(ttl),
-                // The stored remaining TTL is cleared first, or a reopened member would continue from it.
-                Renewal::Checkpointed { .. } => {
-                    self.clear_checkpoint(id)?;
-                    self.wake_tasks();
-                }
-                // The lessor forgets a lease before the deletion of its keys is published. A further revocation waits
-                // for that, or fails if the disk is too full.
-                Renewal::Unknown | Renewal::Expiring if self.is_stored(id)? => {
-                    self.revoke(id)?;
-                }
-                Renewal::Unknown | Renewal::Expiring => return Err(Error::LeaseNotFound),
-                Renewal::NotPrimary => unreachable!("the lessor of an open member is primary"),
-            }
-        }
-    }
-
-    pub(crate) fn time(&self, id: i64) -> Result<Remaining, Error> {
-        self.proposals.shared.check()?;
-        match self.lessor.remaining(id) {
-            Some(remaining) => {
-                let seconds = self.stored_seconds_left(id)?.unwrap_or(remaining.seconds);
-                Ok(Remaining { seconds, ..remaining })
-            }
-            // As in `keep_alive`, the keys must be gone before the caller learns of the end.
-            None if self.is_stored(id)? => {
-                self.revoke(id)?;
-                Err(Error::LeaseNotFound)
-            }
-            None => Err(Error::LeaseNotFound),
-        }
-    }
-
-    /// The lessor of a read-only member does not count down.
-    fn stored_seconds_left(&self, id: i64) -> Result<Option<i64>, Error> {
-        let Some(stored) = &self.stored else { return Ok(None) };
+    /// The time until the deadline, rounded down to milliseconds.
+    pub(crate) fn time_left(&self, id: i64) -> Result<Duration, Error> {
         let shared = &self.proposals.shared;
-        let left = stored.time_left(&shared.reader.view(), id).map_err(|error| shared.read_failed(error))?;
-        Ok(left.map(|left| left.as_secs().cast_signed()))
-    }
-
-    /// Whether readers still see the lease.
-    fn is_stored(&self, id: i64) -> Result<bool, Error> {
-        let shared = &self.proposals.shared;
-        lease_exists(shared.reader.view().contents(), id).map_err(|error| shared.read_failed(error))
-    }
-
-    /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
-    pub(super) fn revoke_expired(&self, pacer: &mut RevocationPacer) -> bool {
-        // The pace is in real time, whatever the lessor's clock says.
-        let now = Instant::now();
-        while self.proposals.shared.has_memory(SpaceEffect::Frees)
-            && pacer.admits(now, self.lessor.revocations_in_flight())
-        {
-            let Some(expired) = self.lessor.next_expired() else {
-                pacer.idle();
-                return false;
-            };
-            // Apply reads the same pages, and handles an error.
-            let keys = self.proposals.shared.reader.view().contents().count_lease_keys(expired.id);
-            pacer.proposed(now, keys.unwrap_or(0) as usize);
-            if let Err(error) = self.propose_revocation(expired.id) {
-                self.lessor.revocation_ended(revocation_outcome(Err(error)));
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Queues the revocation of an expired lease, and does not wait for it.
-    fn propose_revocation(&self, id: i64) -> Result<(), Error> {
-        let lessor = Arc::clone(&self.lessor);
-        let shared = Arc::clone(&self.proposals.shared);
-        let proposed_at = lessor.now();
-        let done = move |result: Result<Response, Error>| {
-            match &result {
-                Ok(response) => shared.add_expired(response.revision),
-                Err(_) => lessor.delay_retry(id, proposed_at),
-            }
-            lessor.revocation_ended(revocation_outcome(result.map(drop)));
-        };
-        let request = Request::end_lease(id).with_origin(Origin::Task);
-        self.proposals.propose_then(request, done)
+        let (view, now) = self.deadlines.view_at_now(&shared.reader);
+        let lease = StoredLease::read(view.contents(), id).map_err(|error| shared.read_failed(error))?;
+        let deadline = lease.and_then(|lease| now.deadline_of(&lease)).ok_or(Error::LeaseNotFound)?;
+        Ok(Duration::from_millis(deadline.saturating_sub(now.micros) / 1000))
     }
 }
 
-/// A lease that a caller has revoked meanwhile is no failure.
-fn revocation_outcome(result: Result<(), Error>) -> Result<(), String> {
-    match result {
-        Ok(()) | Err(Error::LeaseNotFound) => Ok(()),
-        Err(error) => Err(error.to_string()),
-    }
+/// The body of the entry that grants this lease.
+pub(super) fn encode_grant(lease: &StoredLease) -> Vec<u8> {
+    let StoredLease { id, ttl, deadline_micros, rounding_millis, .. } = *lease;
+    // Two encoded messages in a row are one message with the fields of both.
+    let mut body = Grant { ttl, id, is_final: true }.encode_to_vec();
+    GrantTimes { deadline_micros, rounding_millis }.encode_raw(&mut body);
+    body
+}
+
+/// The body of the entry that gives existing leases these deadlines.
+pub(super) fn encode_deadlines(leases: &[StoredLease]) -> Vec<u8> {
+    let checkpoint =
+        |lease: &StoredLease| LeaseCheckpoint { id: lease.id, remaining_ttl: lease.remaining_ttl };
+    let mut body =
+        LeaseCheckpointRequest { checkpoints: leases.iter().map(checkpoint).collect() }.encode_to_vec();
+    let deadlines_micros = leases.iter().map(|lease| lease.deadline_micros).collect();
+    CheckpointTimes { deadlines_micros, ..CheckpointTimes::default() }.encode_raw(&mut body);
+    body
 }
 
 const COUNTER_BITS: u32 = 48;
@@ -258,26 +118,31 @@ const BITS_PER_MILLISECOND: u32 = 8;
 const KEY_LEASE_PREFIX: i64 = *KEY_LEASE_IDS.start();
 
 /// The ids of new leases: a prefix of 16 bits, and a counter that starts at the time of the opening.
-pub(in crate::member) struct LeaseIds {
+pub(super) struct LeaseIds {
     /// Of the other leases.
     prefix: i64,
     last_counter: AtomicI64,
 }
 
 impl LeaseIds {
-    fn new(member_id: u64, since_epoch: Duration, lessor: &Lessor) -> LeaseIds {
+    fn new(member_id: u64, since_epoch: Duration, contents: Contents<'_>) -> Result<LeaseIds, engine::Error> {
         let mut prefix = (member_id << COUNTER_BITS).cast_signed() & i64::MAX;
-        if prefix == KEY_LEASE_PREFIX {
-            prefix += 1 << COUNTER_BITS;
+        // The provisional ids have the prefix after that of the key leases.
+        if (KEY_LEASE_PREFIX..=KEY_LEASE_PREFIX + (1 << COUNTER_BITS)).contains(&prefix) {
+            prefix += 2 << COUNTER_BITS;
         }
 
         // The wall clock may have been set back, so the counter also starts after those of the existing leases.
         let mut counter = (since_epoch.as_millis() << BITS_PER_MILLISECOND) as i64 & MAX_COUNTER;
-        for ids in [prefix..=prefix | MAX_COUNTER, KEY_LEASE_IDS] {
-            let last_id = lessor.last_id(ids).unwrap_or(0);
-            counter = counter.max(last_id & MAX_COUNTER);
+        for prefix in [prefix, KEY_LEASE_PREFIX] {
+            let last =
+                contents.system_key_before(SystemBucket::Lease, &(prefix | MAX_COUNTER).to_be_bytes())?;
+            let last_id = last.and_then(|key| key.try_into().ok()).map_or(0, i64::from_be_bytes);
+            if last_id & !MAX_COUNTER == prefix {
+                counter = counter.max(last_id & MAX_COUNTER);
+            }
         }
-        LeaseIds { prefix, last_counter: AtomicI64::new(counter) }
+        Ok(LeaseIds { prefix, last_counter: AtomicI64::new(counter) })
     }
 
     fn next(&self) -> i64 {
@@ -285,7 +150,7 @@ impl LeaseIds {
         (self.prefix | self.next_counter()).max(1)
     }
 
-    pub(in crate::member) fn next_for_key(&self) -> i64 {
+    pub(super) fn next_for_key(&self) -> i64 {
         KEY_LEASE_PREFIX | self.next_counter()
     }
 

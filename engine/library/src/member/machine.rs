@@ -10,7 +10,7 @@ use entries::{
     Snapshots,
 };
 use state::apply::{self, Caller, Overflow, StateMachine};
-use state::cluster;
+use state::cluster::{self, ClusterOptions};
 use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::kv::{Failure, Operation, Proposal, StoreSizes};
@@ -38,7 +38,6 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(
         store: engine::Store,
-        lessor: Arc<Lessor>,
         shared: Arc<MemberState>,
         data_dir: &DataDir,
         options: &Settings,
@@ -48,7 +47,10 @@ impl Machine {
         let (maintainer, worker) = new_maintainer(&store, &sizes, &shared, options);
 
         let parts = apply::Parts {
-            lessor,
+            lessor: Arc::new(Lessor::without_leases(
+                Arc::clone(&options.clock),
+                ClusterOptions::default().election,
+            )),
             members: Default::default(),
             alarms: Default::default(),
             // There is no peer to compare them with.
@@ -145,7 +147,6 @@ impl Machine {
 
         let MemberState { paths, hub, .. } = &*self.shared;
         let (_, changes) = self.state.publish_batch().map_err(|error| paths.of_engine(error))?;
-        self.state.lessor().published();
         if let Some(changes) = changes
             && !hub.skip(changes.last_revision())
         {

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use entries::Identity;
-use state::cluster::{ClusterOptions, json};
+use state::cluster::json;
 use state::data_dir::DataDir;
-use state::lease::Lessor;
 use state::maintenance::ErasureFailure;
 use state::storage::{self, DatabaseFile, StorageError, Stored};
 
@@ -47,8 +46,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     };
     follow_file_mode(&store, &paths)?;
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
-    let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
-    let (mut machine, _worker) = Machine::new(store, lessor, Arc::clone(&shared), &data_dir, &options)?;
+    let (mut machine, _worker) = Machine::new(store, Arc::clone(&shared), &data_dir, &options)?;
 
     let paths = &shared.paths;
     let failed = |error| paths.of_storage(StorageError::of_log(error, &data_dir));

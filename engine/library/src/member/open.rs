@@ -16,10 +16,9 @@ use prost::Message as _;
 use state::alarm::ActiveAlarms;
 use state::apply::Overflow;
 use state::auth::{AuthPolicy, ROOT};
-use state::cluster::{ClusterOptions, Membership};
+use state::cluster::Membership;
 use state::data_dir::DataDir;
 use state::kv::{Header, Operation, RequestIds, entry_filter};
-use state::lease::Lessor;
 use state::snapshot::{default_identity, default_member};
 use state::storage::unsynced::UnsyncedFile;
 use state::storage::{self, DatabaseFile, StorageError, Stored};
@@ -28,7 +27,7 @@ use state::wal_method;
 use super::commit::{Committer, KeyLeases};
 use super::failures::{Paths, io_error};
 use super::follower::{self, Follower, Replica, Sharing, Source};
-use super::leases::{self, Leases};
+use super::leases::{Deadlines, Leases};
 use super::log::Log;
 use super::machine::Machine;
 use super::member_state::MemberState;
@@ -82,7 +81,6 @@ pub(crate) fn open(dir: &Path, options: Settings) -> Result<Member, Error> {
     match receiver.recv() {
         Ok(Ok(mut member)) if member.proposals.queue.is_some() => {
             member.tasks = Mutex::new(Some(thread));
-            member.leases.finish_opening()?;
             Ok(member)
         }
         // The opening has failed or the member is read-only, so the thread has no tasks.
@@ -123,15 +121,9 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
 
     // Build the state machine on the last checkpoint.
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
-    let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
-    let (mut machine, worker) =
-        Machine::new(store, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
+    let (mut machine, worker) = Machine::new(store, Arc::clone(&shared), &data_dir, options)?;
 
-    let resume_leases = |term| {
-        let resumed = leases::resume(&lessor, &shared.reader.view(), term, identity.member_id, options);
-        resumed.map_err(|error| shared.read_failed(error))
-    };
-    let mut resumed;
+    let deadlines;
     let named = options;
     let resolve_options = |contents: engine::Contents<'_>| {
         StoredOptions::resolve(contents, named, provenance).map_err(|error| shared.read_failed(error))
@@ -144,7 +136,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     let (queue, entries) = if is_read_only {
         let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
         options = resolve_options(shared.reader.view().contents())?.settings(named);
-        resumed = resume_leases(0)?;
+        deadlines = resume_deadlines(&shared, identity, named)?;
         (None, entries)
     } else {
         machine.follow_stored_options(named)?;
@@ -164,16 +156,17 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         // Processes that take turns usually replay a few entries: see `commit.rs`.
         let saves_empty_entry = options.takes_turns() && log.is_committed || changed_options.is_some();
         let log = log_for_writing(log, identity, &data_dir, options);
-        // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
+        // Only for the term in responses.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
         machine.state_mut().leadership_changed(leadership);
-        resumed = resume_leases(leadership.term)?;
-        let key_leases = KeyLeases::new(&mut resumed, ids.clone(), own_user(&shared)?);
+        deadlines = resume_deadlines(&shared, identity, options)?;
+        let key_leases =
+            KeyLeases::new(Arc::clone(&deadlines), ids.clone(), own_user(&shared)?, options.tick);
         let mut committer = Committer::new(machine, log, key_leases, Arc::clone(&shared), options);
-        // Otherwise a reading of the lease clock takes the place of the empty entry.
-        if !resumed.has_exact_deadlines && !saves_empty_entry {
+        if !saves_empty_entry {
             committer.commit_replayed()?;
         }
+        committer.continue_leases()?;
         (Some(Queue::new(Arc::clone(&shared), committer)), entries)
     };
 
@@ -187,14 +180,10 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         data_dir.admit_readers().map_err(|error| directory::error(&shared.paths, error))?;
     }
     data_dir.tolerate_lost_permissions();
-    let has_exact_deadlines = resumed.has_exact_deadlines;
-    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
+    let leases = Arc::new(Leases::new(deadlines, Arc::clone(&proposals)));
     let member = Member::new(proposals, leases, Recovery { database, entries }, sharing, options);
     if is_read_only {
         return Ok((member, None));
-    }
-    if has_exact_deadlines {
-        member.leases.continue_clock()?;
     }
     disarm_no_space(&member.proposals)?;
     let tasks = Tasks::new(&member, worker, changed_options, options)?;
@@ -205,6 +194,15 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
 fn provenance_of(store: &Store) -> Provenance {
     let is_restored = store.applied().index == 0 && store.revision() > 1;
     if is_restored { Provenance::RestoringTool } else { Provenance::Unknown }
+}
+
+fn resume_deadlines(
+    shared: &MemberState,
+    identity: Identity,
+    options: &Settings,
+) -> Result<Arc<Deadlines>, Error> {
+    let deadlines = Deadlines::resume(&shared.reader.view(), identity.member_id, options);
+    deadlines.map(Arc::new).map_err(|error| shared.read_failed(error))
 }
 
 fn share_with_readers(
@@ -228,14 +226,12 @@ fn open_follower(
     options: &Settings,
     started: Instant,
 ) -> Result<Member, Error> {
-    let lessor = Arc::new(Lessor::new(leases::lessor_clock(options), ClusterOptions::default().election));
     let source = Source {
         // The replay uses only the limits of this configuration, not its identity.
         config: log_config(&paths, &data_dir, options, default_identity()),
         paths: paths.clone(),
         data_dir: Arc::clone(&data_dir),
         options: options.clone(),
-        lessor: Arc::clone(&lessor),
     };
     let replica = Replica::start(&source)?;
 
@@ -245,8 +241,7 @@ fn open_follower(
     reject_corrupt(&shared)?;
     let resolved = StoredOptions::resolve(replica.store().contents(), options, Provenance::Unknown);
     let options = &resolved.map_err(|error| shared.read_failed(error))?.settings(options);
-    let resumed = leases::resume(&lessor, &shared.reader.view(), 0, replica.identity.member_id, options);
-    let resumed = resumed.map_err(|error| shared.read_failed(error))?;
+    let deadlines = resume_deadlines(&shared, replica.identity, options)?;
     let proposals = Arc::new(Proposals {
         shared: Arc::clone(&shared),
         ids: RequestIds::new(replica.identity.member_id, since_epoch()),
@@ -254,7 +249,7 @@ fn open_follower(
         user: Header::default(),
     });
     data_dir.tolerate_lost_permissions();
-    let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), resumed, options));
+    let leases = Arc::new(Leases::new(deadlines, Arc::clone(&proposals)));
     let recovery = Recovery { database: started.elapsed(), entries: replica.replayed };
     let sharing = Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica))));
     Ok(Member::new(proposals, leases, recovery, sharing, options))

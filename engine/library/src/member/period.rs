@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 
 use engine::SystemBucket;
 use prost::Message as _;
-use state::lease::Clock;
+use state::lease::{Clock, SystemClock};
 
 use super::propose::Proposals;
 use super::request::Origin;
-use super::settings::SystemClock;
 use super::stored_options::store_record;
 use super::{Settings, oldest_revision};
 use crate::Revision;

@@ -181,6 +181,7 @@ impl Queue {
     ) {
         // The round runs without the lock, so that the requests of the next group can be queued meanwhile.
         state.wants_step = false;
+        committer.is_held_back = self.holds_back_requests(&state);
         let empty_queue = mem::take(&mut committer.spare_queue);
         let mut requests = self.take_requests(&mut state, empty_queue);
         drop(state);

@@ -21,7 +21,7 @@ use state::space::write_cost::KeyChange;
 use super::Expired;
 use crate::key_range::nan_error;
 use crate::last_write::keep_last_writes;
-use crate::lease::ttl_seconds;
+use crate::lease::rounded_ttl;
 use crate::operation::{COMPARE, Operation, Operations, Span};
 use crate::type_record::TableCheck;
 use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Revision, reserved};
@@ -69,8 +69,6 @@ pub(crate) enum Origin {
 pub(crate) enum Durability {
     /// Before it is published, if the member syncs its writes. No caller can see its effects until then.
     BeforePublishing,
-    /// Before it is applied, if the member syncs its writes.
-    BeforeApply,
     /// Before it is applied, in every member.
     Always,
 }
@@ -140,7 +138,7 @@ impl<'a> Request<'a> {
             return Err(Error::EmptyKey);
         }
         if !batch.longest_ttl.is_zero() {
-            ttl_seconds(batch.longest_ttl)?;
+            rounded_ttl(batch.longest_ttl)?;
         }
 
         let body = match batch.list.iter().next() {
@@ -305,17 +303,14 @@ impl NewEntry {
     }
 
     pub(crate) fn durability(&self) -> Durability {
-        match (self.operation, self.space_effect) {
-            (LibraryRecord::OPERATION, _) if LibraryRecord::of_entry(&self.data).is_some() => {
-                Durability::Always
-            }
-            // Once the lessor has no checkpoint, another renewal of that lease returns without an entry.
-            (kv::Operation::LeaseCheckpoint, SpaceEffect::Frees) => Durability::BeforeApply,
-            // No caller knows the id of a new lease yet, and `Leases` reports the end of one only once it is published.
-            (kv::Operation::LeaseGrant | kv::Operation::LeaseRevoke | kv::Operation::LeaseCheckpoint, _)
-            | (kv::Operation::Put | kv::Operation::DeleteRange | kv::Operation::Txn, _) => {
-                Durability::BeforePublishing
-            }
+        match self.operation {
+            LibraryRecord::OPERATION if LibraryRecord::of_entry(&self.data).is_some() => Durability::Always,
+            kv::Operation::LeaseGrant
+            | kv::Operation::LeaseRevoke
+            | kv::Operation::LeaseCheckpoint
+            | kv::Operation::Put
+            | kv::Operation::DeleteRange
+            | kv::Operation::Txn => Durability::BeforePublishing,
             _ if self.is_lazy => Durability::BeforePublishing,
             _ => Durability::Always,
         }

@@ -8,11 +8,11 @@ use base::files;
 use base::threads::CoreCount;
 use engine::CheckpointPolicy;
 use state::compression::Compression;
-use state::lease::Clock;
+use state::lease::{BOOT_ID, Clock, SystemClock};
 use state::limits::{MAX_SEGMENT_BYTES, min_segment_bytes};
 use state::{memory, wal_method};
 
-use super::{BOOT_ID, MaintenanceStep, Retention};
+use super::{MaintenanceStep, Retention};
 use crate::{Error, Result, directories};
 
 /// The length to which segments grow. After a crash, opening reads the newest segment and the next one in full.
@@ -34,9 +34,6 @@ pub(super) const ALL_READ_WRITE: u32 = 0o666;
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub(crate) type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
-
-/// Returns the time since the start of a clock of the system.
-pub(crate) type SystemClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Where a write of keys is when it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,7 +63,6 @@ pub struct Settings {
     pub(crate) syncs_writes: bool,
     pub(crate) buffers_writes: bool,
     pub(crate) reads_back: bool,
-    pub(crate) ages_leases_while_closed: bool,
     pub(crate) file_mode: Option<u32>,
     pub(crate) memory_bytes: Option<usize>,
     pub(crate) total_memory_bytes: Option<u64>,
@@ -97,11 +93,11 @@ pub struct Settings {
     pub log_monitor: Option<wal::SyncMonitor>,
     /// For measurements.
     pub observer: Option<Observer>,
-    /// The time for leases, auto-compaction and maintenance.
+    /// The time for auto-compaction and maintenance.
     pub clock: Clock,
     /// Returns the time since the Unix epoch.
     pub wall_clock: SystemClock,
-    /// Returns the time since the machine has started, including the time for which it was suspended.
+    /// Returns the time since the machine has started, including the time for which it was suspended. Leases follow it.
     pub boot_clock: SystemClock,
     /// It changes whenever [`Settings::boot_clock`] starts again. It is 0 if that is unknown.
     pub boot_id: u64,
@@ -129,7 +125,6 @@ impl Settings {
             syncs_writes: true,
             buffers_writes: false,
             reads_back: true,
-            ages_leases_while_closed: false,
             file_mode: None,
             memory_bytes: None,
             total_memory_bytes: None,
@@ -240,11 +235,6 @@ impl Settings {
 
     fn check(&self) -> Result<()> {
         let invalid = |reason: &str| Err(Error::InvalidArgument { reason: reason.to_owned() });
-        if self.is_read_only && self.is_shared && self.ages_leases_while_closed {
-            return invalid(
-                "a reader of a shared store cannot age leases, because it follows the writer's choice",
-            );
-        }
         if self.is_shared && !engine::ReaderLocks::IS_SUPPORTED {
             return invalid(
                 "a store can be shared with other processes only on Linux, without the feature `portable`",

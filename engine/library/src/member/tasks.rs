@@ -1,5 +1,5 @@
-//! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller, lease
-//! expiry, lease checkpoints, auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
+//! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller,
+//! auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -7,13 +7,10 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::CompactionRequest;
 use base::threads;
 use base::threads::lock;
-use entries::SpaceEffect;
 use prost::Message;
 use state::kv::Operation;
-use state::lease::RevocationPacer;
 use state::maintenance::{Worked, Worker};
 
-use super::leases::Leases;
 use super::period::Period;
 use super::propose::Proposals;
 use super::queue::Queue;
@@ -21,22 +18,12 @@ use super::request::{Origin, Request};
 use super::retention::{self, Retention};
 use super::{Error, Member, Settings, StoredOptions};
 
-/// The interval between two groups of revocations while more leases wait.
-const PACE_INTERVAL: Duration = Duration::from_millis(1);
-
-/// The least time between two entries of lease checkpoints, which leaves most of the time to other writes.
-const LEASE_CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
-
 /// The first step starts scrubbing, which a program that closes the member at once would only wait for.
 const FIRST_STEP_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct Tasks {
     proposals: Arc<Proposals>,
-    leases: Arc<Leases>,
     worker: Worker,
-    pacer: RevocationPacer,
-    last_lease_checkpoint: Instant,
-    lease_checkpoint_pause_end: Instant,
     period: Option<Period>,
     /// The options that a full disk has kept the opening from storing.
     unstored_options: Option<StoredOptions>,
@@ -53,8 +40,7 @@ impl Tasks {
         changed_options: Option<StoredOptions>,
         options: &Settings,
     ) -> Result<Tasks, Error> {
-        let Member { proposals, leases, .. } = member;
-        let now = leases.lessor.now();
+        let proposals = &member.proposals;
         proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
         let timer = Arc::clone(&proposals.shared.timer);
         threads::Starter::current().wake_with(move || timer.set_now());
@@ -66,11 +52,7 @@ impl Tasks {
         };
         let mut tasks = Tasks {
             proposals: Arc::clone(proposals),
-            leases: Arc::clone(leases),
             worker,
-            pacer: RevocationPacer::default(),
-            last_lease_checkpoint: now,
-            lease_checkpoint_pause_end: Instant::now(),
             period: period.transpose().map_err(|error| proposals.shared.read_failed(error))?,
             unstored_options: changed_options,
             retention: Arc::clone(&member.compactor),
@@ -104,10 +86,6 @@ impl Tasks {
     pub(super) fn close(&mut self) {
         self.store_options(Origin::Close);
         self.compact_by_period(Origin::Close);
-        // A storage error has poisoned the member. On a full disk the leases keep their older times.
-        if let Err(error) = self.leases.checkpoint_before_close() {
-            tracing::debug!(%error, "failed to checkpoint leases");
-        }
         let Some(queue) = &self.proposals.queue else { return };
         let committer = queue.close();
         if let Err(error) = committer.close() {
@@ -135,52 +113,20 @@ impl Tasks {
                 shared.timer.set_now();
             }
 
-            let has_more_revocations = self.leases.revoke_expired(&mut self.pacer);
-            let now = self.leases.lessor.now();
-            self.checkpoint_leases(now);
             if self.period.as_ref().is_some_and(|period| period.time_to_next_check().is_zero()) {
                 self.compact_by_period(Origin::Task);
             }
             let time_to_retention = self.retention.run();
 
-            let time_to_task = self.time_to_next_task(has_more_revocations);
+            let time_to_task = self.time_to_next_task();
             sleep = [time_to_task, time_to_retention].into_iter().flatten().min();
         }
     }
 
-    fn time_to_next_task(&self, has_more_revocations: bool) -> Option<Duration> {
-        let lessor = &self.leases.lessor;
-        let now = lessor.now();
-        let min_delay = if has_more_revocations { PACE_INTERVAL } else { Duration::ZERO };
-        let expiry = lessor.time_to_next_expiry().map(|left| left.max(min_delay));
-
-        let time_to_checkpoint = self.next_lease_checkpoint().map(|at| at.saturating_duration_since(now));
-        // A checkpoint that is due waits for the pause, or for memory.
-        let checkpoint = time_to_checkpoint.map(|left| left.max(LEASE_CHECKPOINT_PAUSE));
-
+    fn time_to_next_task(&self) -> Option<Duration> {
         let compaction = self.period.as_ref().map(Period::time_to_next_check);
         let scrub = self.worker.time_to_next_scrub();
-        [expiry, checkpoint, compaction, scrub, self.tick].into_iter().flatten().min()
-    }
-
-    fn next_lease_checkpoint(&self) -> Option<Instant> {
-        self.leases.next_checkpoint(self.last_lease_checkpoint)
-    }
-
-    fn checkpoint_leases(&mut self, now: Instant) {
-        let is_due = self.next_lease_checkpoint().is_some_and(|at| at <= now);
-        // The pause is in real time, whatever the lessor's clock says.
-        if !is_due || Instant::now() < self.lease_checkpoint_pause_end {
-            return;
-        }
-        if !self.proposals.shared.has_memory(SpaceEffect::Needs) {
-            return;
-        }
-        self.last_lease_checkpoint = now;
-        if let Err(error) = self.leases.checkpoint() {
-            tracing::debug!(%error, "failed to checkpoint leases");
-        }
-        self.lease_checkpoint_pause_end = Instant::now() + LEASE_CHECKPOINT_PAUSE;
+        [compaction, scrub, self.tick].into_iter().flatten().min()
     }
 
     /// A storage error poisons the member.

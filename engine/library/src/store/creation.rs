@@ -33,14 +33,11 @@ impl Options {
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }
-        let store_deadlines = |store: &mut engine::Store, records: &[Vec<u8>]| {
-            restore_deadlines(store, records, settings.ages_leases_while_closed)
-        };
         let store_options = |store: &mut engine::Store, is_servers| {
             let provenance = if is_servers { Provenance::Server } else { Provenance::Unknown };
             StoredOptions::resolve(store.contents(), &settings, provenance)?.put(store)
         };
-        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_options, store_deadlines);
+        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_options, restore_deadlines);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
         restored.map_err(|error| failure(error, snapshot, &dir))?;
         ownership.apply();
@@ -55,8 +52,8 @@ impl Options {
 /// # Restoring
 impl Store {
     /// Creates a store in `dir` with the keys, the history and the leases of a snapshot file, and opens it. The file is
-    /// from [`Store::snapshot`], or from `snapshot save` of `gravenctl` or `etcdctl`. The leases start with their full
-    /// TTL. With [`Options::age_leases_while_closed`], those from [`Store::snapshot`] keep their deadlines instead.
+    /// from [`Store::snapshot`], or from `snapshot save` of `gravenctl` or `etcdctl`. Leases keep their deadlines. Only
+    /// those from a server, whose snapshots have none, start with their full TTL.
     ///
     /// The store has the snapshot's [stored options](Options). It continues at a far higher revision, so that none is used
     /// twice, even if the file is restored again. A revision in between gives [`Error::LostRevision`].

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Store;
-use crate::lease::ttl_seconds;
+use crate::lease::rounded_ttl;
 use crate::operation::Operation;
 use crate::type_record::TypeRecord;
 use crate::{Batch, Condition, Error, LeaseId, Result, Revision, View};
@@ -18,7 +18,7 @@ impl Store {
     /// then get that event.
     ///
     /// The key gets a new lease, which is its [`Entry::lease`](crate::Entry::lease) and works like any other. But that
-    /// lease ends when it has no key.
+    /// lease ends when it has no key. The keys that one batch or transaction puts with the same TTL share their lease.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -63,10 +63,8 @@ impl Store {
 
     /// Creates a lease. Unless it is kept alive, it expires after `ttl`, and its keys are deleted at one revision.
     ///
-    /// The TTL is rounded up to whole seconds, and to at least 2. It must not exceed 9 billion seconds. Leases are
-    /// as durable as puts, and by default do not [age while the store is
-    /// closed](crate::Options::age_leases_while_closed). Closing stores their exact remaining time. After a crash a
-    /// lease may get back a fiftieth of its TTL, between 5 and 300 seconds, or the time since its last renewal.
+    /// The TTL is rounded up to milliseconds, and must not exceed 9 billion seconds. Leases are as durable as puts.
+    /// Their time also passes while the store is closed, in a read-only store, and in a snapshot.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -80,10 +78,10 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn grant_lease(&self, ttl: Duration) -> Result<LeaseId> {
-        let seconds = ttl_seconds(ttl)?;
+        let ttl = rounded_ttl(ttl)?;
         self.check_may_wait()?;
         self.member.check()?;
-        let id = self.member.leases.grant(seconds)?;
+        let id = self.member.leases.grant(ttl)?;
         Ok(LeaseId::new(id).expect("the state machine grants no lease with the id 0"))
     }
 
@@ -99,10 +97,12 @@ impl Store {
     }
 
     /// Starts the time of a lease again, and returns its TTL. Fails with [`Error::LeaseNotFound`] if it is too late.
+    ///
+    /// The TTL counts from the call, which costs as much as a put. The lease does not expire while the call waits for
+    /// other writes, and is renewed once more if that has taken half of its TTL.
     pub fn keep_alive(&self, lease: LeaseId) -> Result<Duration> {
-        // A renewal may have to write to the log.
         self.check_may_change(lease)?;
-        self.member.leases.keep_alive(lease.get()).map(from_seconds)
+        self.member.leases.keep_alive(lease.get())
     }
 
     /// Ends a lease now, and deletes its keys. Returns the revision after that.
@@ -114,11 +114,10 @@ impl Store {
         Ok(revision)
     }
 
-    /// The time until a lease expires, rounded down to whole seconds.
+    /// The time until a lease expires, rounded down to milliseconds.
     pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
         self.view_with(lease)?;
-        let time = self.member.leases.time(lease.get())?;
-        Ok(from_seconds(time.seconds))
+        self.member.leases.time_left(lease.get())
     }
 
     /// The keys that are attached to a lease, in order.
@@ -161,9 +160,4 @@ impl Store {
         self.member.check_writable()?;
         self.view_with(lease).map(drop)
     }
-}
-
-/// The time of an overdue lease is negative, and becomes zero.
-fn from_seconds(seconds: i64) -> Duration {
-    Duration::from_secs(seconds.try_into().unwrap_or(0))
 }

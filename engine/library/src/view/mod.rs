@@ -103,9 +103,10 @@ impl View {
         Ok(!self.expired.is_empty() && self.expired.contains(self.view.contents(), lease)?)
     }
 
-    /// True only if both show the same keys.
-    pub(crate) fn is_same(&self, other: &View) -> bool {
-        self.revision == other.revision && self.expired.is_same(&other.expired)
+    /// True only if it shows the same keys as an earlier view. A failed read is left to the caller's own reads.
+    pub(crate) fn is_same(&self, earlier: &View) -> bool {
+        self.revision == earlier.revision
+            && self.expired.is_same(self.view.contents(), &earlier.expired).unwrap_or(false)
     }
 
     /// False also if the lease has expired, or has lost the key that it was granted for.

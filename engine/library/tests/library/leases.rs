@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use graven::Error;
-use harness::test_support::{TIMEOUT, wait_until};
+use harness::test_support::TIMEOUT;
 
-use crate::setup::{Clock, new_store, small};
+use crate::expiry::clocks::Clocks;
+use crate::setup::{Clock, new_store};
 
 const HOUR: u64 = 3600;
 
@@ -36,32 +37,36 @@ fn a_lease_expires_unless_it_is_kept_alive() {
 }
 
 #[test]
-fn a_lease_does_not_age_while_the_store_is_closed() {
-    let clock = Clock::default();
-    let (dir, store) = new_store(&clock.options());
+fn a_granted_lease_ages_while_the_store_is_closed() {
+    let clocks = Clocks::new();
+    let (dir, store) = new_store(&clocks.options());
     let lease = store.grant_lease(Duration::from_secs(10 * HOUR)).unwrap();
     store.put_with_lease("k", "", lease).unwrap();
-    let applied = || store.member().reader().view().applied().index;
-    let before = applied();
-    clock.advance(6 * HOUR);
-    wait_until("the remaining time is stored", || applied() > before);
     drop(store);
-    clock.advance(100 * HOUR);
 
-    let store = clock.options().open(&dir).unwrap();
-    let left = store.time_to_live(lease).unwrap().as_secs();
-    assert!((3 * HOUR..5 * HOUR).contains(&left), "{left}");
-    clock.advance(5 * HOUR);
-    wait_until("the key is deleted", || store.get("k") == Ok(None));
+    clocks.advance(Duration::from_secs(6 * HOUR));
+    assert_eq!(clocks.options().open(&dir).unwrap().time_to_live(lease), Ok(Duration::from_secs(4 * HOUR)));
+    clocks.advance(Duration::from_secs(4 * HOUR));
+    let store = clocks.options().open(&dir).unwrap();
+    assert_eq!((store.get("k"), store.keep_alive(lease)), (Ok(None), Err(Error::LeaseNotFound)));
 }
 
 #[test]
-fn the_ttl_is_rounded_up() {
-    let now = std::time::Instant::now();
-    let (_dir, store) =
-        new_store(&small().member_options(|options| options.clock = std::sync::Arc::new(move || now)));
-    for (milliseconds, seconds) in [(0, 2), (2000, 2), (2001, 3)] {
-        let lease = store.grant_lease(Duration::from_millis(milliseconds)).unwrap();
-        assert_eq!(store.keep_alive(lease), Ok(Duration::from_secs(seconds)));
+fn a_ttl_has_milliseconds() {
+    let clocks = Clocks::new();
+    let (_dir, store) = new_store(&clocks.options());
+    store.put_with_ttl("key", "", Duration::ZERO).unwrap();
+    assert_eq!(store.get("key"), Ok(None));
+    for (micros, millis) in [(1, 1), (100_000, 100), (2_099_001, 2100)] {
+        let lease = store.grant_lease(Duration::from_micros(micros)).unwrap();
+        assert_eq!(store.keep_alive(lease), Ok(Duration::from_millis(millis)));
+        store.put_with_ttl("key", "", Duration::from_micros(micros)).unwrap();
+        clocks.advance(Duration::from_millis(millis - 1));
+        assert_eq!(
+            (store.contains("key"), store.time_to_live(lease)),
+            (Ok(true), Ok(Duration::from_millis(1)))
+        );
+        clocks.advance(Duration::from_millis(1));
+        assert_eq!((store.contains("key"), store.leases()), (Ok(false), Ok(vec![])));
     }
 }

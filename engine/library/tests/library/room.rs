@@ -67,7 +67,11 @@ impl NearlyFull {
         let store = &self.store;
         assert_eq!(store.revision(), Ok(self.revision));
         assert_eq!(stored_keys(store), KEYS);
+        self.assert_can_free_space();
+    }
 
+    fn assert_can_free_space(&self) {
+        let store = &self.store;
         while let Err(error) = store.clear_range(..) {
             let revision = store.revision().unwrap();
             assert!(matches!(error, Error::Rejected { .. }), "{error}");
@@ -127,20 +131,29 @@ fn a_lease_whose_deletions_do_not_fit_ends_after_its_keys() {
 fn a_store_opens_while_an_expired_lease_waits_for_room() {
     for memory_bytes in MEMORY_LIMITS {
         let clock = Clock::default();
-        let options = clock.options().memory_bytes(memory_bytes).age_leases_while_closed(true);
-        // The opening revokes these in more than one group, after the large lease.
-        let put_tokens = |store: &Store| {
-            (0..1100).for_each(|_| _ = store.grant_lease(TTL).unwrap());
-            store.put_with_ttl("token", "", TTL).unwrap();
-        };
-        let mut full = NearlyFull::with(options.sync_writes(false), 0, put_tokens).reopen_after_expiry();
-        assert_eq!(full.store.get("token"), Ok(None));
+        let options = clock.options().memory_bytes(memory_bytes);
+        let full = NearlyFull::with(options, 0, |_| ()).reopen_after_expiry();
         assert_eq!(full.store.member().leases(), [full.lease.get()]);
         assert_eq!((full.store.view().unwrap().count(..), full.store.leases()), (Ok(0), Ok(vec![])));
-
-        full.revision += 1;
         full.assert_is_unchanged_and_can_free_space();
         wait_until_no_lease(&full.store, &clock);
+    }
+}
+
+#[test]
+fn many_small_expired_leases_take_their_turn_on_a_full_disk() {
+    for memory_bytes in MEMORY_LIMITS {
+        let clock = Clock::default();
+        let options = clock.options().memory_bytes(memory_bytes).sync_writes(false);
+        let put_tokens = |store: &Store| {
+            (0..2000).for_each(|_| _ = store.put_with_ttl(incompressible(600), "", TTL / 2).unwrap());
+        };
+        let full = NearlyFull::with(options, 0, put_tokens).reopen_after_expiry();
+        assert_eq!(full.store.view().unwrap().count(..), Ok(0));
+        // Closing lets the expiry go as far as it can.
+        let full = full.reopen_after_expiry();
+        assert!(stored_keys(&full.store) < KEYS + 2000);
+        full.assert_can_free_space();
     }
 }
 

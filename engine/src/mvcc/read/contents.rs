@@ -162,6 +162,34 @@ impl<'v> Contents<'v> {
         self.verifying().lookup(bucket.bucket(), key)
     }
 
+    /// Like [`Contents::system_get`], but verified only as the keys of these contents are.
+    #[inline]
+    pub fn system_lookup(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
+        self.lookup(bucket.bucket(), key)
+    }
+
+    /// Passes the keys of a system bucket from `from` on to `visit`, while that returns true. They are verified as by
+    /// [`Contents::system_lookup`].
+    pub fn visit_system_keys(
+        &self,
+        bucket: SystemBucket,
+        from: &[u8],
+        mut visit: impl FnMut(&[u8]) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let mut cursor = self.cursor(bucket.bucket());
+        let mut found = cursor.seek(from)?;
+        while found && visit(cursor.key())? {
+            found = cursor.next()?;
+        }
+        Ok(())
+    }
+
+    /// A verified copy of the last key of a system bucket that is below `key`.
+    pub fn system_key_before(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let mut cursor = self.verifying().cursor(bucket.bucket());
+        Ok(cursor.seek_before(key)?.then(|| cursor.key().to_vec()))
+    }
+
     /// Verified copies of every entry of a system bucket, in key order.
     pub fn system_range(&self, bucket: SystemBucket) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut entries = Vec::new();
@@ -176,12 +204,25 @@ impl<'v> Contents<'v> {
     pub fn system_entries<E: From<Error>>(
         &self,
         bucket: SystemBucket,
+        each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.system_entries_with_prefix(bucket, &[], each)
+    }
+
+    /// The same for the entries whose keys begin with `prefix`. It visits no others.
+    pub fn system_entries_with_prefix<E: From<Error>>(
+        &self,
+        bucket: SystemBucket,
+        prefix: &[u8],
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut cursor = self.copying_cursor(bucket.bucket());
-        let mut found = cursor.seek(&[])?;
+        let mut found = cursor.seek(prefix)?;
         while found {
             cursor.load()?;
+            if !cursor.key().starts_with(prefix) {
+                break;
+            }
             each(cursor.key(), cursor.value())?;
             found = cursor.next()?;
         }

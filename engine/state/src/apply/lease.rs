@@ -1,5 +1,7 @@
 //! Applies lease grants, checkpoints and revocations.
 
+use std::time::Duration;
+
 use api::etcdserverpb::LeaseCheckpointRequest;
 use api::{Rejection, leasepb};
 use bytes::Bytes;
@@ -11,8 +13,8 @@ use super::spills::Spiller;
 use super::{ApplyResult, Host};
 use crate::kv::Failure;
 use crate::lease::{
-    CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes, Grant, Lessor, MAX_TTL_SECONDS, lease_exists,
-    seconds_rounded_up,
+    CLOCK_KEY, CheckpointTimes, ClockReading, Grant, GrantTimes, Lessor, MAX_TTL_SECONDS, Publication,
+    StoredLease, lease_exists, seconds_rounded_up,
 };
 use crate::metrics::Operations;
 
@@ -21,8 +23,11 @@ pub(super) fn grant(
     store: &mut Store,
     lessor: &Lessor,
     host: &dyn Host,
-    request: &Grant,
+    body: Bytes,
 ) -> Result<ApplyResult, Failure> {
+    let request = decode::<Grant>(body.clone())?;
+    // etcd skips these fields, so they must not decide whether the request is accepted.
+    let GrantTimes { deadline_micros, rounding_millis } = GrantTimes::decode(body).unwrap_or_default();
     let id = request.id;
     let ttl = request.ttl.max(lessor.min_ttl());
     if id == 0 {
@@ -37,9 +42,13 @@ pub(super) fn grant(
 
     // A TTL that the proposer has raised is stored as it is, so the record does not depend on this member's minimum.
     let stored_ttl = if request.is_final { request.ttl } else { ttl };
-    let record = leasepb::Lease { id, ttl: stored_ttl, remaining_ttl: 0 };
-    store.system_put(SystemBucket::Lease, &id.to_be_bytes(), &record.encode_to_vec())?;
+    let mut record = StoredLease { id, ttl: stored_ttl, ..StoredLease::default() };
     lessor.granted(id, ttl);
+    if deadline_micros != 0 {
+        record = StoredLease { rounding_millis, ..record }.until(deadline_micros);
+        lessor.checkpointed(id, record.remaining_ttl);
+    }
+    record.replace(&StoredLease::default(), store)?;
     host.lease_granted(ttl);
 
     Ok(ApplyResult::Granted { id, ttl })
@@ -66,55 +75,72 @@ pub(super) fn revoke(
     }
     write.finish()?;
 
-    store.system_delete(SystemBucket::Lease, &id.to_be_bytes())?;
+    StoredLease::remove(store, id)?;
     lessor.revoked(id);
     Ok(())
 }
 
-/// Stores the remaining TTLs of leases, and the library's exact times. Skips leases that no longer exist.
+/// Stores the remaining TTLs of leases, or the library's deadlines and its clock. Skips leases that no longer exist.
 pub(super) fn checkpoint(store: &mut Store, lessor: &Lessor, body: Bytes) -> Result<(), Failure> {
     let request = decode::<LeaseCheckpointRequest>(body.clone())?;
-    // Earlier releases skip these fields, so they must not decide whether the request is accepted.
-    let exact = ExactTimes::decode(body).unwrap_or_default();
+    // etcd skips these fields, so they must not decide whether the request is accepted.
+    let times = CheckpointTimes::decode(body).unwrap_or_default();
 
     for (index, checkpoint) in request.checkpoints.iter().enumerate() {
-        let key = checkpoint.id.to_be_bytes();
-        let Some(stored) = store.system_get(SystemBucket::Lease, &key)? else { continue };
-        let Ok(lease) = leasepb::Lease::decode(stored) else { continue };
-        let lease = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease };
-        let record = exact.deadline(index).unwrap_or_default().record_of(lease);
-        store.system_put(SystemBucket::Lease, &key, &record)?;
-        lessor.checkpointed(checkpoint.id, checkpoint.remaining_ttl);
+        let Some(old) = StoredLease::read(store.contents(), checkpoint.id)? else { continue };
+        let mut lease = old.without_deadline(checkpoint.remaining_ttl);
+        if let Some(deadline_micros) = times.deadlines_micros.get(index) {
+            // Two renewals may reach the log in another order than that of their calls.
+            lease = old.until(old.deadline_micros.max(*deadline_micros));
+        } else if let Some((reading, deadline)) =
+            times.reading.as_ref().zip(times.old_deadlines_micros.get(index))
+        {
+            lease = StoredLease { old_clock_id: reading.clock_id, old_deadline_micros: *deadline, ..lease };
+        }
+        lease.replace(&old, store)?;
+        lessor.checkpointed(lease.id, lease.remaining_ttl);
     }
 
-    if let Some(reading) = exact.reading {
-        let reading = ClockReading { term: store.applied().term, ..reading };
-        store.system_put(SystemBucket::Meta, CLOCK_KEY, &reading.encode_to_vec())?;
+    if let Some(reading) = times.reading {
+        ClockReading { term: store.applied().term, ..reading }.store(store)?;
     }
     Ok(())
 }
 
-/// Removes the library's lease clock once a server runs. A snapshot in etcd's format lacks it, so the members' hashes
-/// could differ. The library does not update the remaining TTLs, so they first get the time that is left on that clock.
-pub(super) fn remove_clock(store: &mut Store, lessor: &Lessor) -> Result<(), engine::Error> {
+/// Replaces the library's deadlines with remaining TTLs once a server publishes itself, and removes their clock. A
+/// snapshot in etcd's format lacks both, so the members' hashes could differ.
+pub(super) fn remove_clock(
+    store: &mut Store,
+    lessor: &Lessor,
+    publication: Bytes,
+) -> Result<(), engine::Error> {
     let Some(reading) = ClockReading::stored(store.contents())? else { return Ok(()) };
-    for (key, record) in store.contents().system_range(SystemBucket::Lease)? {
-        let Some(deadline_micros) = ExactDeadline::micros_in(&record, reading.clock_id) else { continue };
-        let Ok(lease) = leasepb::Lease::decode(record) else { continue };
+    let now_micros =
+        Publication::decode(publication).unwrap_or_default().clock_micros.max(reading.elapsed_micros);
+    store.system_delete(SystemBucket::Meta, CLOCK_KEY)?;
+
+    for (_, record) in store.contents().system_range(SystemBucket::Lease)? {
+        let Ok(old) = StoredLease::decode(record) else { continue };
+        let indexed = Some(old.deadline_micros).filter(|deadline| *deadline != 0);
+        let Some(deadline_micros) = indexed.or(old.old_deadline(&reading)) else { continue };
+        let left = Duration::from_micros(deadline_micros.saturating_sub(now_micros)).min(old.exact_ttl());
         // The value 0 would mean the full TTL.
-        let remaining_ttl = seconds_rounded_up(reading.time_until(deadline_micros)).max(1);
-        if remaining_ttl < lease.remaining_ttl {
-            let record = leasepb::Lease { remaining_ttl, ..lease }.encode_to_vec();
-            store.system_put(SystemBucket::Lease, &key, &record)?;
-            lessor.continue_from(lease.id, remaining_ttl);
+        let remaining_ttl = seconds_rounded_up(left).max(1);
+        if indexed.is_some() || remaining_ttl < old.remaining_ttl {
+            old.without_deadline(remaining_ttl).replace(&old, store)?;
+            lessor.checkpointed(old.id, remaining_ttl);
+            lessor.continue_from(old.id, left);
         }
     }
-    store.system_delete(SystemBucket::Meta, CLOCK_KEY).map(drop)
+    Ok(())
 }
 
 /// The leases for `lessor`. A TTL that was stored with another minimum is raised, as in etcd.
 pub fn stored(store: &Store, lessor: &Lessor) -> Result<Vec<leasepb::Lease>, engine::Error> {
     let mut leases = Vec::new();
+    if !lessor.tracks_leases() {
+        return Ok(leases);
+    }
     for (_, record) in store.contents().system_range(SystemBucket::Lease)? {
         let Ok(lease) = leasepb::Lease::decode(record) else { continue };
         let ttl = lease.ttl.max(lessor.min_ttl());

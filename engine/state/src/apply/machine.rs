@@ -415,12 +415,6 @@ impl StateMachine {
         &mut self.store
     }
 
-    /// Call it when an exclusive write has removed a lease from the store.
-    pub fn forget_lease(&mut self, id: i64) {
-        self.lessor.revoked(id);
-        self.host.lease_revoked();
-    }
-
     /// Rejects a write without an entry if an active alarm forbids its operation.
     pub fn check_alarms(&self, operation: Operation) -> Result<(), Rejection> {
         self.alarms.admit(&Proposal { operation, body: Bytes::new() })

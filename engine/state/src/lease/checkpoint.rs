@@ -23,7 +23,7 @@ pub fn checkpoint_interval(leases: usize) -> Duration {
 }
 
 /// By how much the stored time of a lease with this TTL may be off.
-pub(super) fn max_drift_seconds(ttl: i64) -> i64 {
+fn max_drift_seconds(ttl: i64) -> i64 {
     (ttl / DRIFT_DIVISOR).clamp(MIN_DRIFT_SECONDS, MAX_DRIFT_SECONDS)
 }
 

@@ -3,12 +3,7 @@
 //! Only the primary lessor, on the leader, tracks expiry. A new leader gives every lease the remaining TTL of its
 //! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
 
-mod library;
-
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
-#[cfg(any(test, feature = "testing"))]
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,10 +12,6 @@ use api::leasepb;
 use base::mutants::fault;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
-use super::exact::CheckpointSchedule;
-use library::Expired;
-
-pub use library::{ExactCheckpoint, ExpiredList};
 
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -31,15 +22,12 @@ const MAX_EXPIRIES_PER_SECOND: usize = 20_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    leases: LeaseMap<Lease>,
+    /// A tree, because a hash table moves all its entries when it grows or shrinks.
+    leases: BTreeMap<i64, Lease>,
     /// (check time, lease id). The time is no later than the deadline, or is the next retry for an expired lease.
     queue: BTreeSet<(Instant, i64)>,
     /// The term in which this member is primary.
     term: Option<u64>,
-    /// Only in the library.
-    schedule: Option<CheckpointSchedule>,
-    /// Only in the library.
-    expired: Option<Expired>,
 }
 
 #[derive(Debug)]
@@ -99,7 +87,6 @@ impl Deadlines {
         if self.term.is_some() {
             self.set(id, now + seconds(ttl));
         }
-        self.schedule_checkpoint(id);
     }
 
     pub(super) fn replace(&mut self, leases: Vec<leasepb::Lease>, now: Instant) {
@@ -112,13 +99,7 @@ impl Deadlines {
 
     /// Returns whether the lease existed.
     pub(super) fn revoked(&mut self, id: i64) -> bool {
-        let Some(lease) = self.leases.remove(id) else { return false };
-        if let Some(schedule) = &mut self.schedule {
-            schedule.remove(id, lease.ttl);
-        }
-        if let Some(expired) = &mut self.expired {
-            expired.revoked(id);
-        }
+        let Some(lease) = self.leases.remove(&id) else { return false };
         if let Some(at) = lease.check_at {
             self.queue.remove(&(at, id));
         }
@@ -134,7 +115,7 @@ impl Deadlines {
         self.term = Some(term);
 
         let mut deadlines = Vec::with_capacity(self.leases.len());
-        for (&id, lease) in self.leases.iter() {
+        for (&id, lease) in &self.leases {
             let left = seconds(lease.checkpoint.remaining_ttl(lease.ttl));
             deadlines.push((now + left + extend, id));
         }
@@ -151,7 +132,7 @@ impl Deadlines {
     /// Postpones the deadlines that are after `after`.
     pub(super) fn postpone(&mut self, after: Instant, by: Duration) {
         let mut later = Vec::new();
-        for (&id, lease) in self.leases.iter() {
+        for (&id, lease) in &self.leases {
             if let Some(at) = *lease.expiry()
                 && at > after
             {
@@ -176,11 +157,7 @@ impl Deadlines {
 
     /// The usual renewal, which changes only its own lease. With `None`, call `renew`.
     pub(super) fn renew_in_place(&self, id: i64, now: Instant) -> Option<Renewal> {
-        // The library keeps its queues exact. Otherwise one tick could have to update them for all leases.
-        if self.schedule.is_some() {
-            return None;
-        }
-        let lease = self.leases.get(id)?;
+        let lease = self.leases.get(&id)?;
         // The first renewal sets `renewed`, and a checkpoint must be cleared. Only `renew` handles those cases.
         if !lease.checkpoint.renewed || lease.checkpoint.may_exist() {
             return None;
@@ -199,10 +176,8 @@ impl Deadlines {
 
     pub(super) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotPrimary };
-        let Some(lease) = self.leases.get_mut(id) else { return Renewal::Unknown };
-        // A reader with a later time may have hidden its keys already.
-        let is_listed = self.expired.as_ref().is_some_and(|expired| expired.contains(id));
-        let is_expired = is_listed || lease.expiry().is_some_and(|at| at <= now);
+        let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
+        let is_expired = lease.expiry().is_some_and(|at| at <= now);
         fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
         if is_expired {
             return Renewal::Expiring;
@@ -212,9 +187,6 @@ impl Deadlines {
         let ttl = lease.ttl;
         let may_exist = lease.checkpoint.may_exist();
         self.set(id, now + seconds(ttl));
-        if self.schedule.as_ref().is_some_and(|schedule| schedule.is_waiting(id)) {
-            self.schedule_checkpoint(id);
-        }
         if may_exist { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
     }
 
@@ -223,23 +195,9 @@ impl Deadlines {
     }
 
     pub(super) fn checkpointed(&mut self, id: i64, seconds: i64) {
-        let Some(lease) = self.leases.get_mut(id) else { return };
-        lease.checkpoint.seconds = seconds;
-
-        let Some(schedule) = &mut self.schedule else { return };
-        schedule.remove(id, lease.ttl);
-        if seconds > 0 {
-            schedule.add_stored(lease.ttl);
-        } else {
-            self.schedule_checkpoint(id);
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.checkpoint.seconds = seconds;
         }
-    }
-
-    /// In the library, sets the time for the checkpoint of a lease that has no exact deadline.
-    fn schedule_checkpoint(&mut self, id: i64) {
-        let Some(schedule) = &mut self.schedule else { return };
-        let at = self.leases.get(id).and_then(Lease::checkpoint_time);
-        schedule.wait_until(id, at.expect("each lease of the library has a deadline"));
     }
 
     /// Leases whose checkpoints are out of date.
@@ -258,7 +216,7 @@ impl Deadlines {
         mode: CheckpointMode,
         now: Instant,
     ) -> Option<LeaseCheckpoint> {
-        let lease = self.leases.get_mut(id)?;
+        let lease = self.leases.get_mut(&id)?;
         let remaining_ttl = lease.due(mode, now)?;
         lease.checkpoint.proposed = true;
         Some(LeaseCheckpoint { id, remaining_ttl })
@@ -267,7 +225,7 @@ impl Deadlines {
     /// Moves the first check to its lease's deadline, if `renew_in_place` has changed that. Returns whether it has.
     pub(super) fn update_first_check(&mut self) -> bool {
         let Some(&(check_at, id)) = self.queue.first() else { return false };
-        let Some(expiry) = *self.leases.get(id).expect("the queue holds only leases that exist").expiry()
+        let Some(expiry) = *self.leases.get(&id).expect("the queue holds only leases that exist").expiry()
         else {
             return false;
         };
@@ -284,14 +242,14 @@ impl Deadlines {
     }
 
     pub(super) fn end_checkpoint(&mut self, id: i64) {
-        if let Some(lease) = self.leases.get_mut(id) {
+        if let Some(lease) = self.leases.get_mut(&id) {
             lease.checkpoint.proposed = false;
         }
     }
 
     /// `None`: no such lease.
     pub(super) fn remaining(&self, id: i64, now: Instant) -> Option<Remaining> {
-        let lease = self.leases.get(id)?;
+        let lease = self.leases.get(&id)?;
         let seconds = match *lease.expiry() {
             Some(at) if at >= now => (at - now).as_secs().cast_signed(),
             Some(at) => -(now - at).as_secs().cast_signed(),
@@ -307,7 +265,6 @@ impl Deadlines {
 
     /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
     pub(super) fn expired(&mut self, limit: usize, now: Instant) -> Vec<i64> {
-        self.list_expired(|| now);
         let mut found = Vec::new();
         while found.len() < limit {
             let Some(&(check_at, id)) = self.queue.first() else { break };
@@ -316,7 +273,7 @@ impl Deadlines {
             }
             self.queue.remove(&(check_at, id));
 
-            let lease = self.leases.get_mut(id).expect("the schedule holds only leases that exist");
+            let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
             let expiry = *lease.expiry();
             let next_check = match expiry {
                 // `renew_in_place` has moved the deadline, but not the check.
@@ -332,29 +289,21 @@ impl Deadlines {
         found
     }
 
-    /// `None` if there is no such lease, or this member is not primary.
-    pub(super) fn deadline(&self, id: i64) -> Option<Instant> {
-        *self.leases.get(id)?.expiry()
-    }
-
     /// Moves a lease's deadline, unless it is earlier already.
     pub(super) fn shorten(&mut self, id: i64, at: Instant) {
-        if self.deadline(id).is_some_and(|deadline| at < deadline) {
+        if self.leases.get(&id).and_then(|lease| *lease.expiry()).is_some_and(|deadline| at < deadline) {
             self.set(id, at);
         }
     }
 
     /// Sets a lease's deadline, and moves its check to the same time.
     fn set(&mut self, id: i64, at: Instant) {
-        let Some(lease) = self.leases.get_mut(id) else { return };
+        let Some(lease) = self.leases.get_mut(&id) else { return };
         if let Some(old) = lease.check_at.replace(at) {
             self.queue.remove(&(old, id));
         }
         *lease.expiry() = Some(at);
         self.queue.insert((at, id));
-        if let Some(expired) = &mut self.expired {
-            expired.add_if_passed(id, at);
-        }
     }
 }
 
@@ -387,78 +336,6 @@ impl Expiries {
     pub(super) fn sorted_ids(mut self) -> Vec<i64> {
         self.0.sort_unstable();
         self.0.into_iter().map(|(_, id)| id).collect()
-    }
-}
-
-/// The map of the leases by id. It is a tree, because a hash table moves all its entries when it grows or shrinks.
-#[derive(Debug)]
-struct LeaseMap<T> {
-    leases: BTreeMap<i64, T>,
-    steps: Steps,
-}
-
-/// Counts the visited leases, but only in tests.
-#[derive(Debug, Default)]
-struct Steps {
-    #[cfg(any(test, feature = "testing"))]
-    count: AtomicU64,
-}
-
-impl Steps {
-    fn add_one(&self) {
-        #[cfg(any(test, feature = "testing"))]
-        self.count.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-impl<T> Default for LeaseMap<T> {
-    fn default() -> LeaseMap<T> {
-        LeaseMap { leases: BTreeMap::new(), steps: Steps::default() }
-    }
-}
-
-impl<T> LeaseMap<T> {
-    fn len(&self) -> usize {
-        self.leases.len()
-    }
-
-    fn get(&self, id: i64) -> Option<&T> {
-        self.steps.add_one();
-        self.leases.get(&id)
-    }
-
-    fn get_mut(&mut self, id: i64) -> Option<&mut T> {
-        self.steps.add_one();
-        self.leases.get_mut(&id)
-    }
-
-    fn insert(&mut self, id: i64, lease: T) {
-        self.steps.add_one();
-        self.leases.insert(id, lease);
-    }
-
-    fn remove(&mut self, id: i64) -> Option<T> {
-        self.steps.add_one();
-        self.leases.remove(&id)
-    }
-
-    /// The range must not be empty.
-    fn ids(&self, range: RangeInclusive<i64>) -> impl DoubleEndedIterator<Item = i64> {
-        self.leases.range(range).inspect(|_| self.steps.add_one()).map(|(&id, _)| id)
-    }
-
-    fn iter(&self) -> impl Iterator<Item = (&i64, &T)> {
-        self.leases.iter().inspect(|_| self.steps.add_one())
-    }
-
-    fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        let steps = &self.steps;
-        self.leases.values_mut().inspect(|_| steps.add_one())
-    }
-
-    #[cfg(any(test, feature = "testing"))]
-    fn steps(&self) -> u64 {
-        self.steps.count.load(Ordering::Relaxed)
     }
 }
 

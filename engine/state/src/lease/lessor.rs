@@ -1,9 +1,6 @@
 //! The lessor shares lease deadlines between apply, the threads that handle keep-alives, and the expiry task.
 
-mod library;
-
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -11,7 +8,6 @@ use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
 use base::mutants::fault;
 use base::threads::lock;
-use library::FirstDeadline;
 
 use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};
@@ -40,9 +36,8 @@ pub struct Lessor {
     state: Mutex<ExpiryState>,
     /// Locked after `state`.
     deadlines: RwLock<Deadlines>,
-    /// A [`FirstDeadline`], which counts from `origin`. It changes only while `deadlines` is locked.
-    first_deadline: AtomicU64,
-    origin: Instant,
+    /// False in the library.
+    tracks_leases: bool,
     /// Notified on close.
     wakeup: Condvar,
 }
@@ -65,14 +60,22 @@ impl Lessor {
     /// Creates a lessor that has no leases and is not primary. A new leader adds `election_timeout` to every lease.
     pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
         Lessor {
-            first_deadline: AtomicU64::new(FirstDeadline::NONE.0),
-            origin: clock(),
+            tracks_leases: true,
             clock,
             election_timeout,
             state: Mutex::default(),
             deadlines: RwLock::default(),
             wakeup: Condvar::new(),
         }
+    }
+
+    /// For the library, which reads its deadlines from the store: this lessor learns of no lease.
+    pub fn without_leases(clock: Clock, election_timeout: Duration) -> Lessor {
+        Lessor { tracks_leases: false, ..Lessor::new(clock, election_timeout) }
+    }
+
+    pub(crate) fn tracks_leases(&self) -> bool {
+        self.tracks_leases
     }
 
     /// The time on the lessor's clock.
@@ -95,10 +98,10 @@ impl Lessor {
 
     /// Starts the TTL of a new lease.
     pub fn granted(&self, id: i64, ttl: i64) {
-        let now = (self.clock)();
-        let mut deadlines = self.deadlines_mut();
-        deadlines.granted(id, ttl, now);
-        self.update_first_deadline(&deadlines);
+        if self.tracks_leases {
+            let now = (self.clock)();
+            self.deadlines_mut().granted(id, ttl, now);
+        }
     }
 
     /// Replaces all leases, at startup or after a snapshot.
@@ -110,11 +113,7 @@ impl Lessor {
     /// Forgets a lease.
     pub fn revoked(&self, id: i64) {
         let mut state = lock(&self.state);
-        let mut deadlines = self.deadlines_mut();
-        // Readers have its keys until the revocation is published.
-        deadlines.list_expired(|| self.now());
-        deadlines.revoked(id);
-        self.update_first_deadline(&deadlines);
+        self.deadlines_mut().revoked(id);
         state.revoking.remove(&id);
     }
 
@@ -123,10 +122,11 @@ impl Lessor {
         self.deadlines_mut().checkpointed(id, seconds);
     }
 
-    /// Like [`Lessor::checkpointed`], but a primary also continues from that time, as after an election.
-    pub(crate) fn continue_from(&self, id: i64, seconds: i64) {
-        self.checkpointed(id, seconds);
-        self.shorten(id, self.now() + Duration::from_secs(seconds.unsigned_abs()) + self.election_timeout);
+    /// Makes a primary continue from the time that a lease has left, as after an election. An expired lease gets none.
+    pub(crate) fn continue_from(&self, id: i64, left: Duration) {
+        let extension = if left.is_zero() { Duration::ZERO } else { self.election_timeout };
+        let at = self.now() + left + extension;
+        self.deadlines_mut().shorten(id, at);
     }
 
     /// This member is leader in `term`, and has applied all entries of earlier terms.
@@ -361,24 +361,6 @@ mod tests {
         assert_eq!(end(Ok(())), None);
         lessor.revoked(2);
         assert_eq!(end(Ok(())), Some(([3].into(), "no space".to_owned())));
-    }
-
-    #[test]
-    fn a_slow_revocation_that_fails_is_not_repeated_at_once() {
-        for (attempt, delay) in [(0, 3), (5, 20), (3600, 60)] {
-            let (lessor, clock) = lessor();
-            let advance = |seconds| *clock.lock().unwrap() += Duration::from_secs(seconds);
-            lessor.granted(7, 2);
-            advance(2);
-            assert_eq!(lessor.scan().len(), 1);
-            let proposed_at = lessor.now();
-            advance(attempt);
-            lessor.delay_retry(7, proposed_at);
-            assert_eq!(lessor.time_to_next_expiry(), Some(Duration::from_secs(delay)));
-            assert_eq!(lessor.renew(7), Renewal::Expiring);
-            advance(delay);
-            assert_eq!(lessor.scan().len(), 1);
-        }
     }
 
     #[test]

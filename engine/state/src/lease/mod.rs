@@ -6,26 +6,32 @@
 //!
 //! A crash or a change of leader loses the deadlines. The next leader starts each lease again with its full TTL, or
 //! with the remaining TTL of its last lease checkpoint (`checkpoint.rs`). So a lease may live longer than its TTL, but
-//! the loss never shortens it. The library also stores exact deadlines on a schedule (`exact.rs`).
+//! the loss never shortens it.
+//!
+//! The library has no leader, so it stores each deadline (`stored.rs`) on a clock that continues while the store is
+//! closed (`clock.rs`), and needs no lessor. A server turns those deadlines into remaining TTLs when it starts.
 //!
 //! This module has only the rules, and proposes nothing. The library handles keep-alives and revocations in
 //! `member/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
 //! `server/src/tasks/leases.rs`.
 
 mod checkpoint;
+mod clock;
 mod deadlines;
-mod exact;
 mod lessor;
 mod pacer;
+mod stored;
+mod wall_times;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
-pub use deadlines::{ExactCheckpoint, ExpiredList, Remaining, Renewal};
-pub use exact::{CLOCK_KEY, ClockReading, ExactDeadline, ExactTimes};
+pub use clock::{BOOT_ID, CLOCK_KEY, ClockReading, LeaseClock, SystemClock, SystemClocks, micros};
+pub use deadlines::{Remaining, Renewal};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
+pub use stored::{CheckpointTimes, Due, GrantTimes, Publication, StoredLease};
 
 /// The maximum TTL in seconds: 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
@@ -62,26 +68,26 @@ pub fn min_ttl_seconds(election_timeout: Duration) -> i64 {
     seconds_rounded_up(election_timeout + election_timeout / 2)
 }
 
-// The ids of *key leases*. The library grants one for each put with a TTL, and it ends when it has no key.
+// The ids of *key leases*. The library grants one for each TTL of a write, and it ends when it has no key.
 //
 // Until such a put is committed, it has a *provisional* id that holds only its TTL. So batches, transactions and
 // loaders keep it like any put with a lease. `member/commit/key_leases.rs` replaces that id, so it is never stored.
 
-/// The prefix shows, also after the next opening, that a lease was granted for one key. It is "tt" in ASCII.
+/// The prefix shows, also after the next opening, that a lease was granted for its keys. It is "tt" in ASCII.
 pub const KEY_LEASE_IDS: RangeInclusive<i64> = 0x7474_0000_0000_0000..=0x7474_ffff_ffff_ffff;
 
 /// The provisional id of the TTL 0. Its encoding is as long as that of a key lease's id.
 const FIRST_PROVISIONAL_ID: i64 = 0x7475_746c_0000_0000;
 
-/// The id with which a put asks for a key lease. The TTL must be from 0 to [`MAX_TTL_SECONDS`].
-pub fn provisional_lease(ttl_seconds: i64) -> i64 {
-    assert!((0..=MAX_TTL_SECONDS).contains(&ttl_seconds), "the caller has checked the TTL");
-    FIRST_PROVISIONAL_ID + ttl_seconds
+/// The id with which a put asks for a key lease. The TTL must be whole milliseconds, and at most [`MAX_TTL_SECONDS`].
+pub fn provisional_lease(ttl: Duration) -> i64 {
+    assert!(seconds_rounded_up(ttl) <= MAX_TTL_SECONDS, "the caller has checked the TTL");
+    FIRST_PROVISIONAL_ID + ttl.as_millis() as i64
 }
 
-/// The TTL in seconds, if the id is provisional.
+/// The TTL, if the id is provisional.
 #[inline]
-pub fn provisional_ttl(id: i64) -> Option<i64> {
-    let is_provisional = (FIRST_PROVISIONAL_ID..=FIRST_PROVISIONAL_ID + MAX_TTL_SECONDS).contains(&id);
-    is_provisional.then(|| id - FIRST_PROVISIONAL_ID)
+pub fn provisional_ttl(id: i64) -> Option<Duration> {
+    let is_provisional = (FIRST_PROVISIONAL_ID..=FIRST_PROVISIONAL_ID + 1000 * MAX_TTL_SECONDS).contains(&id);
+    is_provisional.then(|| Duration::from_millis(id.abs_diff(FIRST_PROVISIONAL_ID)))
 }

@@ -1,10 +1,11 @@
 //! The leases in a snapshot.
 
 use api::leasepb::Lease;
-use engine::{Applied, Store, SystemBucket};
+use engine::{Applied, Store};
 use prost::Message as _;
 
 use crate::bolt::{Reader, Source};
+use crate::lease::StoredLease;
 use crate::snapshot::{Error, each_record};
 
 // A lease's remaining TTL is meaningful only in its own cluster. In another cluster its client has had no chance to
@@ -30,9 +31,9 @@ pub(crate) fn renewed(stored: &[u8]) -> Option<Vec<u8>> {
 
 /// Durably resets every lease in a store to its full TTL.
 pub(crate) fn renew_all(store: &mut Store) -> Result<(), engine::Error> {
-    store.reader().view().system_entries(SystemBucket::Lease, |id, stored| match renewed(stored) {
-        Some(lease) => store.system_put(SystemBucket::Lease, id, &lease),
-        None => Ok(()),
+    StoredLease::for_each(store.reader().view().contents(), |lease| match lease.remaining_ttl {
+        0 => Ok(()),
+        _ => lease.without_deadline(0).replace(&lease, store),
     })?;
     store.checkpoint_now()
 }

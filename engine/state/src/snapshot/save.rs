@@ -323,12 +323,16 @@ fn emit_meta(
 }
 
 fn emit_library_records(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
-    view.system_entries(SystemBucket::Meta, |key, value| {
-        if crate::library_records::is_key(key) {
-            pass.record(key, value)?;
-        }
-        Ok(())
-    })
+    view.contents().system_entries_with_prefix(
+        SystemBucket::Meta,
+        crate::library_records::PREFIX,
+        |key, value| {
+            if crate::library_records::is_key(key) {
+                pass.record(key, value)?;
+            }
+            Ok(())
+        },
+    )
 }
 
 /// Call it after all other records.

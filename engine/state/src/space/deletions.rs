@@ -88,8 +88,7 @@ impl WaitingDeletion {
         if self.cost.exceeds(self.bound) && !self.is_smallest() {
             return self.reject(store);
         }
-        // Keys must expire on a full disk too. A compaction can drop the records of such leases, even from the memory.
-        let must_proceed = self.keys == 0 || (self.ends_lease && self.is_smallest());
+        let must_proceed = self.keys == 0 && !self.ends_lease;
         if must_proceed || store.make_room_to_delete(WaitingDeletion::needed_room(self.cost.disk_bytes))? {
             return Ok(Decision::Accept);
         }

@@ -119,7 +119,11 @@ impl WriteCost {
                 KeyChange::Delete { key, range_end } => {
                     stored_keys += contents.count(&key_range(key, range_end), 0)?;
                 }
-                KeyChange::EndLease(id) => stored_keys += contents.count_lease_keys(id)?,
+                KeyChange::EndLease(id) => {
+                    // Its record and its deadline count as one more key.
+                    single_keys += 1;
+                    stored_keys += contents.count_lease_keys(id)?;
+                }
             }
         }
         let stored_bytes = if stored_keys == 0 { 0 } else { contents.max_key_bytes(stored_keys) };
@@ -337,6 +341,8 @@ impl<'v> Counter<'v> {
     }
 
     fn add_lease(&mut self, id: i64) -> Result<(), Error> {
+        // Its record and its deadline change a leaf each.
+        self.add_pages(2 * LEAF_BYTES);
         let contents = self.contents;
         let mut chunk = Vec::new();
         let mut result = Ok(());

@@ -9,7 +9,6 @@ use state::space::write_cost::{KeyChange, WriteCost, key_range};
 
 use super::without_log::Written;
 use super::{Committer, Route, Routes, Write};
-use crate::member::leases::CHECKPOINT_HEADER_BYTES;
 use crate::member::queue::Queued;
 use crate::member::request::{Conditions, NewEntry, Request};
 use crate::member::ticket::{Outcome, Ticket};
@@ -24,7 +23,7 @@ impl Committer {
             self.group.must_sync = true;
             return Ok(Some(Outcome::Applied(Ok(Response::default()))));
         };
-        let expired = entry.expired.take().unwrap_or_else(|| Expired::now(self.machine.state().lessor()));
+        let expired = entry.expired.take().unwrap_or_else(|| self.key_leases.deadlines.expired());
         if let Some(conditions) = entry.conditions.take()
             && !self.passes(&conditions, &expired)?
         {
@@ -42,6 +41,9 @@ impl Committer {
         }
         if !expired.is_empty() && !self.prepare_expired_keys(entry, &expired)? {
             return Ok(Some(Outcome::Rejected(self.no_space_in_database())));
+        }
+        if let Some(refusal) = self.prepare_deadline(entry)? {
+            return Ok(Some(Outcome::Rejected(refusal)));
         }
         self.find_place(entry)
     }
@@ -127,9 +129,7 @@ impl Committer {
     fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {
         // Closing may have cut the reserve off the file. The first write after an opening restores it. A run that only
         // reads still stores the lease clock, which changes too few pages to need that.
-        let is_clock_reading =
-            entry.operation == Operation::LeaseCheckpoint && entry.request_bytes <= CHECKPOINT_HEADER_BYTES;
-        if !is_clock_reading {
+        if entry.operation != Operation::LeaseCheckpoint || entry.space_effect == SpaceEffect::Needs {
             self.with_store(engine::Store::restore_reserve)?;
         }
 

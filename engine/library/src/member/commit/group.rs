@@ -55,10 +55,8 @@ impl Group {
     /// Adds a request whose entry has the position `at` in the log.
     pub(super) fn add_entry(&mut self, at: Position, entry: NewEntry, ticket: Ticket) {
         self.entry_bytes += entry.data.len() as u64;
-        if entry.durability() != Durability::BeforePublishing {
-            self.forbids_early_apply = true;
-        }
         if entry.durability() == Durability::Always {
+            self.forbids_early_apply = true;
             self.must_sync = true;
         }
         self.unapplied.push_back(Unapplied { at, entry, ticket });

@@ -7,9 +7,9 @@ use std::sync::mpsc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
 use base::threads;
-use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES, SystemBucket};
+use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES};
 use state::kv::Operation;
-use state::lease::provisional_ttl;
+use state::lease::{StoredLease, provisional_ttl};
 use state::space::write_cost::{KeyChange, LEAF_BYTES, key_range};
 
 use super::Committer;
@@ -73,7 +73,6 @@ impl KeyWriter<'_, '_> {
         self.unless_failed(|writer| {
             writer.check_put(key, value)?;
             let lease = writer.find_or_grant(lease)?;
-            // The keys of a lease are stored only in the tree, so an abort has nothing to undo in the lessor.
             if lease == 0 {
                 writer.committer.machine.check_address_space()?;
                 writer.committer.write_database(|store| store.put_exclusive(key, value))?;
@@ -120,7 +119,7 @@ impl KeyWriter<'_, '_> {
         }
     }
 
-    /// Deletes the keys of a lease, which also detaches them, and then its record. The lessor still has it.
+    /// Deletes the keys of a lease, which also detaches them, and then its record.
     fn delete_lease(&mut self, id: i64) -> Result<u64, Error> {
         let mut deleted = 0;
         loop {
@@ -129,7 +128,7 @@ impl KeyWriter<'_, '_> {
                 committer.write_exclusive(|write| KeysToDelete::first_of_lease(id, write.view_current()))?;
             let keys = committer.write_exclusive(|write| part.delete(write))?;
             if keys == 0 {
-                committer.with_store(|store| store.system_delete(SystemBucket::Lease, &id.to_be_bytes()))?;
+                committer.with_store(|store| StoredLease::remove(store, id))?;
                 return Ok(deleted);
             }
             deleted += keys;
@@ -159,8 +158,8 @@ impl KeyWriter<'_, '_> {
         if lease == 0 {
             return Ok(0);
         }
-        if let Some(ttl_seconds) = provisional_ttl(lease) {
-            return self.committer.grant_exclusive_lease(ttl_seconds);
+        if let Some(ttl) = provisional_ttl(lease) {
+            return Ok(self.committer.exclusive_lease(ttl));
         }
         // The state before this write counts, because the write may have taken a key lease's only key.
         let shared = &self.committer.shared;

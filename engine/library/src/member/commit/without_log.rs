@@ -135,28 +135,13 @@ impl Committer {
         changes: impl Iterator<Item = KeyChange<'a>>,
     ) -> Result<Written, Error> {
         let mut deleted_keys = 0;
-        let mut ended_leases = Vec::new();
         self.write_keys(|keys| {
             for change in changes {
                 deleted_keys += keys.apply(change)?;
-                if let KeyChange::EndLease(id) = change {
-                    ended_leases.push(id);
-                }
             }
             Ok::<_, Error>(())
         })??;
-        if ended_leases.is_empty() {
-            return Ok(Written { revision: self.commit_exclusive()?, deleted_keys });
-        }
-
-        let revision = self.store_exclusive()?;
-        // The lessor cannot undo this, so it comes after the last step that may fail. As with an entry, it comes before
-        // the readers see the deletions.
-        for id in ended_leases {
-            self.machine.state_mut().forget_lease(id);
-        }
-        self.publish_exclusive(revision)?;
-        Ok(Written { revision, deleted_keys })
+        Ok(Written { revision: self.commit_exclusive()?, deleted_keys })
     }
 
     /// Makes the exclusive write durable, and returns its revision.
@@ -168,7 +153,7 @@ impl Committer {
     /// | 4 | the whole write |
     fn store_exclusive(&mut self) -> Result<i64, Error> {
         // 1. Spill the rest. Unlike a checkpoint, that leaves the reserve of the database.
-        self.store_exclusive_reading()?;
+        self.store_exclusive_leases()?;
         for change in self.feed_changes.clone() {
             self.with_store(|store| change.apply(store))?;
         }
@@ -198,7 +183,6 @@ impl Committer {
         // 5. Release the empty entry. If the new meta page became corrupt, opening would otherwise apply that entry to
         //    the previous checkpoint, and silently lose the write.
         self.release_empty_entry()?;
-        self.start_exclusive_leases();
         Ok(revision)
     }
 

@@ -26,7 +26,7 @@ fn find_marks(dir: &Path) -> [bool; 2] {
 /// Marks are overwritten, deleted, and end with their lease. No checkpoint has the compaction.
 fn compact_marks(dir: &Path) -> Member {
     let member = try_open(dir, Settings { auto_defragment: false, ..options() }).unwrap();
-    let lease = member.leases.grant(3600).unwrap();
+    let lease = member.leases.grant(Duration::from_secs(3600)).unwrap();
     for number in 0..30 {
         let value = [MARK.as_bytes(), &incompressible(3000), MARK.as_bytes()].concat();
         put(&member, &format!("kept/{number}"), &value).unwrap();

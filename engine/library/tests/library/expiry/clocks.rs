@@ -44,8 +44,8 @@ impl Clocks {
         Arc::new(move || read(&times.lock().unwrap()))
     }
 
-    pub(crate) fn aging(&self) -> Options {
-        self.add_to(small()).age_leases_while_closed(true)
+    pub(crate) fn options(&self) -> Options {
+        self.add_to(small())
     }
 
     pub(crate) fn advance(&self, time: Duration) {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use graven::{Retention, Store};
+use graven::Store;
 use harness::fake_disk::{Disk, Hooked, Image};
-use harness::test_support::{memory_dir, poll};
+use harness::test_support::{memory_dir, poll, wait_until};
 
 use super::clocks::{Clocks, YEAR_SECONDS};
 use super::lease_of;
-use crate::setup::{contents, small};
+use crate::setup::{contents, new_store, small, stored_keys};
 use crate::workload;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -19,26 +19,24 @@ fn seconds_left(store: &Store, key: &str) -> u64 {
 }
 
 #[test]
-fn runs_below_a_second_add_up() {
+fn short_runs_and_the_time_between_them_add_up() {
     let clocks = Clocks::new();
-    let options = clocks.add_to(small());
     let dir = memory_dir();
-    options.open(&dir).unwrap().put_with_ttl("token", "", 3 * SECOND).unwrap();
+    clocks.options().open(&dir).unwrap().put_with_ttl("token", "", 3 * SECOND).unwrap();
     for run in 0..10 {
-        let store = options.open(&dir).unwrap();
+        let store = clocks.options().open(&dir).unwrap();
         assert!(store.get("token").unwrap().is_some(), "run {run}");
-        clocks.advance(Duration::from_millis(300));
+        clocks.advance(Duration::from_millis(100));
         store.close().unwrap();
-        clocks.advance(100 * SECOND);
+        clocks.advance(Duration::from_millis(200));
     }
-    assert_eq!(options.open(&dir).unwrap().get("token"), Ok(None));
+    assert_eq!(clocks.options().open(&dir).unwrap().get("token"), Ok(None));
 }
 
 #[test]
 fn a_key_that_has_expired_while_closed_is_never_visible() {
     let clocks = Clocks::new();
     let dir = memory_dir();
-    // The option of the opening decides, whatever the earlier one was.
     let store = clocks.add_to(small()).open(&dir).unwrap();
     for number in 0..1200_u16 {
         store.put_with_ttl(number.to_be_bytes(), "", 60 * SECOND).unwrap();
@@ -47,12 +45,8 @@ fn a_key_that_has_expired_while_closed_is_never_visible() {
     store.close().unwrap();
 
     clocks.advance(60 * SECOND);
-    assert_eq!(
-        clocks.add_to(small()).read_only(true).open(&dir).unwrap().view().unwrap().count(..),
-        Ok(1201)
-    );
     for is_read_only in [true, false] {
-        let store = clocks.aging().read_only(is_read_only).open(&dir).unwrap();
+        let store = clocks.options().read_only(is_read_only).open(&dir).unwrap();
         assert_eq!(contents(&store), [("long".into(), String::new())]);
         assert_eq!(store.leases().unwrap().len(), 1);
         assert_eq!(seconds_left(&store, "long"), 540);
@@ -60,29 +54,57 @@ fn a_key_that_has_expired_while_closed_is_never_visible() {
 }
 
 #[test]
-fn a_store_without_history_discards_the_keys_that_its_opening_has_deleted() {
+fn even_a_short_run_deletes_expired_keys() {
     let clocks = Clocks::new();
     let dir = memory_dir();
-    let options = clocks.aging().retention(Retention::None);
-    let written_at = options.open(&dir).unwrap().put_with_ttl("token", "secret", 60 * SECOND).unwrap();
+    let written_at = clocks.options().open(&dir).unwrap().put_with_ttl("token", "", 60 * SECOND).unwrap();
 
     clocks.advance(60 * SECOND);
-    options.open(&dir).unwrap().close().unwrap();
+    clocks.options().open(&dir).unwrap().close().unwrap();
+    let store = clocks.options().read_only(true).open(&dir).unwrap();
+    assert_eq!((store.revision(), stored_keys(&store)), (Ok(written_at + 1), 0));
+}
 
-    let store = options.read_only(true).open(&dir).unwrap();
-    assert_eq!(store.oldest_revision(), Ok(written_at + 1));
+/// An exclusive transaction holds the deletions back.
+#[test]
+fn a_key_that_a_read_has_called_expired_stays_so_after_a_power_cut() {
+    for (restarts, wall_error) in [(false, -YEAR_SECONDS), (true, 0), (true, -YEAR_SECONDS)] {
+        let clocks = Clocks::new();
+        let disk = Disk::default();
+        let options = clocks.add_to(workload::options_on(&disk));
+        let (_dir, store) = new_store(&options.member_options(|options| options.polls = true));
+        put_token(&store);
+        let holds_deletions = store.begin_exclusive().unwrap();
+        let index = || store.member().reader().view().applied().index;
+        let before = index();
+        clocks.advance(1000 * SECOND);
+        assert_eq!(store.get("token"), Ok(None));
+        if restarts && wall_error != 0 {
+            // No clock of the machine can tell the time then.
+            wait_until("the lease clock is stored", || index() > before);
+        }
+        let cut = disk.power_cut(0);
+        drop((holds_deletions, store));
+
+        if restarts {
+            clocks.restart();
+        }
+        clocks.jump(wall_error);
+        let (_dir, store) = new_store(&clocks.add_to(workload::options_on(&cut)));
+        assert_eq!((store.get("token"), store.view().unwrap().count(..)), (Ok(None), Ok(0)));
+    }
 }
 
 #[test]
 fn until_a_restart_the_wall_clock_changes_nothing() {
     let clocks = Clocks::new();
     let dir = memory_dir();
-    clocks.aging().open(&dir).unwrap().put_with_ttl("key", "", 600 * SECOND).unwrap();
+    clocks.options().open(&dir).unwrap().put_with_ttl("key", "", 600 * SECOND).unwrap();
 
     for (jump, left) in [(0, 500), (-YEAR_SECONDS, 400), (200, 300), (2 * YEAR_SECONDS, 200)] {
         clocks.jump(jump);
         clocks.advance(100 * SECOND);
-        let store = clocks.aging().open(&dir).unwrap();
+        let store = clocks.options().open(&dir).unwrap();
         assert_eq!(seconds_left(&store, "key"), left);
         // The wall clock gives this lease its id.
         store.put_with_ttl(jump.to_string(), "", 9000 * SECOND).unwrap();
@@ -90,40 +112,28 @@ fn until_a_restart_the_wall_clock_changes_nothing() {
 }
 
 #[test]
-fn only_leases_that_age_while_closed_age_while_the_machine_is_suspended() {
-    for (ages, left) in [(false, 600), (true, 100)] {
-        let clocks = Clocks::new();
-        let dir = memory_dir();
-        let store = clocks.aging().age_leases_while_closed(ages).open(&dir).unwrap();
-        store.put_with_ttl("key", "", 600 * SECOND).unwrap();
-        clocks.suspend(500 * SECOND);
-        assert_eq!(seconds_left(&store, "key"), left);
-        clocks.suspend(100 * SECOND);
-        assert_eq!(store.contains("key"), Ok(!ages));
-    }
+fn leases_age_while_the_machine_is_suspended() {
+    let clocks = Clocks::new();
+    let (_dir, store) = new_store(&clocks.options());
+    store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+    clocks.suspend(500 * SECOND);
+    assert_eq!(seconds_left(&store, "key"), 100);
+    clocks.suspend(100 * SECOND);
+    assert_eq!(store.contains("key"), Ok(false));
 }
 
 #[test]
-fn a_run_writes_only_the_leases_that_it_has_changed() {
-    let records =
-        |store: &Store| store.member().reader().view().system_range(engine::SystemBucket::Lease).unwrap();
-    for ages in [false, true] {
-        let clocks = Clocks::new();
-        let dir = memory_dir();
-        let options = clocks.aging().age_leases_while_closed(ages);
-        let store = options.open(&dir).unwrap();
-        store.put_with_ttl("key", "", 600 * SECOND).unwrap();
-        store.grant_lease(600 * SECOND).unwrap();
-        drop(store);
-
-        let store = options.open(&dir).unwrap();
-        let before = records(&store);
+fn a_run_that_only_reads_writes_no_entry() {
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    clocks.options().open(&dir).unwrap().put_with_ttl("key", "", 600 * SECOND).unwrap();
+    let run = || {
         clocks.advance(100 * SECOND);
-        drop(store);
-
-        let store = options.open(&dir).unwrap();
-        assert_eq!((records(&store), seconds_left(&store, "key")), (before, 500));
-    }
+        let store = clocks.options().open(&dir).unwrap();
+        (store.member().reader().view().applied().index, seconds_left(&store, "key"))
+    };
+    let (index, _) = run();
+    assert_eq!(run(), (index, 400));
 }
 
 /// Otherwise its closing would write two further checkpoints to make the file short again.
@@ -151,8 +161,7 @@ fn leases_age_across_power_cuts_and_keep_their_renewals() {
     let clocks = Clocks::new();
     let open = |disk: &Disk| {
         let dir = memory_dir();
-        let store =
-            clocks.add_to(workload::options_on(disk)).age_leases_while_closed(true).open(&dir).unwrap();
+        let store = clocks.add_to(workload::options_on(disk)).open(&dir).unwrap();
         (store, dir)
     };
     let mut disk = Disk::new(Image::default());
@@ -183,7 +192,7 @@ fn run_on(disk: &Disk, clocks: &Clocks, run: impl FnOnce(&Store, &Disk)) -> [Dis
     clocks.restart();
     let disk = disk.fork();
     let dir = memory_dir();
-    let store = clocks.add_to(workload::options_on(&disk)).age_leases_while_closed(true).open(&dir).unwrap();
+    let store = clocks.add_to(workload::options_on(&disk)).open(&dir).unwrap();
     run(&store, &disk);
     let crashed = disk.power_cut(0);
     store.close().unwrap();
@@ -313,67 +322,51 @@ fn new_leases_age_after_a_clock_that_was_ahead() {
 }
 
 #[test]
-fn only_a_restore_that_ages_leases_keeps_their_deadlines() {
-    for original_ages in [false, true] {
-        let clocks = Clocks::new();
-        let dir = memory_dir();
-        let snapshot = dir.path().join("snapshot");
-        let options = clocks.aging().age_leases_while_closed(original_ages);
-        let store = options.open(dir.path().join("original")).unwrap();
-        store.put_with_ttl("expired", "", 10 * SECOND).unwrap();
-        store.put_with_ttl("short", "", 600 * SECOND).unwrap();
-        store.put_with_lease("long", "", store.grant_lease(3000 * SECOND).unwrap()).unwrap();
-        let holds_deletions = store.begin_exclusive().unwrap();
-        clocks.advance(100 * SECOND);
-        store.snapshot(&snapshot).unwrap();
-        drop((holds_deletions, store));
+fn a_restore_keeps_the_deadlines_and_the_ttls() {
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    let [original, snapshot, restored] =
+        ["original", "snapshot", "restored"].map(|name| dir.path().join(name));
+    let store = clocks.options().open(original).unwrap();
+    store.put_with_ttl("expired", "", 10 * SECOND).unwrap();
+    store.put_with_ttl("short", "", 600 * SECOND).unwrap();
+    let ttl = Duration::from_millis(3_000_250);
+    let lease = store.grant_lease(ttl).unwrap();
+    store.put_with_lease("long", "", lease).unwrap();
+    let holds_deletions = store.begin_exclusive().unwrap();
+    clocks.advance(100 * SECOND);
+    store.snapshot(&snapshot).unwrap();
+    drop((holds_deletions, store));
 
-        clocks.advance(900 * SECOND);
-        clocks.restart();
-        let restored = clocks.add_to(small()).restore(&snapshot, dir.path().join("full")).unwrap();
-        assert_eq!([seconds_left(&restored, "short"), seconds_left(&restored, "long")], [600, 3000]);
-        assert_eq!(restored.get("expired"), Ok(None));
-
-        let restored = clocks.aging().restore(&snapshot, dir.path().join("aged")).unwrap();
-        assert_eq!((contents(&restored).len(), seconds_left(&restored, "long")), (1, 2000));
-        drop(restored);
-        assert_eq!(seconds_left(&clocks.aging().open(dir.path().join("aged")).unwrap(), "long"), 2000);
-    }
+    clocks.advance(900 * SECOND);
+    clocks.restart();
+    let store = clocks.options().restore(&snapshot, &restored).unwrap();
+    assert_eq!((contents(&store).len(), store.time_to_live(lease)), (1, Ok(ttl - 1000 * SECOND)));
+    drop(store);
+    let store = clocks.options().open(&restored).unwrap();
+    assert_eq!((seconds_left(&store, "long"), store.keep_alive(lease)), (2000, Ok(ttl)));
 }
 
 /// A crash leaves the same files as the failure here.
 #[test]
 fn a_restore_has_stored_the_deadlines_before_it_opens_the_store() {
-    for (ages, seconds) in [(false, 600), (true, 500)] {
-        let clocks = Clocks::new();
-        let dir = memory_dir();
-        let [original, snapshot, restored] =
-            ["original", "snapshot", "restored"].map(|name| dir.path().join(name));
-        let options = clocks.aging().age_leases_while_closed(ages);
-        let store = options.open(original).unwrap();
-        store.put_with_ttl("expired", "", 10 * SECOND).unwrap();
-        store.put_with_ttl("key", "", 600 * SECOND).unwrap();
-        let holds_deletions = store.begin_exclusive().unwrap();
-        clocks.advance(40 * SECOND);
-        store.snapshot(&snapshot).unwrap();
-        drop((holds_deletions, store));
-
-        let log = Hooked::new(|_| Err(std::io::Error::other("the log fails")));
-        let failing = options.clone().member_options(|options| options.wal_io = Arc::new(log));
-        failing.restore(&snapshot, &restored).unwrap_err();
-
-        clocks.advance(60 * SECOND);
-        let store = options.open(&restored).unwrap();
-        assert_eq!((store.get("expired"), seconds_left(&store, "key")), (Ok(None), seconds));
-    }
-}
-
-/// It follows the writer's choice.
-#[test]
-fn a_reader_of_a_shared_store_rejects_the_aging_of_leases() {
+    let clocks = Clocks::new();
     let dir = memory_dir();
-    small().open(&dir).unwrap().close().unwrap();
-    let opened = small().shared(true).read_only(true).age_leases_while_closed(true).open(&dir);
-    let Err(graven::Error::InvalidArgument { reason, .. }) = opened else { panic!("{opened:?}") };
-    assert!(reason.contains("cannot age leases"), "{reason}");
+    let [original, snapshot, restored] =
+        ["original", "snapshot", "restored"].map(|name| dir.path().join(name));
+    let store = clocks.options().open(original).unwrap();
+    store.put_with_ttl("expired", "", 10 * SECOND).unwrap();
+    store.put_with_ttl("key", "", 600 * SECOND).unwrap();
+    let holds_deletions = store.begin_exclusive().unwrap();
+    clocks.advance(40 * SECOND);
+    store.snapshot(&snapshot).unwrap();
+    drop((holds_deletions, store));
+
+    let log = Hooked::new(|_| Err(std::io::Error::other("the log fails")));
+    let failing = clocks.options().member_options(|options| options.wal_io = Arc::new(log));
+    failing.restore(&snapshot, &restored).unwrap_err();
+
+    clocks.advance(60 * SECOND);
+    let store = clocks.options().open(&restored).unwrap();
+    assert_eq!((store.get("expired"), seconds_left(&store, "key")), (Ok(None), 500));
 }

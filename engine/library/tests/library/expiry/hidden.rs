@@ -100,63 +100,40 @@ fn the_expiry_of_a_key_conflicts_only_with_a_transaction_that_has_seen_the_key()
 }
 
 #[test]
-fn a_read_only_store_that_ages_leases_hides_keys_as_the_time_passes() {
+fn a_read_only_store_hides_keys_as_the_time_passes() {
     let clocks = Clocks::new();
     let (dir, store) = with_token(&clocks);
     drop(store);
-    let aging = clocks.aging().read_only(true).open(&dir).unwrap();
-    let standing = clocks.add_to(small()).read_only(true).open(&dir).unwrap();
-    assert_eq!(aging.contains("a/token"), Ok(true));
-    clocks.advance(HOUR);
-    assert_eq!([aging.contains("a/token"), standing.contains("a/token")], [Ok(false), Ok(true)]);
-}
-
-#[test]
-fn a_read_only_store_stops_looking_up_leases_until_a_deadline_is_due() {
-    let clocks = Clocks::new();
-    let (dir, store) = with_token(&clocks);
-    for number in 0..100_u8 {
-        store.put_with_ttl([number], "", 2 * HOUR).unwrap();
-    }
-    drop(store);
-
-    let store = clocks.aging().read_only(true).open(&dir).unwrap();
-    let looks_up_leases = || !store.member().current_view().unwrap().1.is_empty();
-    assert_eq!(store.view().unwrap().count("a".."b"), Ok(2));
-    assert!(looks_up_leases(), "a small count does not visit all leases");
-    assert_eq!(store.range(..).unwrap().count(), 102);
-    assert!(!looks_up_leases());
-
-    clocks.advance(HOUR - Duration::from_micros(1));
+    let store = clocks.options().read_only(true).open(&dir).unwrap();
+    clocks.advance(HOUR - Duration::from_millis(1));
+    assert!(store.member().current_view().unwrap().1.is_empty(), "no read looks up a lease");
     assert_eq!(store.contains("a/token"), Ok(true));
-    clocks.advance(Duration::from_micros(1));
-    assert_eq!((store.get("a/token"), store.view().unwrap().count(..)), (Ok(None), Ok(101)));
+    clocks.advance(Duration::from_millis(1));
+    assert_eq!((store.get("a/token"), store.view().unwrap().count(..)), (Ok(None), Ok(1)));
 }
 
 #[test]
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 fn a_reader_beside_a_writer_hides_keys_by_the_writers_clock() {
-    for ages in [false, true] {
-        let clocks = Clocks::new();
-        let dir = memory_dir();
-        let writer = clocks.aging().age_leases_while_closed(ages).shared(true).open(&dir).unwrap();
-        let reader = clocks.add_to(small()).shared(true).read_only(true).open(&dir).unwrap();
-        let lease = writer.grant_lease(2 * HOUR).unwrap();
-        writer.put_with_lease("renewed", "", lease).unwrap();
-        writer.put_with_ttl("token", "", 2 * HOUR).unwrap();
-        writer.put("permanent", "").unwrap();
-        clocks.advance(HOUR);
-        writer.keep_alive(lease).unwrap();
-        reader.refresh().unwrap();
-        let count = || reader.view().unwrap().count(..).unwrap();
-        assert_eq!(count(), 3);
+    let clocks = Clocks::new();
+    let dir = memory_dir();
+    let writer = clocks.options().shared(true).open(&dir).unwrap();
+    let reader = clocks.add_to(small()).shared(true).read_only(true).open(&dir).unwrap();
+    let lease = writer.grant_lease(2 * HOUR).unwrap();
+    writer.put_with_lease("renewed", "", lease).unwrap();
+    writer.put_with_ttl("token", "", 2 * HOUR).unwrap();
+    writer.put("permanent", "").unwrap();
+    clocks.advance(HOUR);
+    writer.keep_alive(lease).unwrap();
+    reader.refresh().unwrap();
+    let count = || reader.view().unwrap().count(..).unwrap();
+    assert_eq!(count(), 3);
 
-        clocks.advance(HOUR);
-        assert_eq!((reader.get("token"), count(), reader.time_to_live(lease)), (Ok(None), 2, Ok(HOUR)));
+    clocks.advance(HOUR);
+    assert_eq!((reader.get("token"), count(), reader.time_to_live(lease)), (Ok(None), 2, Ok(HOUR)));
 
-        drop(writer);
-        reader.refresh().unwrap();
-        clocks.advance(HOUR);
-        assert_eq!(reader.contains("renewed"), Ok(!ages));
-    }
+    drop(writer);
+    reader.refresh().unwrap();
+    clocks.advance(HOUR);
+    assert_eq!(reader.contains("renewed"), Ok(false));
 }

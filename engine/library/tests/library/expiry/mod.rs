@@ -1,9 +1,11 @@
 //! Keys that expire: puts with a TTL, and puts that keep a lease. `closed.rs` has the time across openings,
-//! `hidden.rs` the keys whose deletion is overdue, and `writes.rs` the other ways to put a key with a TTL.
+//! `hidden.rs` the keys whose deletion is overdue, `renewals.rs` the calls that wait, and `writes.rs`
+//! the other ways to put a key with a TTL.
 
 pub(crate) mod clocks;
 mod closed;
 mod hidden;
+mod renewals;
 mod writes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -149,12 +151,8 @@ fn a_put_with_a_ttl_costs_one_sync_and_leases_follow_sync_writes() {
         store.keep_alive(lease).unwrap();
         store.revoke_lease(lease).unwrap();
     };
-    for (ages, syncs_of_lease) in [(false, 3), (true, 4)] {
-        let options = small().age_leases_while_closed(ages);
-        assert_eq!(syncs_of(options.clone(), overwrite), 1);
-        assert_eq!(syncs_of(options.clone(), use_lease), syncs_of_lease);
-        assert_eq!(syncs_of(options.clone().sync_writes(false), overwrite), 0);
-        assert_eq!(syncs_of(options.sync_writes(false), use_lease), 0);
+    for (options, syncs) in [(small(), [1, 4]), (small().sync_writes(false), [0, 0])] {
+        assert_eq!([syncs_of(options.clone(), overwrite), syncs_of(options, use_lease)], syncs);
     }
 }
 
@@ -255,7 +253,7 @@ fn a_run_that_only_reads_writes_a_few_pages() {
 
     for run in 0..6 {
         let before = written_bytes();
-        let store = Options::new().age_leases_while_closed(run >= 3).open(&dir).unwrap();
+        let store = Options::new().open(&dir).unwrap();
         assert_eq!(store.contains([0; 4]), Ok(true));
         store.close().unwrap();
         let written = written_bytes() - before;
@@ -305,7 +303,7 @@ mod long {
             bytes >> 20,
             bytes / keys
         );
-        assert!(bytes < (32 << 20) + 400 * keys);
+        assert!(bytes < 48 << 20);
 
         let began = Instant::now();
         store.close().unwrap();

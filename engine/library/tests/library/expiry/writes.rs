@@ -9,7 +9,7 @@ use harness::test_support::wait_until;
 
 use super::clocks::Clocks;
 use super::{HOUR, lease_of};
-use crate::setup::{new_store, small, stored_keys};
+use crate::setup::{Clock, new_store, small, stored_keys};
 use crate::workload;
 
 /// Each puts the keys `rows/N` with a TTL of an hour and N seconds.
@@ -58,7 +58,7 @@ fn ttl(number: u64) -> Duration {
 
 /// The larger number of keys makes a batch and a transaction bypass the log.
 #[test]
-fn every_write_gives_each_key_its_own_lease_which_survives_a_power_cut() {
+fn every_write_gives_each_ttl_a_lease_which_survives_a_power_cut() {
     for (write, keys) in WRITES.into_iter().flat_map(|write| [(write, 3), (write, 1200)]) {
         let clocks = Clocks::new();
         let options = |disk: &Disk| clocks.add_to(workload::options_on(disk)).memory_bytes(4 << 20);
@@ -67,7 +67,7 @@ fn every_write_gives_each_key_its_own_lease_which_survives_a_power_cut() {
         write(&store, keys).unwrap();
 
         clocks.advance(Duration::from_secs(1));
-        let (_dir, recovered) = new_store(&options(&disk.power_cut(0)).age_leases_while_closed(true));
+        let (_dir, recovered) = new_store(&options(&disk.power_cut(0)));
         for store in [&store, &recovered] {
             let leases = BTreeSet::from_iter((0..keys).map(|number| lease_of(store, &key(number)).unwrap()));
             assert_eq!((leases.len() as u64, store.member().leases().len() as u64), (keys, keys));
@@ -82,6 +82,39 @@ fn every_write_gives_each_key_its_own_lease_which_survives_a_power_cut() {
             [&store, &recovered].map(|store| store.view().unwrap().count(..)),
             [Ok(keys - 2), Ok(keys - 2)]
         );
+    }
+}
+
+/// The larger number of keys makes the write and its expiry bypass the log.
+#[test]
+fn the_keys_of_one_commit_with_one_ttl_expire_at_one_revision() {
+    let writes: [fn(&Store, u64) -> graven::Result<()>; 3] = [
+        |store, keys| {
+            let mut batch = Batch::new();
+            (0..keys).for_each(|number| _ = batch.put_with_ttl(key(number), value(number), HOUR));
+            store.write(&batch).map(drop)
+        },
+        |store, keys| {
+            store.transaction(|txn| {
+                (0..keys).try_for_each(|number| txn.put_with_ttl(key(number), value(number), HOUR))
+            })
+        },
+        |store, keys| {
+            let mut txn = store.begin_exclusive()?;
+            (0..keys).try_for_each(|number| txn.put_with_ttl(key(number), value(number), HOUR))?;
+            txn.commit().map(drop)
+        },
+    ];
+    for (write, keys) in writes.into_iter().flat_map(|write| [(write, 3), (write, 4000)]) {
+        let clock = Clock::default();
+        let (_dir, store) = new_store(&clock.options().memory_bytes(4 << 20));
+        write(&store, keys).unwrap();
+        let written_at = store.revision().unwrap();
+        assert_eq!(store.member().leases().len(), 1);
+
+        clock.advance(HOUR.as_secs());
+        wait_until("the keys are deleted", || stored_keys(&store) == 0);
+        assert_eq!(store.revision(), Ok(written_at + 1));
     }
 }
 
@@ -154,15 +187,18 @@ fn the_leases_of_cleared_keys_end_in_the_background_or_with_the_run() {
 }
 
 #[test]
-fn an_opening_finds_the_leases_whose_keys_went_before_a_crash() {
+fn a_lease_whose_keys_went_before_a_crash_is_not_found_and_ends_at_its_deadline() {
     let disk = Disk::new(Image::default());
     let (_dir, store) = new_store(&workload::options_on(&disk).member_options(|options| options.tick = HOUR));
-    store.put_with_ttl("kept", "", HOUR).unwrap();
+    store.put_with_ttl("kept", "", 3 * HOUR).unwrap();
     store.put_with_ttl("permanent", "", HOUR).unwrap();
     store.put("permanent", "").unwrap();
     assert_eq!(store.member().leases().len(), 2);
 
-    let (_dir, store) = new_store(&workload::options_on(&disk.power_cut(0)));
+    let clock = Clock::default();
+    let (_dir, store) = new_store(&clock.attach(workload::options_on(&disk.power_cut(0))));
+    assert_eq!(store.leases().unwrap().len(), 1);
+    clock.advance(HOUR.as_secs());
     wait_until("one lease is left", || store.member().leases().len() == 1);
     assert_eq!(stored_keys(&store), 2);
 }

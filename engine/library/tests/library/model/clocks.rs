@@ -72,9 +72,7 @@ impl Machine {
             self.knows_time = has_battery;
         }
         self.knows_time |= self.wall_error == 0;
-        let options = workload::options_on(&disk)
-            .age_leases_while_closed(true)
-            .member_options(|member| member.buffer_bytes = Some(1000));
+        let options = workload::options_on(&disk).member_options(|member| member.buffer_bytes = Some(1000));
         // With a time limit for the lock, closing may write no checkpoint.
         let options = options.lock_timeout(Duration::from_secs(run as u64 % 2));
         let (_dir, store) = new_store(&self.clocks.add_to(options));
@@ -112,7 +110,10 @@ impl Machine {
         let seconds = self.rng.random_range(2..=MAX_TTL_SECONDS);
         let ttl = Duration::from_secs(seconds);
         let mut deadline = self.now + seconds;
-        match self.rng.random_range(0..10) {
+        match self.rng.random_range(0..11) {
+            10 => {
+                store.put_with_lease(&key, "", store.grant_lease(ttl).unwrap()).unwrap();
+            }
             0 | 1 => _ = store.put_with_ttl(&key, "", ttl).unwrap(),
             2 => store.transaction(|txn| txn.put_with_ttl(&key, [0; 2000], ttl)).unwrap(),
             3 => {

@@ -108,7 +108,7 @@ impl Test<'_> {
 
         // The pages that a reader holds would keep a full disk from recovering.
         if settings.read_only && !features.fills_disk {
-            self.environment.read_only = Some(options.clone().read_only(true).age_leases_while_closed(false));
+            self.environment.read_only = Some(options.clone().read_only(true));
         }
         if features.fills_disk {
             let file = Arc::new(FailingFile::open(&base::files::database(&directories.data)));

@@ -37,7 +37,6 @@ pub(super) struct Settings {
     sync_writes: bool,
     buffer_writes: bool,
     read_back: bool,
-    age_leases_while_closed: bool,
     file_mode: Option<u32>,
     /// With the least, most data is read from the file, and writes wait for checkpoints.
     memory_bytes: Option<usize>,
@@ -128,7 +127,6 @@ impl Settings {
             sync_writes: rng.random(),
             buffer_writes: rng.random(),
             read_back: rng.random(),
-            age_leases_while_closed: rng.random(),
             file_mode: one_of(rng, &[None, Some(0o640)]),
             memory_bytes: one_of(rng, &[None, Some(4 << 20), Some(64 << 20)]),
             total_memory_bytes: one_of(rng, &[None, Some(1 << 20), Some(1 << 30)]),
@@ -160,7 +158,6 @@ impl Settings {
             .sync_writes(self.sync_writes)
             .buffer_writes(self.buffer_writes)
             .read_back(self.read_back)
-            .age_leases_while_closed(self.age_leases_while_closed)
             .cores(self.cores);
         options = self.file_mode.into_iter().fold(options, Options::file_mode);
         options = self.memory_bytes.into_iter().fold(options, Options::memory_bytes);

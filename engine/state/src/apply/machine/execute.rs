@@ -38,7 +38,7 @@ impl StateMachine {
             Operation::DeleteRange => self.delete_range(raw_entry, body, report),
             Operation::Txn => self.txn(raw_entry, body, report),
             Operation::Compaction => self.compact(body, caller),
-            Operation::LeaseGrant => lease::grant(&mut self.store, &self.lessor, &*self.host, &decode(body)?),
+            Operation::LeaseGrant => lease::grant(&mut self.store, &self.lessor, &*self.host, body),
             Operation::LeaseRevoke => self.revoke_lease(raw_entry, body),
             Operation::LeaseExpire => self.expire_lease(at, body),
             Operation::LeaseCheckpoint => {
@@ -63,9 +63,9 @@ impl StateMachine {
                 self.auth.execute(&mut self.store, entry)
             }
             _ => {
-                self.membership.execute(&mut self.store, operation, body)?;
+                self.membership.execute(&mut self.store, operation, body.clone())?;
                 if operation == Operation::ClusterMemberAttrSet {
-                    lease::remove_clock(&mut self.store, &self.lessor)?;
+                    lease::remove_clock(&mut self.store, &self.lessor, body)?;
                 }
                 Ok(ApplyResult::Internal)
             }

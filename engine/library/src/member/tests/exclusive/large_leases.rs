@@ -8,7 +8,7 @@ const KEYS: u64 = 3000;
 
 /// Grants a lease, and attaches [`KEYS`] keys to it, of which a few are long.
 fn grant_large_lease(member: &Member) -> i64 {
-    let lease = member.leases.grant(100).unwrap();
+    let lease = member.leases.grant(Duration::from_secs(100)).unwrap();
     let mut transaction = member.begin_exclusive().unwrap();
     for key in 0..KEYS {
         let length = if key % 500 == 0 { 3000 } else { 100 };
@@ -29,7 +29,7 @@ fn a_large_lease_ends_at_one_revision_without_an_entry() {
         let member = try_open(dir.path(), options).unwrap();
         let mut watcher = watch(&member);
         let lease = grant_large_lease(&member);
-        let other = member.leases.grant(100_000).unwrap();
+        let other = member.leases.grant(Duration::from_secs(100_000)).unwrap();
         assert_eq!(put_with_lease(&member, "other", b"", other).unwrap(), 3);
 
         if expires {

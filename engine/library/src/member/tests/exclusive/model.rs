@@ -67,7 +67,7 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
         options.clock = Arc::new(Instant::now);
         let member = try_open(dir.path(), options).unwrap();
         let watcher = watch(&member);
-        let lease = member.leases.grant(100_000).unwrap();
+        let lease = member.leases.grant(Duration::from_secs(100_000)).unwrap();
 
         let mut model = Model::new();
         let mut last_commit = 0;
@@ -200,7 +200,7 @@ fn an_error_ends_the_transaction_and_leaves_nothing() {
     let disk = Disk::new(Image::default());
     let dir = memory_dir();
     let member = open_on(&disk, dir.path());
-    let lease = member.leases.grant(100).unwrap();
+    let lease = member.leases.grant(Duration::from_secs(100)).unwrap();
     put_with_lease(&member, "leased", b"", lease).unwrap();
 
     let too_large = vec![0; engine::MAX_PUT_BYTES];

@@ -71,12 +71,12 @@ fn the_expiry_of_a_lease_waits() {
     let mut options = options_on(&Disk::new(Image::default()));
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
-    let lease = member.leases.grant(2).unwrap();
+    let lease = member.leases.grant(Duration::from_secs(2)).unwrap();
     put_with_lease(&member, "old", b"", lease).unwrap();
 
     let mut transaction = member.begin_exclusive().unwrap();
     advance(3);
-    wait_until("the revocation waits", || queued(&member) > 0);
+    member.proposals.queue().unwrap().step();
     transaction.put(b"new", b"", lease).unwrap();
     assert_eq!(count(&member), 1);
     assert_eq!(transaction.commit().unwrap(), 3);
@@ -85,20 +85,20 @@ fn the_expiry_of_a_lease_waits() {
 
 #[test]
 fn unsynced_writes_become_durable_beside_a_transaction_that_only_reads() {
-    for is_store_thread_queued in [false, true] {
+    for is_reading_due in [false, true] {
         let dir = memory_dir();
         let disk = Disk::new(Image::default());
         let mut options = Settings { syncs_writes: false, buffers_writes: true, ..options_on(&disk) };
         options.tick = Duration::from_millis(100);
         let advance = manual_clock(&mut options);
         let member = try_open(dir.path(), options).unwrap();
-        member.leases.grant(1_000_000).unwrap();
+        member.leases.grant(Duration::from_secs(1_000_000)).unwrap();
         put(&member, "key", b"").unwrap();
         let index = member.reader().view().applied().index;
 
         let _transaction = member.begin_exclusive().unwrap();
-        if is_store_thread_queued {
-            // A checkpoint of the lease becomes due.
+        if is_reading_due {
+            // A reading of the lease clock becomes due.
             advance(10_000);
             member.shared.timer.set_now();
         }
@@ -133,17 +133,16 @@ fn closing_discards_an_open_transaction_and_completes_the_waiting_writes() {
         let mut options = options_on(&disk);
         let advance = manual_clock(&mut options);
         let member = try_open(dir.path(), options).unwrap();
-        member.leases.grant(1_000_000).unwrap();
+        member.leases.grant(Duration::from_secs(1000)).unwrap();
         let mut transaction = member.begin_exclusive().unwrap();
         put_many(&mut transaction, "new", keys).unwrap();
 
-        // `graven-store`, which closes the member, first waits for its own checkpoint of the lease.
+        // Closing also has the expired lease to revoke.
         advance(10_000);
-        wait_until("the checkpoint of the lease waits", || queued(&member) == 1);
         thread::scope(|scope| {
             let writer = scope.spawn(|| put(&member, "key", b""));
             let second = scope.spawn(|| member.begin_exclusive());
-            wait_until("both wait", || queued(&member) == 3);
+            wait_until("both wait", || queued(&member) == 2);
             member.close().unwrap();
             assert_eq!(writer.join().unwrap().unwrap(), 2);
             assert!(matches!(second.join().unwrap(), Err(Error::Closed)));

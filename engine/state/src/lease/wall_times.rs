@@ -18,39 +18,16 @@
 //!
 //! A wall clock that is ahead for the first time after a restart cannot be told from time that has passed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use state::lease::ClockReading;
-
-use super::clock::micros;
-use crate::member::Settings;
-use crate::member::settings::SystemClock;
+use super::clock::{ClockReading, Sample, micros};
 
 /// Closer times are of the same setting.
-pub(super) const TOLERANCE_MICROS: u64 = 1_000_000;
+const TOLERANCE_MICROS: u64 = 1_000_000;
 /// A further one replaces the earliest, which can only make leases live longer.
 const MAX_WALL_TIMES: usize = 8;
 /// The year 2026. A clock that shows an earlier time is behind, as on a device without a battery.
 const EARLIEST_MICROS: i64 = 1_767_225_600_000_000;
-
-/// The clocks of the [`Settings`] that continue while the store is closed.
-#[derive(Clone)]
-pub(super) struct SystemClocks {
-    pub(super) wall: SystemClock,
-    pub(super) boot: SystemClock,
-    pub(super) boot_id: u64,
-}
-
-impl SystemClocks {
-    pub(super) fn of(options: &Settings) -> SystemClocks {
-        SystemClocks {
-            wall: Arc::clone(&options.wall_clock),
-            boot: Arc::clone(&options.boot_clock),
-            boot_id: options.boot_id,
-        }
-    }
-}
 
 /// The wall times of one moment, such as an opening.
 #[derive(Default)]
@@ -64,11 +41,11 @@ struct WallTime {
 }
 
 impl WallTimes {
-    /// The time since `reading`, and the wall times of now.
-    pub(super) fn after(reading: Option<&ClockReading>, system: &SystemClocks) -> (Duration, WallTimes) {
-        let wall_micros = signed(micros((system.wall)()));
+    /// The microseconds since `reading`, and the wall times of `now`.
+    pub(super) fn after(reading: Option<&ClockReading>, now: Sample) -> (u64, WallTimes) {
+        let wall_micros = now.wall_micros;
         let mut times = reading.map(WallTimes::of).unwrap_or_default();
-        let passed_micros = match reading.and_then(|reading| boot_micros_since(reading, system)) {
+        let passed_micros = match reading.and_then(|reading| boot_micros_since(reading, now)) {
             Some(passed_micros) => passed_micros,
             None => times.remove_reached(wall_micros),
         };
@@ -80,7 +57,7 @@ impl WallTimes {
             times.0.push(WallTime { micros: EARLIEST_MICROS, is_exact: false });
         }
         times.add(wall_micros);
-        (Duration::from_micros(passed_micros), times)
+        (passed_micros, times)
     }
 
     fn of(reading: &ClockReading) -> WallTimes {
@@ -117,10 +94,10 @@ impl WallTimes {
         self.0.truncate(MAX_WALL_TIMES);
     }
 
-    /// Writes them into a reading that is `since` after their moment.
-    pub(super) fn write(&self, since: Duration, reading: &mut ClockReading) {
+    /// Writes them into a reading that is `since_micros` after their moment.
+    pub(super) fn write(&self, since_micros: u64, reading: &mut ClockReading) {
         for time in &self.0 {
-            let now_micros = time.micros.saturating_add(signed(micros(since))).try_into().unwrap_or(0);
+            let now_micros = time.micros.saturating_add(signed(since_micros)).try_into().unwrap_or(0);
             let list =
                 if time.is_exact { &mut reading.exact_wall_micros } else { &mut reading.min_wall_micros };
             list.push(now_micros);
@@ -129,12 +106,30 @@ impl WallTimes {
     }
 }
 
+impl ClockReading {
+    /// Whether an opening could tell as much from `earlier`, which must be at most `max_age` older. That is false
+    /// after a restart, and after the wall clock was set.
+    pub fn follows_from(&self, earlier: &ClockReading, max_age: Duration) -> bool {
+        let Some(age) = self.elapsed_micros.checked_sub(earlier.elapsed_micros) else { return false };
+        let is_known = |time: &u64| {
+            let is_same = |known: &u64| known.saturating_add(age).abs_diff(*time) < TOLERANCE_MICROS;
+            earlier.exact_wall_micros.iter().any(is_same)
+        };
+        earlier.continues
+            && age <= micros(max_age)
+            && self.boot_id == earlier.boot_id
+            && self.boot_micros.checked_sub(earlier.boot_micros) == Some(age)
+            && self.has_all_deadlines == earlier.has_all_deadlines
+            && self.exact_wall_micros.iter().all(is_known)
+    }
+}
+
 /// `None` if the machine may have been restarted.
-fn boot_micros_since(reading: &ClockReading, system: &SystemClocks) -> Option<u64> {
-    if reading.boot_id == 0 || reading.boot_id != system.boot_id {
+fn boot_micros_since(reading: &ClockReading, now: Sample) -> Option<u64> {
+    if reading.boot_id == 0 || reading.boot_id != now.boot_id {
         return None;
     }
-    micros((system.boot)()).checked_sub(reading.boot_micros)
+    now.boot_micros.checked_sub(reading.boot_micros)
 }
 
 pub(super) fn signed(micros: u64) -> i64 {

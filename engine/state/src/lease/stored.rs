@@ -1,0 +1,212 @@
+//! The records of leases with the library's deadlines, and their index by time. etcd ignores the further fields.
+//!
+//! ```text
+//!   bucket lease:  id                                    -> StoredLease
+//!   bucket meta:   "due/", deadline (8 bytes), id (8 bytes) -> nothing
+//! ```
+//!
+//! A deadline is a time of the lease clock (`clock.rs`). A record has one exactly if the index has it, so records change
+//! only through [`StoredLease::replace`] and [`StoredLease::remove`]. It also has a remaining TTL then. A server clears
+//! that before it acknowledges a renewal, which removes the deadline too.
+
+use std::time::Duration;
+
+use api::membershippb::Attributes;
+use engine::{Contents, Error, Store, SystemBucket};
+use prost::Message as _;
+
+use super::{ClockReading, MAX_TTL_SECONDS, seconds_rounded_up};
+
+const INDEX_PREFIX: &[u8] = b"due/";
+
+/// A `leasepb::Lease` with the library's fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoredLease {
+    pub id: i64,
+    /// In seconds, rounded up.
+    pub ttl: i64,
+    pub remaining_ttl: i64,
+    /// Up to 0.6.0 a deadline had the id of its clock, and no index.
+    pub old_clock_id: u64,
+    pub old_deadline_micros: u64,
+    /// 0 for none.
+    pub deadline_micros: u64,
+    /// By how much `ttl` is rounded up.
+    pub rounding_millis: u64,
+}
+
+api::message!(StoredLease {
+    1 => id: int64,
+    2 => ttl: int64,
+    3 => remaining_ttl: int64,
+    20001 => old_clock_id: uint64,
+    20002 => old_deadline_micros: uint64,
+    20003 => deadline_micros: uint64,
+    20004 => rounding_millis: uint64,
+});
+
+/// Further fields of a `LeaseGrantRequest`, as in [`StoredLease`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GrantTimes {
+    pub deadline_micros: u64,
+    pub rounding_millis: u64,
+}
+
+api::message!(GrantTimes { 20003 => deadline_micros: uint64, 20004 => rounding_millis: uint64 });
+
+/// Further fields of a `LeaseCheckpointRequest`. A list is empty, or has a deadline for each checkpoint.
+#[derive(Clone, Debug, Default)]
+pub struct CheckpointTimes {
+    pub reading: Option<ClockReading>,
+    /// Only in logs of 0.5.0 and 0.6.0.
+    pub old_deadlines_micros: Vec<u64>,
+    pub deadlines_micros: Vec<u64>,
+}
+
+api::message!(CheckpointTimes {
+    20001 => reading: optional message,
+    20002 => old_deadlines_micros: packed uint64,
+    20003 => deadlines_micros: packed uint64,
+});
+
+/// A `ClusterMemberAttrSetRequest`, with which a server also takes over the library's deadlines.
+#[derive(Clone, Debug, Default)]
+pub struct Publication {
+    pub member_id: u64,
+    pub member_attributes: Option<Attributes>,
+    /// The time on the lease clock. It is 0 if the store has none.
+    pub clock_micros: u64,
+}
+
+api::message!(Publication {
+    1 => member_id: uint64,
+    2 => member_attributes: optional message,
+    20001 => clock_micros: uint64,
+});
+
+/// A place in the index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Due {
+    pub deadline_micros: u64,
+    /// The bits of the lease's id.
+    id: u64,
+}
+
+impl StoredLease {
+    /// A new lease. The TTL must be whole milliseconds, and at most [`MAX_TTL_SECONDS`].
+    pub fn new(id: i64, ttl: Duration, deadline_micros: u64) -> StoredLease {
+        let seconds = seconds_rounded_up(ttl).max(1);
+        let rounding_millis = seconds.unsigned_abs() * 1000 - ttl.as_millis() as u64;
+        StoredLease { id, ttl: seconds, rounding_millis, ..StoredLease::default() }.until(deadline_micros)
+    }
+
+    /// The same lease with another deadline.
+    pub fn until(self, deadline_micros: u64) -> StoredLease {
+        StoredLease {
+            remaining_ttl: self.ttl.max(1),
+            deadline_micros: deadline_micros.max(1),
+            rounding_millis: self.rounding_millis,
+            ..self.without_deadline(0)
+        }
+    }
+
+    /// The same lease as etcd stores it.
+    pub fn without_deadline(self, remaining_ttl: i64) -> StoredLease {
+        StoredLease { id: self.id, ttl: self.ttl, remaining_ttl, ..StoredLease::default() }
+    }
+
+    pub fn exact_ttl(&self) -> Duration {
+        let seconds = Duration::from_secs(self.ttl.clamp(0, MAX_TTL_SECONDS).unsigned_abs());
+        seconds.saturating_sub(Duration::from_millis(self.rounding_millis))
+    }
+
+    /// The deadline of an earlier release, if it is on the clock of this reading.
+    pub fn old_deadline(&self, reading: &ClockReading) -> Option<u64> {
+        (self.old_clock_id == reading.clock_id).then_some(self.old_deadline_micros)
+    }
+
+    /// The record is verified like a key of `contents`.
+    #[inline]
+    pub fn read(contents: Contents<'_>, id: i64) -> Result<Option<StoredLease>, Error> {
+        let record = contents.system_lookup(SystemBucket::Lease, &id.to_be_bytes())?;
+        Ok(record.and_then(|record| StoredLease::decode(record).ok()))
+    }
+
+    /// Visits all leases.
+    pub fn for_each(
+        contents: Contents<'_>,
+        mut visit: impl FnMut(StoredLease) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        contents.system_entries(SystemBucket::Lease, |_, record| {
+            StoredLease::decode(record).map_or(Ok(()), &mut visit)
+        })
+    }
+
+    /// Stores this record in place of `old`, which is the default for a new lease.
+    pub fn replace(&self, old: &StoredLease, store: &mut Store) -> Result<(), Error> {
+        if let Some(due) = old.due() {
+            store.system_delete(SystemBucket::Meta, &due.key())?;
+        }
+        store.system_put(SystemBucket::Lease, &self.id.to_be_bytes(), &self.encode_to_vec())?;
+        if let Some(due) = self.due() {
+            return store.system_put(SystemBucket::Meta, &due.key(), b"");
+        }
+        match ClockReading::stored(store.contents())? {
+            Some(reading) if reading.has_all_deadlines => {
+                ClockReading { has_all_deadlines: false, ..reading }.store(store)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes the record of a lease, if it exists.
+    pub fn remove(store: &mut Store, id: i64) -> Result<(), Error> {
+        if let Some(due) = StoredLease::read(store.contents(), id)?.and_then(|lease| lease.due()) {
+            store.system_delete(SystemBucket::Meta, &due.key())?;
+        }
+        store.system_delete(SystemBucket::Lease, &id.to_be_bytes()).map(drop)
+    }
+
+    fn due(&self) -> Option<Due> {
+        (self.deadline_micros != 0).then(|| Due::new(self.deadline_micros, self.id))
+    }
+}
+
+impl Due {
+    pub fn new(deadline_micros: u64, id: i64) -> Due {
+        Due { deadline_micros, id: id.cast_unsigned() }
+    }
+
+    /// The place after all leases with this deadline.
+    pub fn end_of(deadline_micros: u64) -> Due {
+        Due { deadline_micros, id: u64::MAX }
+    }
+
+    pub fn id(self) -> i64 {
+        self.id.cast_signed()
+    }
+
+    /// Passes the later places in the index to `visit`, in their order, while that returns true.
+    pub fn visit_later(
+        self,
+        contents: Contents<'_>,
+        mut visit: impl FnMut(Due) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        contents.visit_system_keys(SystemBucket::Meta, &self.key(), |key| match Due::of_key(key) {
+            Some(due) => Ok(due == self || visit(due)?),
+            None => Ok(false),
+        })
+    }
+
+    fn key(self) -> Vec<u8> {
+        [INDEX_PREFIX, &self.deadline_micros.to_be_bytes(), &self.id.to_be_bytes()].concat()
+    }
+
+    fn of_key(key: &[u8]) -> Option<Due> {
+        let (deadline, id) = key.strip_prefix(INDEX_PREFIX)?.split_first_chunk()?;
+        Some(Due {
+            deadline_micros: u64::from_be_bytes(*deadline),
+            id: u64::from_be_bytes(id.try_into().ok()?),
+        })
+    }
+}
