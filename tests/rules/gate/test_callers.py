@@ -13,7 +13,7 @@ NOT_CHECKS = (
     "bench/scripts/disk/cold", "bench/scripts/disk/large", "bench/scripts/redis", "tests/times",
     "tests/release/pages/console_speed.py",
     # These write files of the repository.
-    "tests/compat/formats/make", "tests/release/pages/console_picture.py",
+    "tests/compat/formats/make", "tests/compat/formats/make-library", "tests/release/pages/console_picture.py",
     # Libraries and wrappers of tests.
     "tests/harness/python/", "tests/release/manual/stand-ins/", "tests/system/cluster/freezes/",
 )

@@ -117,7 +117,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     store.defer_reserve();
     let database = started.elapsed();
     let identity = opener.identity();
-    let provenance = provenance_of(&store);
+    let provenance = provenance_of(&store, &data_dir);
 
     // Build the state machine on the last checkpoint.
     let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
@@ -191,7 +191,11 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
 }
 
 /// Call it before the replay.
-fn provenance_of(store: &Store) -> Provenance {
+fn provenance_of(store: &Store, data_dir: &DataDir) -> Provenance {
+    // Only a server measures the disk. The database of format 1 has no sign of its own.
+    if data_dir.wal_method_file().exists() {
+        return Provenance::Server;
+    }
     let is_restored = store.applied().index == 0 && store.revision() > 1;
     if is_restored { Provenance::RestoringTool } else { Provenance::Unknown }
 }

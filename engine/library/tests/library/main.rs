@@ -39,6 +39,7 @@ mod short_runs;
 mod snapshots;
 mod sorted_loads;
 mod stats;
+mod stored_data;
 mod stored_options;
 mod syncs;
 mod tables;

@@ -86,6 +86,24 @@ fn a_backup_of_a_restored_store_knows_its_lost_revisions() {
 }
 
 #[test]
+fn a_backup_without_history_has_the_revision_and_the_lost_ones() {
+    let top = memory_dir();
+    let backup = top.path().join("backup");
+    let mut store = Store::open(top.path().join("original")).unwrap();
+    let mut generations = Vec::new();
+    for (generation, writes) in [2, 0, 2].into_iter().enumerate() {
+        write(&store, writes);
+        let saved = store.snapshot(&backup).unwrap();
+        generations.push((write(&store, 2), saved));
+        store = Store::restore(&backup, top.path().join(generation.to_string())).unwrap();
+        assert_eq!(store.oldest_revision(), Ok(saved));
+        store.defragment().unwrap();
+        generations.iter().for_each(|(lost, saved)| assert_lost(&store, lost, *saved));
+        assert_eq!(store.view_at(store.oldest_revision().unwrap()).unwrap().count(..), Ok(2));
+    }
+}
+
+#[test]
 fn a_retention_does_not_count_lost_revisions() {
     let top = memory_dir();
     let original = small().retention(Retention::Revisions(20)).open(top.path().join("original")).unwrap();

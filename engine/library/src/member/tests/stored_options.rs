@@ -96,7 +96,11 @@ fn a_servers_data_keeps_all_history_until_a_retention_is_named() {
     let members = vec![snapshot::default_member(identity.member_id)];
     new.complete(snapshot::InitialLog { identity, members, requests: Vec::new() }).unwrap();
 
-    for dir in [dir, by_library, by_tool] {
+    let of_first_release = top.path().join("first");
+    without_record(&of_first_release, |_| {});
+    std::fs::write(of_first_release.join("member/wal-method"), "").unwrap();
+
+    for dir in [dir, by_library, by_tool, of_first_release] {
         assert_eq!(retention_of(&Store::open(&dir).unwrap()), Some(Retention::All), "{dir:?}");
         drop(Options::new().retention(Retention::Revisions(9)).open(&dir).unwrap());
         assert_eq!(retention_of(&Store::open(&dir).unwrap()), Some(Retention::Revisions(9)));
