@@ -163,7 +163,9 @@ impl Error {
     ) -> Self {
         use rustix::io::Errno;
         match Errno::from_io_error(&source) {
-            Some(Errno::NOSPC | Errno::DQUOT) => Error::NoSpace { file: name.into(), wanted_bytes, source },
+            Some(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) => {
+                Error::NoSpace { file: name.into(), wanted_bytes, source }
+            }
             _ => Error::io(operation, offset, source).with_file_name(name),
         }
     }

@@ -67,7 +67,7 @@ pub trait File: Send + Sync {
     fn cache_unit_bytes(&self) -> u64 {
         rustix::param::page_size() as u64
     }
-    /// The free space of the file's file system, if it is known.
+    /// The bytes by which the file can grow, within its file system and `ulimit -f`, if that is known.
     fn available_bytes(&self) -> Option<u64> {
         None
     }

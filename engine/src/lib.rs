@@ -126,7 +126,7 @@ mod tests;
 extern crate self as engine;
 
 pub use btree::{
-    BucketReport, Defragment, ExpiryCause, Finding, Holes, NotCached, Options, PinnedFile, Report,
+    BucketReport, Defragment, ExpiryCause, Finding, Holes, NotCached, Options, PinnedFile, Report, Room,
     ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings,
 };
 pub use error::Error;

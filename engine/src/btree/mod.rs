@@ -51,6 +51,7 @@ pub(crate) use search::read::{BucketView, Floor, PREFETCHED_LEAVES, ReadTxn};
 pub(crate) use search::run_table::ValidRuns;
 pub use space::defragment::Defragment;
 pub(crate) use space::disk_state::DiskState;
+pub use space::disk_state::Room;
 pub(crate) use space::lent_pages::{IoBuffer, NewValue, ValueWriter, pages_of};
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;

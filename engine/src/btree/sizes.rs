@@ -95,7 +95,7 @@ impl Tree {
 
     /// The pages that the file needs for all that is allocated in it, and for the dirty pages.
     pub(super) fn allocated_and_dirty_pages(&self) -> u64 {
-        self.pages.file.allocated() + self.pages.dirty()
+        self.pages.file.allocated() + self.pages_to_write()
     }
 }
 

@@ -42,6 +42,11 @@ impl OpenValue {
         self.run.slots()
     }
 
+    /// The pages that closing the value now would free.
+    pub(super) fn unused_pages(&self) -> u64 {
+        (self.run.gap().len() / crate::limits::PAGE_BYTES) as u64
+    }
+
     pub(crate) fn view(&self) -> OpenView {
         let slots = self.run.slots();
         let gap = self.run.gap();

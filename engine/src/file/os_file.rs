@@ -288,6 +288,7 @@ impl OsFile {
     }
 
     fn write(&self, is_direct: bool, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        base::files::check_file_size(offset + bytes.len() as u64)?;
         if !self.access.allows_writes() {
             let _caching = base::threads::lock(&self.caching);
             return self.file.write_all_at(bytes, offset);
@@ -362,6 +363,7 @@ impl File for OsFile {
         if bytes <= len {
             return self.file.set_len(bytes);
         }
+        base::files::check_file_size(bytes)?;
         if let Err(error) = system::grow(&self.file, len, bytes) {
             // The file may have grown in part.
             self.file.set_len(len)?;
@@ -373,10 +375,11 @@ impl File for OsFile {
     fn available_bytes(&self) -> Option<u64> {
         let disk = rustix::fs::fstatvfs(&self.file).ok()?;
         // Some FUSE file systems report no sizes.
-        if disk.f_blocks == 0 {
-            return None;
+        let on_disk = (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize));
+        match base::files::max_file_bytes() {
+            u64::MAX => on_disk,
+            limit => Some(limit.saturating_sub(self.len().ok()?).min(on_disk.unwrap_or(u64::MAX))),
         }
-        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     fn map(&self, reserve: u64) -> io::Result<Map> {

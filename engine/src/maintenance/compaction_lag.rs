@@ -109,6 +109,12 @@ impl CompactionLag {
         }
     }
 
+    /// For a store whose files must follow its data: `bytes` take the place of `MIN_GROWTH_BYTES`.
+    pub fn set_min_growth_bytes(&mut self, bytes: u64) {
+        self.min_growth_bytes = bytes;
+        self.min_rise_bytes = bytes;
+    }
+
     /// Call it before the slices of each step.
     pub(super) fn observe(&mut self, store: &Store, now: Instant) {
         self.new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);

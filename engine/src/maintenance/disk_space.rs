@@ -11,6 +11,8 @@ use crate::mvcc::{ExtentWrite, Store};
 /// The time between two attempts to grow a file that found no space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+const SMALL_ROOM_PAGES: usize = 256;
+
 /// Schedules the background writes that only grow the file.
 #[derive(Debug)]
 pub(super) struct GrowthSchedule {
@@ -90,7 +92,7 @@ pub(super) fn keep_reserve(store: &Store, is_growing: bool) -> Result<(), Error>
 
 /// Whether the file cannot grow, and the dirty pages fill half of its free pages. Further changes might not fit.
 fn is_filling_up(store: &Store) -> bool {
-    let dirty = store.tree.dirty_bytes() as u64;
+    let dirty = store.tree.bytes_to_write();
     !store.tree.disk_state().can_grow() && dirty > 0 && dirty >= store.tree.free_bytes() / 2
 }
 
@@ -103,7 +105,7 @@ pub(super) fn needs_checkpoint(store: &Store) -> bool {
     if store.tree.disk_state().can_grow() || store.compaction_pending() {
         return false;
     }
-    store.tree.replaced_bytes() > store.tree.dirty_bytes() as u64
+    store.tree.replaced_bytes() > store.tree.bytes_to_write()
 }
 
 /// Whether compaction must wait for the file to grow, or else for a checkpoint, before it changes more pages.
@@ -111,7 +113,7 @@ pub(super) fn pauses_compaction(store: &Store) -> bool {
     let tree = &store.tree;
     match (tree.disk_state(), tree.reserve_bytes()) {
         (DiskState::Available, 0) => false,
-        (DiskState::Available, reserve) => tree.dirty_bytes() as u64 + reserve / 2 > tree.free_bytes(),
+        (DiskState::Available, reserve) => tree.bytes_to_write() + reserve / 2 > tree.free_bytes(),
         (DiskState::Low | DiskState::Full, _) => is_filling_up(store),
     }
 }
@@ -132,5 +134,7 @@ pub(super) fn max_copied_pages(store: &Store) -> usize {
 /// The most records for a slice of compaction. Each may change another leaf, and the next checkpoint must still fit.
 pub(super) fn max_compaction_records(store: &Store) -> usize {
     let room = usize::try_from(store.tree.deletion_room_pages()).unwrap_or(usize::MAX);
-    if room == 0 || store.tree.reserve_bytes() == 0 { usize::MAX } else { room.div_ceil(2) }
+    // The smallest reserves have no margin for the branches and merges of a tree with long keys.
+    let pages_per_record = if store.tree.reserves_for_any_key() && room < SMALL_ROOM_PAGES { 8 } else { 2 };
+    if room == 0 || store.tree.reserve_bytes() == 0 { usize::MAX } else { room.div_ceil(pages_per_record) }
 }

@@ -275,6 +275,7 @@ impl<'s> Write<'s> {
     #[inline(always)]
     pub(super) fn tree_key<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
         if is_long(key) {
+            self.store.reserve_for_key(key.len() as u64);
             return Ok(Cow::Owned(self.label(key)?));
         }
         Ok(Cow::Borrowed(key))

@@ -188,7 +188,11 @@ impl File for OsFile {
     }
 
     fn allocate(&mut self, bytes: u64) -> io::Result<()> {
-        if self.length()? == 0 {
+        let length = self.length()?;
+        if bytes > length {
+            base::files::check_file_size(bytes)?;
+        }
+        if length == 0 {
             // If this fails, the file is used anyway, and `keep_space` reports it.
             let _ = system::disable_copy_on_write(&self.fd);
         }

@@ -16,12 +16,13 @@ const GROWTH_FACTOR: u64 = 4;
 const RESERVE_DIVISOR: u64 = 8;
 
 impl Wal {
-    /// From now on, each segment is four times as long as the previous one, up to `max_bytes` and 1 GiB. On a full disk
-    /// it may have the configured length instead.
+    /// From now on, each segment is four times as long as the previous one, up to `max_bytes`, 1 GiB and
+    /// `ulimit -f`. On a full disk it may have the configured length instead.
     ///
     /// Implies [`Wal::allow_longer_segments`]. Only [`Wal::reserve`] tells whether a batch fits.
     pub fn grow_segments(&mut self, max_bytes: u64) {
-        let whole_blocks = max_bytes.min(MAX_EXTENDED_BYTES) / BLOCK as u64;
+        let whole_blocks =
+            max_bytes.min(MAX_EXTENDED_BYTES).min(base::files::max_file_bytes()) / BLOCK as u64;
         let max_bytes = (whole_blocks * BLOCK as u64).max(self.options.segment_bytes);
         self.allow_longer_segments();
         self.grown_segment_bytes = Some(max_bytes);

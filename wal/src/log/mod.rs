@@ -197,6 +197,19 @@ impl Wal {
         Ok(())
     }
 
+    /// Like [`Wal::await_idle`], for a caller that writes wait for: the work makes no pauses, and the next segment may
+    /// get fewer zeros.
+    pub fn await_recycling(&mut self) -> Result<(), Error> {
+        self.seal()?;
+        self.maintainer.await_urgently();
+        Ok(())
+    }
+
+    /// Whether the log has no second file, so that no release could give it space on a full disk.
+    pub fn has_one_file(&self) -> bool {
+        self.segments.len() == 1 && self.released.is_empty() && !self.maintainer.is_ready()
+    }
+
     /// Counters since the log was opened.
     pub fn stats(&self) -> Stats {
         let counters = &self.counters;

@@ -168,8 +168,8 @@ impl Wal {
         let newest = state.newest;
 
         // 1. Reopen the newest segment. After a torn write the rest of it is never used, so that no new frame can link
-        //    to a discarded one.
-        let tail_closed = newest.is_torn();
+        //    to a discarded one. Neither is a segment that exceeds `ulimit -f`.
+        let tail_closed = newest.is_torn() || newest.header.file_bytes > base::files::max_file_bytes();
         fault!(WalFault::ContinuesTornSegment, let tail_closed = false);
         let writable_from =
             if tail_closed { newest.header.file_bytes } else { block_offset(newest.end.position) };

@@ -129,12 +129,13 @@ impl Wal {
         republished
     }
 
-    /// Opens the file if it was closed. After a failure the segment stays ready.
+    /// Opens the file if it was closed, unless it exceeds `ulimit -f`. After a failure the segment stays ready.
     fn open_next_segment(&mut self, mut next: Preallocated) -> Result<Preallocated, Failure> {
-        if next.file.is_some() {
-            return Ok(next);
-        }
-        match self.io.open(&next.path, Access::Write, self.options.method) {
+        let opened = base::files::check_file_size(next.file_bytes).and_then(|()| match next.file.take() {
+            Some(file) => Ok(file),
+            None => self.io.open(&next.path, Access::Write, self.options.method),
+        });
+        match opened {
             Ok(file) => {
                 next.file = Some(file);
                 Ok(next)

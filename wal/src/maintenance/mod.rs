@@ -159,6 +159,14 @@ impl Maintainer {
         self.await_idle();
     }
 
+    /// Like [`Maintainer::finish`], for a log that continues.
+    pub(crate) fn await_urgently(&self) {
+        self.state.set_awaited(true);
+        self.finish();
+        self.state.set_unpaced(false);
+        self.state.set_awaited(false);
+    }
+
     /// Retires segments: their files become spares, or are removed.
     pub(crate) fn release(&mut self, ids: impl IntoIterator<Item = u64>) {
         match &mut self.mode {

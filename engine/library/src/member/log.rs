@@ -20,6 +20,9 @@ const SEAL_RESERVE_BYTES: u64 = 4096;
 const SHORT_RUN_BYTES: u64 = 8 << 10;
 /// An upper bound of what the log adds to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
+/// A store with less data has segments of at most [`SHORT_SEGMENT_BYTES`], because the log has three more than it fills.
+const SMALL_DATA_BYTES: u64 = 64 << 20;
+const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
 /// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,14 +41,26 @@ pub(super) struct Log {
     /// Entries were appended or released since the last seal.
     needs_seal: bool,
     is_small: bool,
+    /// The length to which segments may grow, and the one to which they do.
+    max_segment_bytes: u64,
+    segment_bytes: u64,
     /// Why `has_space` or `restart` has last found no segment, unless the disk was full.
     unavailable: Option<wal::Unavailable>,
 }
 
 impl Log {
-    pub(super) fn new(mut log: SoleLog, member_id: u64, unsynced: Option<UnsyncedFile>) -> Log {
+    pub(super) fn new(
+        mut log: SoleLog,
+        member_id: u64,
+        unsynced: Option<UnsyncedFile>,
+        max_segment_bytes: u64,
+    ) -> Log {
         log.wal.close_idle_descriptors();
+        let segment_bytes = max_segment_bytes.min(SHORT_SEGMENT_BYTES);
+        log.wal.grow_segments(segment_bytes);
         Log {
+            max_segment_bytes,
+            segment_bytes,
             wal: log.wal,
             member_id,
             term: log.term,
@@ -56,6 +71,15 @@ impl Log {
             needs_seal: false,
             is_small: true,
             unavailable: None,
+        }
+    }
+
+    /// Chooses the length of the next segments for a store with this much data.
+    pub(super) fn follow_data(&mut self, data_bytes: u64) {
+        let limit = if data_bytes < SMALL_DATA_BYTES { SHORT_SEGMENT_BYTES } else { u64::MAX };
+        let bytes = self.max_segment_bytes.min(limit);
+        if std::mem::replace(&mut self.segment_bytes, bytes) != bytes {
+            self.wal.grow_segments(bytes);
         }
     }
 
@@ -93,8 +117,21 @@ impl Log {
         };
         let append_bytes = self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES;
         let needed = wal::append_cost(append_bytes) + reserve;
-        let reserved = self.wal.reserve(needed);
+        let mut reserved = self.wal.reserve(needed);
+        // Deletions rely on two files, which take turns on a full disk.
+        let may_lack_file = self.is_small || self.wal.is_out_of_space();
+        if effect == SpaceEffect::Needs && may_lack_file && self.wal.has_one_file() {
+            reserved = reserved.and_then(|()| self.wal.await_segment());
+        }
         self.has_found_segment(reserved)
+    }
+
+    /// Waits for the second file of a new log. A full disk is no error.
+    pub(super) fn await_second_file(&mut self) -> Result<(), wal::Error> {
+        if self.wal.has_one_file() {
+            unless_full(self.wal.await_segment())?;
+        }
+        Ok(())
     }
 
     /// Whether a few more entries would leave less than the reserve in the current segment.
@@ -206,7 +243,7 @@ impl Log {
     /// Like `release_before`, but waits until the released segments can be reused.
     pub(super) fn recycle_before(&mut self, index: u64) -> Result<(), wal::Error> {
         self.wal.release_before(index)?;
-        unless_full(self.wal.await_idle()).map(drop)
+        unless_full(self.wal.await_recycling()).map(drop)
     }
 
     pub(super) fn close_idle_descriptors(&mut self) {

@@ -44,6 +44,9 @@ const MEMORY_PER_CHANGED_BYTE: u64 = 8;
 /// A small database grows by this much at a time, instead of a server's 1 MiB.
 const SMALL_GROWTH_BYTES: u64 = 16 << 10;
 
+/// The room of a new database. With it, a store whose keys are all deleted accepts a put, even if it could never grow.
+const NEW_STORE_BYTES: u64 = 28 << 10;
+
 /// What opening a member had to do.
 #[derive(Clone, Copy, Debug)]
 pub struct Recovery {
@@ -113,6 +116,9 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     let OpenedFiles { config, mut store, opener } = open_files(&paths, &data_dir, options)?;
     // The replay may write a checkpoint, so the pins of the readers are found first.
     let sharing = share_with_readers(&mut store, &paths, &data_dir, options)?;
+    if !is_read_only {
+        store.reserve_for_any_key().map_err(|error| paths.of_engine(error))?;
+    }
     // The file stays as short as closing has left it, until the first write.
     store.defer_reserve();
     let database = started.elapsed();
@@ -153,9 +159,17 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         let entries = log.replayed;
         // A later write that is too large for the memory takes another route.
         machine.state_mut().set_overflow(Overflow::Keep);
+        if machine.checkpointed_index() == 0 {
+            reserve_in_new_store(machine.state_mut().store_mut())
+                .map_err(|error| shared.read_failed(error))?;
+        }
+        machine.state_mut().limit_files().map_err(|error| shared.read_failed(error))?;
         // Processes that take turns usually replay a few entries: see `commit.rs`.
         let saves_empty_entry = options.takes_turns() && log.is_committed || changed_options.is_some();
-        let log = log_for_writing(log, identity, &data_dir, options);
+        let mut log = log_for_writing(log, identity, &data_dir, options);
+        if machine.checkpointed_index() == 0 {
+            log.await_second_file().map_err(|error| shared.paths.of_wal(error))?;
+        }
         // Only for the term in responses.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
         machine.state_mut().leadership_changed(leadership);
@@ -209,6 +223,12 @@ fn resume_deadlines(
     deadlines.map(Arc::new).map_err(|error| shared.read_failed(error))
 }
 
+/// No closing has left a reserve yet.
+fn reserve_in_new_store(store: &mut Store) -> Result<(), engine::Error> {
+    store.restore_reserve()?;
+    store.make_room_to_add(NEW_STORE_BYTES, 0, 0).map(drop)
+}
+
 fn share_with_readers(
     store: &mut Store,
     paths: &Paths,
@@ -259,13 +279,12 @@ fn open_follower(
     Ok(Member::new(proposals, leases, recovery, sharing, options))
 }
 
-fn log_for_writing(mut log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Settings) -> Log {
-    log.wal.grow_segments(options.wal.segment_bytes);
+fn log_for_writing(log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Settings) -> Log {
     let unsynced = match options.write_mode() {
         WriteMode::Unsynced => Some(UnsyncedFile::new(Arc::clone(data_dir), options.file_mode)),
         WriteMode::Synced | WriteMode::Buffered => None,
     };
-    Log::new(log, identity.member_id, unsynced)
+    Log::new(log, identity.member_id, unsynced, options.wal.segment_bytes)
 }
 
 /// Opens or creates the log and the database. It rejects a member with peers as early as the files show them.

@@ -132,9 +132,10 @@ fn write(member: &Member, file: &File) -> Result<Revision, snapshot::Error> {
     } else {
         SnapshotWriter::without_history(view, deadlines)?
     };
-    let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
+    let (mut out, hash) =
+        writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, base::files::LimitedWriter::new(file)))?;
     out.write_all(&hash)?;
     out.flush()?;
-    out.get_ref().sync_all()?;
+    file.sync_all()?;
     Ok(writer.revision())
 }

@@ -62,6 +62,38 @@ fn a_failed_write_is_returned() {
 }
 
 #[test]
+fn a_limit_on_file_size_acts_like_a_full_disk() {
+    in_own_process("a_limit_on_file_size_acts_like_a_full_disk", |dir| {
+        const MIB: usize = 1 << 20;
+        let is_refused = |result: graven::Result<i64>| matches!(result, Err(Error::NoSpace { .. }));
+        let limit = getrlimit(Resource::Fsize);
+        setrlimit(Resource::Fsize, Rlimit { current: Some(2 * MIB as u64), ..limit }).unwrap();
+        let value = harness::test_support::incompressible(100_000);
+        for syncs in [true, false] {
+            let options = graven::Options::new().memory_bytes(4 * MIB).sync_writes(syncs);
+            let path = dir.join(syncs.to_string());
+            let store = options.open(&path).unwrap();
+            assert!(is_refused(store.put("large", vec![7; 3 * MIB])));
+            let load = store.transaction(|txn| (0..50).rev().try_for_each(|key: u8| txn.put([key], &value)));
+            assert!(matches!(load, Err(Error::NoSpace { .. })), "{load:?}");
+            assert!((0..50_u8).any(|key| is_refused(store.put([key], &value))));
+            store.close().unwrap();
+
+            let store = options.open(&path).unwrap();
+            let snapshot_limit = Rlimit { current: Some(MIB as u64 / 2), ..limit };
+            setrlimit(Resource::Fsize, snapshot_limit).unwrap();
+            store.snapshot(dir.join("snapshot")).unwrap_err();
+            setrlimit(Resource::Fsize, Rlimit { current: Some(2 * MIB as u64), ..limit }).unwrap();
+
+            assert!(store.clear_range(..).unwrap() > 5);
+            store.compact(store.revision().unwrap()).unwrap();
+            harness::test_support::wait_until("a put succeeds", || store.put("key", &value).is_ok());
+            store.close().unwrap();
+        }
+    });
+}
+
+#[test]
 fn corruption_is_returned() {
     assert_process_unchanged("host_process::corruption_is_returned", &[], || {
         let dir = memory_dir();

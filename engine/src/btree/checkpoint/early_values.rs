@@ -316,12 +316,13 @@ impl Tree {
         let future = if only_grows { 0 } else { FUTURE_DIRTY_PAGES.min(self.pager.file_pages() / 4) };
 
         // The queue may still count values that were removed, so the dirty pages limit the sum.
-        let dirty = self.pages.dirty();
+        let dirty = self.pages_to_write();
         let pages_of_runs: u64 = runs.iter().map(|run| u64::from(run.slots().pages)).sum();
         let run_pages = dirty.min(self.early.queued_pages + pages_of_runs);
         NeededPages {
             dirty,
             reserve: self.reserve_pages(),
+            key_run: self.key_run_pages(),
             future,
             run_pages,
             longest_run: self.early.longest_run,

@@ -395,6 +395,16 @@ impl<'a> PageWriter<'a> {
         self.grow_by_missing(missing.next_multiple_of(run_pages.into()))
     }
 
+    /// Like [`Tree::make_run`].
+    pub(in crate::btree) fn ensure_run(&mut self, pages: u64) -> Result<(), Error> {
+        let missing = (self.freelist.used_end() + pages).saturating_sub(self.freelist.pages());
+        let has_run = |freelist: &Freelist| freelist.runs().any(|run| u64::from(run.pages) >= pages);
+        match self.grow_by_missing(missing) {
+            Err(error) if error.is_lack_of_space() && has_run(self.freelist) => Ok(()),
+            grown => grown,
+        }
+    }
+
     fn grow_by_missing(&mut self, missing: u64) -> Result<(), Error> {
         if missing == 0 {
             return Ok(());

@@ -18,6 +18,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use super::reserve::PATH_PAGES;
 use crate::btree::Tree;
 use crate::btree::checkpoint::page_writer::PageWriter;
 use crate::btree::locked_file::LockedFile;
@@ -43,6 +44,23 @@ pub(crate) enum DiskState {
 impl DiskState {
     pub(crate) fn can_grow(self) -> bool {
         self == DiskState::Available
+    }
+}
+
+/// Whether the file has room for a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// It has.
+    Found,
+    /// It has not, and cannot grow.
+    Lacking,
+    /// Only the background write in progress knows the free pages. Ask again after it.
+    Unknown,
+}
+
+impl Room {
+    fn found_if(is_found: bool) -> Room {
+        if is_found { Room::Found } else { Room::Lacking }
     }
 }
 
@@ -129,6 +147,8 @@ impl Growth {
 pub(in crate::btree) struct NeededPages {
     pub(in crate::btree) dirty: u64,
     pub(in crate::btree) reserve: u64,
+    /// See [`Tree::key_run_pages`].
+    pub(in crate::btree) key_run: u64,
     /// It replaces the reserve if it is larger, because more pages will be dirty when the next checkpoint starts.
     pub(in crate::btree) future: u64,
     /// The dirty pages of large values, each of which needs consecutive pages, and the length of the longest.
@@ -164,7 +184,12 @@ impl NeededPages {
         }
         writer.ensure_consecutive(self.run_pages, self.longest_run.max(1))?;
         // Half of the reserve must be usable for extents, which hold the records of deletions.
-        writer.ensure_consecutive(self.run_pages + self.reserve / 2, EXTENT_PAGES)
+        let half = (self.reserve - self.key_run) / 2;
+        writer.ensure_consecutive(self.run_pages + half, half.min(EXTENT_PAGES.into()) as u32)?;
+        if self.key_run == 0 {
+            return Ok(());
+        }
+        writer.ensure_run(self.dirty + self.key_run)
     }
 }
 
@@ -180,7 +205,7 @@ impl Tree {
         let reserve = self.reserve_pages();
         let needed_now = self.allocated_and_dirty_pages() + reserve;
         let needed = needed_now + more_pages;
-        if reserve == 0 || needed - reserve / 4 <= pager.file_pages() {
+        if reserve == 0 || needed - (reserve - self.key_run_pages()) / 4 <= pager.file_pages() {
             return Ok(true);
         }
         if self.disk_state() == DiskState::Full {
@@ -205,18 +230,36 @@ impl Tree {
     }
 
     /// Grows the file until it has room for `pages` further dirty pages beside the reserve, and for values of
-    /// `longest_run` consecutive pages among them. False if it cannot, or cannot tell during a background write.
-    pub(crate) fn make_room_to_add(&mut self, pages: u64, longest_run: u64) -> Result<bool, Error> {
+    /// `longest_run` consecutive pages among them.
+    pub(crate) fn make_room_to_add(&mut self, pages: u64, longest_run: u64) -> Result<Room, Error> {
         while self.pages.sweep() {}
         let needed = self.allocated_and_dirty_pages() + pages + self.reserve_pages_with(pages);
         if !self.has_room_to_add(pages) && !self.grow_to(needed)? {
-            return Ok(false);
+            return Ok(Room::Lacking);
         }
         // A disk that does not report its space never counts as ample, so each large value would wait for the freelist.
         let needs_gaps = longest_run > EXTENT_PAGES.into()
             && self.reserve_pages_with(pages) > 0
             && self.available_pages().is_some();
-        if needs_gaps { self.make_gaps(self.pages.dirty() + pages, longest_run) } else { Ok(true) }
+        let key_run = self.key_run_pages();
+        if (needs_gaps || key_run > 0) && self.pages.file.freelist().is_none() {
+            return Ok(Room::Unknown);
+        }
+        let dirty = self.pages_to_write() + pages;
+        let is_found = (!needs_gaps || self.make_gaps(dirty, longest_run)?)
+            && (key_run == 0 || self.make_run(dirty + key_run)?);
+        Ok(Room::found_if(is_found))
+    }
+
+    /// Provides one run of free pages. It is at the end if the file can grow, because pages are allocated from the start.
+    pub(crate) fn make_run(&mut self, pages: u64) -> Result<bool, Error> {
+        let Some(freelist) = self.pages.file.freelist() else { return Ok(false) };
+        let (end, listed) = (freelist.used_end() + pages, freelist.pages());
+        if !self.grow_to(end)? {
+            return Ok(self.has_run(pages));
+        }
+        self.pages.file.lengthen(end.max(listed));
+        Ok(true)
     }
 
     /// Single pages may be allocated first and in the same gaps, so these are longer than the values.
@@ -238,30 +281,50 @@ impl Tree {
         Ok(true)
     }
 
-    /// Grows the file until [`Tree::pages_for_deletions`] has `pages`. False if it cannot.
-    pub(crate) fn make_room_to_delete(&mut self, pages: u64) -> Result<bool, Error> {
+    /// Grows the file until it holds the deletion of one key, whose record takes `key_pages` consecutive pages or is short.
+    pub(crate) fn make_room_to_delete_key(&mut self, key_pages: u64) -> Result<Room, Error> {
         while self.pages.sweep() {}
-        if pages > self.pages_for_deletions()
-            && !self.grow_to(self.pages_needed_before_deletions() + pages)?
-        {
-            return Ok(false);
+        if !self.grow_to(self.pages_needed_to_delete_key(key_pages))? {
+            return Ok(Room::Lacking);
         }
-        if self.has_room_to_delete(pages) || self.available_pages().is_none() {
-            return Ok(true);
+        if key_pages == 0 {
+            return Ok(Room::Found);
         }
         if self.pages.file.freelist().is_none() {
-            return Ok(false);
+            return Ok(Room::Unknown);
+        }
+        self.make_run(self.pages_to_write() + PATH_PAGES + key_pages).map(Room::found_if)
+    }
+
+    /// Grows the file until [`Tree::pages_for_deletions`] has `pages`. The records of long keys take `run_pages` of them.
+    pub(crate) fn make_room_to_delete(&mut self, pages: u64, run_pages: u64) -> Result<Room, Error> {
+        while self.pages.sweep() {}
+        let key_run = self.key_run_pages();
+        if pages > self.pages_for_deletions()
+            && !self.grow_to(self.pages_needed_before_deletions() + key_run + pages)?
+        {
+            return Ok(Room::Lacking);
+        }
+        let needs_gaps = !self.has_room_to_delete(pages) && self.available_pages().is_some();
+        if (needs_gaps || run_pages > 0) && self.pages.file.freelist().is_none() {
+            return Ok(Room::Unknown);
+        }
+        if run_pages > 0 && !self.make_run(self.pages_to_write() + run_pages + key_run)? {
+            return Ok(Room::Lacking);
         }
         // At most half of the pages have records. In the state `Full`, those need no gaps.
-        if !self.make_gaps(pages / 2, (EXTENT_PAGES / 2).into())? {
+        if needs_gaps && !self.make_gaps(pages / 2, (EXTENT_PAGES / 2).into())? {
             self.pager.growth.set_state(DiskState::Full);
         }
-        Ok(true)
+        Ok(Room::Found)
     }
 
     /// Waits for a background write that is using the file. A failure says nothing about the room for smaller writes.
     fn grow_to(&self, end: u64) -> Result<bool, Error> {
         let pager = &*self.pager;
+        if end <= pager.file_pages() {
+            return Ok(true);
+        }
         let file = LockedFile::new(&*self.file, pager);
         let current = pager.file_pages();
         if end <= current {

@@ -37,6 +37,18 @@ fn reserve_for(used: u64) -> u64 {
     of_small_tree.max(of_large_tree)
 }
 
+/// The pages that the deletion of one key changes besides its record: a path in each of a few buckets.
+pub(super) const PATH_PAGES: u64 = 8;
+
+/// The least reserve of a tree that must allow any deletion: that and its compaction, which may copy half of the data.
+fn min_reserve_for(used: u64) -> u64 {
+    used.clamp(2 * PATH_PAGES, MIB_PAGES / 4)
+}
+
+/// The record of a long key's deletion needs consecutive pages. A compaction keeps the previous such record, which may
+/// lie in the middle of their run.
+const RECORDS_IN_KEY_RUN: u64 = 3;
+
 /// The reserve of a closed file: a 64th, but at least 2 MiB. It needs no share for changes in flight, because the file
 /// grows again before the first one is accepted.
 fn closed_reserve_for(used: u64) -> u64 {
@@ -46,10 +58,15 @@ fn closed_reserve_for(used: u64) -> u64 {
 
 /// Which reserve the file of a tree has.
 #[derive(Default)]
-pub(in crate::btree) struct Reserve {
+pub(crate) struct Reserve {
     size: Size,
     /// The generation that was opened, if its free pages are mostly in small holes.
     fragmented_generation: Option<u64>,
+    /// Set if the reserve holds the deletion of any one key: at least the consecutive pages for the record of the
+    /// longest, or 0 if one page is enough.
+    pub(crate) longest_key_pages: Option<u64>,
+    /// The revision at which that number was last found to be exact.
+    pub(crate) exact_at: Option<i64>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -91,7 +108,7 @@ impl Tree {
     pub(crate) fn defer_reserve(&mut self) {
         self.reserve.size = Size::OfClosedFile;
         // Half of the reserve must be usable for extents.
-        let for_extents = self.reserve_pages() / 2;
+        let for_extents = reserve_for(self.used_pages()).min(self.reserve_pages()) / 2;
         let is_fragmented = match self.pages.file.freelist() {
             Some(freelist) => freelist.missing_in_runs(for_extents, EXTENT_PAGES) > 0,
             None => false,
@@ -119,15 +136,64 @@ impl Tree {
 
     /// The reserve after `more_pages` further dirty pages.
     pub(super) fn reserve_pages_with(&self, more_pages: u64) -> u64 {
-        // Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at
-        // once, and new changes could take the pages which that checkpoint needs.
-        let changed = self.pages.file.awaiting_checkpoint().max(self.pages.dirty());
-        let used = self.pages.file.in_use() + changed + more_pages;
-        match self.reserve.size {
-            Size::None => 0,
+        let used = self.used_pages() + more_pages;
+        let for_data = match self.reserve.size {
+            Size::None => return 0,
             Size::OfClosedFile => closed_reserve_for(used),
             Size::Full => reserve_for(used),
+        };
+        match self.reserve.longest_key_pages {
+            Some(_) => for_data.max(min_reserve_for(used)) + self.key_run_pages(),
+            None => for_data,
         }
+    }
+
+    /// The part of the reserve that is one run of pages, and that only the deletion of a single long key may use.
+    #[inline]
+    pub(crate) fn key_run_pages(&self) -> u64 {
+        if self.reserve.size == Size::None {
+            return 0;
+        }
+        RECORDS_IN_KEY_RUN * self.reserve.longest_key_pages.unwrap_or(0)
+    }
+
+    pub(crate) fn reserves_for_any_key(&self) -> bool {
+        self.reserve.longest_key_pages.is_some()
+    }
+
+    pub(crate) fn reserve_mut(&mut self) -> &mut Reserve {
+        &mut self.reserve
+    }
+
+    /// Until [`Tree::keep_reserve`], spills may use the reserve.
+    pub(crate) fn suspend_reserve(&mut self) {
+        self.reserve.size = Size::None;
+    }
+
+    /// The dirty pages. The smallest reserves are no larger than the run of the open value, so with them only its used
+    /// part counts.
+    #[inline]
+    pub(in crate::btree) fn pages_to_write(&self) -> u64 {
+        match (&self.open, self.reserve.longest_key_pages) {
+            (Some(open), Some(_)) => self.pages.dirty().saturating_sub(open.unused_pages()),
+            _ => self.pages.dirty(),
+        }
+    }
+
+    pub(crate) fn bytes_to_write(&self) -> u64 {
+        self.pages_to_write() * PAGE_BYTES as u64
+    }
+
+    /// What the running checkpoint and the next one may allocate.
+    fn checkpoint_pages(&self) -> u64 {
+        self.pages_to_write() + self.pages.views.checkpoint_slots() + self.checkpoints.free_map_len()
+    }
+
+    fn used_pages(&self) -> u64 {
+        // Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at
+        // once, and new changes could take the pages which that checkpoint needs.
+        let changed = self.pages.file.awaiting_checkpoint().max(self.pages_to_write());
+        self.pages.file.in_use() + changed
     }
 
     pub(crate) fn reserve_bytes(&self) -> u64 {
@@ -143,24 +209,46 @@ impl Tree {
         self.disk_state() == DiskState::Full || self.reserve.fragmented_generation == Some(self.generation())
     }
 
-    /// Whether the free pages are fewer than the dirty pages and the reserve. False while the freelist is borrowed.
+    /// Whether the free pages are fewer than the dirty pages and the reserve. False while the freelist is borrowed,
+    /// and for a very small tree, whose growth is not worth a thread.
     pub(crate) fn lacks_reserve(&self) -> bool {
         let Some(freelist) = self.pages.file.freelist() else { return false };
         let reserve = self.reserve_pages();
-        reserve > 0 && freelist.free_pages() < self.pages.dirty() + reserve
+        let is_very_small = reserve_for(self.used_pages()) == 0;
+        reserve > 0 && !is_very_small && freelist.free_pages() < self.pages_to_write() + reserve
     }
 
     /// Whether the reserve may consist of holes that are too small. Only a background write has the time to count them.
     pub(crate) fn may_lack_consecutive_pages(&self) -> bool {
         let Some(freelist) = self.pages.file.freelist() else { return false };
         let free_at_end = freelist.pages() - freelist.used_end();
-        free_at_end < self.reserve_pages() / 2
+        free_at_end < self.consecutive_reserve_pages()
+    }
+
+    /// Half of the reserve must be usable for extents, and the run for long keys whole.
+    pub(super) fn consecutive_reserve_pages(&self) -> u64 {
+        (self.reserve_pages() + self.key_run_pages()) / 2
+    }
+
+    /// The invariant of the module `space`: the file holds the next checkpoint, and the deletion of any one key.
+    pub(crate) fn can_delete_any_key(&self) -> bool {
+        let key_pages = self.reserve.longest_key_pages.unwrap_or(0);
+        let has_run = self.pages.file.freelist().is_none() || self.has_run(key_pages);
+        has_run && self.allocated_and_dirty_pages() + key_pages + PATH_PAGES <= self.pager.file_pages()
+    }
+
+    /// False while the freelist is borrowed.
+    pub(super) fn has_run(&self, pages: u64) -> bool {
+        let Some(freelist) = self.pages.file.freelist() else { return false };
+        // The file may be longer than the freelist.
+        self.pager.file_pages() - freelist.used_end() >= pages
+            || freelist.runs().any(|run| u64::from(run.pages) >= pages)
     }
 
     /// Whether the free pages hold the dirty pages and `more_pages` twice, in runs of `longest_run` pages.
     pub(crate) fn fits_twice(&self, more_pages: u64, longest_run: u32) -> bool {
         let Some(freelist) = self.pages.file.freelist() else { return false };
-        let pages = 2 * (self.pages.dirty() + more_pages);
+        let pages = 2 * (self.pages_to_write() + more_pages);
         freelist.missing_in_runs(pages, longest_run) == 0
     }
 
@@ -179,7 +267,7 @@ impl Tree {
         match self.disk_state() {
             DiskState::Available => None,
             DiskState::Low => {
-                let needed = self.dirty_bytes() as u64 + self.reserve_bytes();
+                let needed = self.bytes_to_write() + self.reserve_bytes();
                 Some(self.free_bytes().saturating_sub(needed))
             }
             DiskState::Full => Some(0),
@@ -188,7 +276,7 @@ impl Tree {
 
     /// The deletion room: the free pages beyond those that the next checkpoint needs, with its free map.
     pub(crate) fn deletion_room_pages(&self) -> u64 {
-        let needed = self.checkpoint_memory_bytes() / PAGE_BYTES as u64 + self.checkpoints.free_map_len();
+        let needed = self.checkpoint_pages();
         self.free_pages().saturating_sub(needed)
     }
 
@@ -197,7 +285,13 @@ impl Tree {
         if self.reserve_pages() == 0 {
             return u64::MAX;
         }
-        self.pager.file_pages().saturating_sub(self.pages_needed_before_deletions())
+        self.pager.file_pages().saturating_sub(self.pages_needed_before_deletions() + self.key_run_pages())
+    }
+
+    /// The length of a file that holds the deletion of one key, whose record takes `key_pages`.
+    pub(super) fn pages_needed_to_delete_key(&self, key_pages: u64) -> u64 {
+        let for_record = if key_pages == 0 { self.key_run_pages() } else { key_pages };
+        self.pages_needed_before_deletions() + for_record + PATH_PAGES
     }
 
     /// Half of the reserve is in gaps that hold an extent, unless the records of deletions take single pages anyway.
@@ -208,9 +302,10 @@ impl Tree {
     }
 
     pub(super) fn pages_needed_before_deletions(&self) -> u64 {
-        let for_checkpoint =
-            self.checkpoint_memory_bytes() / PAGE_BYTES as u64 + self.checkpoints.free_map_len();
-        let for_compaction = (self.reserve_pages() / 4).min(MAX_COMPACTION_PAGES);
+        let for_checkpoint = self.checkpoint_pages();
+        let divisor = if self.reserves_for_any_key() { 2 } else { 4 };
+        let for_compaction =
+            ((self.reserve_pages() - self.key_run_pages()) / divisor).min(MAX_COMPACTION_PAGES);
         self.pages.file.allocated() + for_checkpoint + for_compaction
     }
 
@@ -218,7 +313,8 @@ impl Tree {
     #[inline]
     pub(crate) fn has_room_to_add(&self, pages: u64) -> bool {
         let reserve = self.reserve_pages_with(pages);
-        let needed = self.allocated_and_dirty_pages() + pages + reserve - reserve / 4;
+        let usable = (reserve - self.key_run_pages()) / 4;
+        let needed = self.allocated_and_dirty_pages() + pages + reserve - usable;
         reserve == 0 || needed <= self.pager.file_pages()
     }
 
@@ -233,14 +329,14 @@ impl Tree {
         if !self.disk_state().can_grow() {
             return 0;
         }
-        let needed = self.pages.dirty() + self.reserve_pages() + AMPLE_PAGES;
+        let needed = self.pages_to_write() + self.reserve_pages() + AMPLE_PAGES;
         self.available_pages().map_or(0, |available| available.saturating_sub(needed))
     }
 
     /// Tells the views the deletion room. Do not call it during a swap, in which pages count twice.
     pub(crate) fn publish_deletion_room(&self) {
         let free = self.free_pages();
-        let dirty = self.pages.dirty();
+        let dirty = self.pages_to_write();
         // Once the dirty pages exceed a file that cannot grow, only deleting and compacting makes them fewer. Such a
         // deletion must still fit by itself, because a compaction keeps the deletions of its own revision.
         let exceeds_full_file = dirty > free && !self.disk_state().can_grow();

@@ -51,6 +51,9 @@ impl Store {
         }
         // The last checkpoint may have used the reserve.
         self.tree.secure_reserve(0)?;
+        if self.reserves_for_long_keys() {
+            self.tree.make_room_to_add(0, 0)?;
+        }
         Ok(())
     }
 

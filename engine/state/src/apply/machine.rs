@@ -409,6 +409,11 @@ impl StateMachine {
         self.maintainer.finish_write(&mut self.store)
     }
 
+    /// See [`Maintainer::limit_files`].
+    pub fn limit_files(&mut self) -> Result<(), engine::Error> {
+        self.maintainer.limit_files(&self.store)
+    }
+
     /// For the size and the reserve of the file, and for compaction. The caller may write keys only in an exclusive
     /// write, which has no entry.
     pub fn store_mut(&mut self) -> &mut Store {

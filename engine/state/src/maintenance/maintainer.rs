@@ -5,6 +5,7 @@
 
 mod checkpoints;
 mod limits;
+mod log_limit;
 mod report;
 mod step;
 
@@ -25,6 +26,7 @@ use crate::lease::Clock;
 use crate::memory::MemoryFollower;
 use checkpoints::HeldCheckpoint;
 use limits::ReplaySize;
+use log_limit::LogLimit;
 use step::Requests;
 
 pub use limits::{MemoryEffect, MemoryPressure};
@@ -85,6 +87,8 @@ pub struct Maintainer {
     memory_follower: Option<MemoryFollower>,
     /// Only if other processes may read the store.
     replay_size: Option<ReplaySize>,
+    /// Only in the library.
+    log_limit: Option<LogLimit>,
     /// The records that the pending compaction has removed so far.
     compacted_records: u64,
     /// The last step found that the file cannot grow.
@@ -167,6 +171,7 @@ impl Maintainer {
             full_bytes: checkpoints.full(),
             memory_follower: None,
             replay_size: None,
+            log_limit: None,
             compacted_records: 0,
             is_disk_full: false,
             #[cfg(feature = "testing")]

@@ -235,7 +235,7 @@ pub fn restore_stream(
 }
 
 fn append(mut stream: impl Read, spool: &File) -> io::Result<()> {
-    let mut writer = BufWriter::with_capacity(WRITE_BYTES, spool);
+    let mut writer = BufWriter::with_capacity(WRITE_BYTES, base::files::LimitedWriter::new(spool));
     io::copy(&mut stream, &mut writer)?;
     writer.flush()
 }

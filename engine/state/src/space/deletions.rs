@@ -10,15 +10,15 @@ use std::borrow::Borrow;
 
 use api::Rejection;
 use api::etcdserverpb::DeleteRangeRequest;
-use engine::{Contents, KeyRange, Store, View};
+use engine::{KeyRange, Room, Store, View};
 
 use super::write_cost::{KeyChange, LEAF_BYTES, WriteCost, key_range, merge_ranges};
 use crate::kv::{Failure, Op, Txn};
 
-/// The most that [`MIN_KEYS`] keys take, unless their names are very long.
-const MIN_KEYS_BYTES: u64 = 4 * MIN_KEYS * LEAF_BYTES;
 /// The records of one slice of a compaction. They are few, because each may change another leaf too.
-const SLICE_RECORDS: usize = 8;
+const MAX_SLICE_RECORDS: u64 = 8;
+/// The free space for each of those records.
+const SLICE_ROOM_BYTES: u64 = 16 * LEAF_BYTES;
 
 /// The checkpoints that one deletion waits for. All other writes wait meanwhile.
 const MAX_CHECKPOINTS: usize = 256;
@@ -28,6 +28,8 @@ const PINNED_FACTOR: u64 = 4;
 /// What to do with a write that deletes keys.
 pub enum Decision {
     Accept,
+    /// Complete the background write, and ask again.
+    FinishWrite,
     /// Write a checkpoint, and ask again.
     Checkpoint,
     /// The reason begins with [`DISK_TOO_FULL`], and has advice for the caller.
@@ -42,9 +44,12 @@ pub struct WaitingDeletion {
     /// No checkpoint helps a write that exceeds it.
     bound: WriteCost,
     keys: u64,
+    /// The consecutive pages for the records of its long keys.
+    run_bytes: u64,
     /// Sorted.
     ranges: Vec<KeyRange>,
     ends_lease: bool,
+    has_waited: bool,
     checkpoints: usize,
 }
 
@@ -57,21 +62,27 @@ impl WaitingDeletion {
 
     /// `cost` is counted up to `bound`.
     pub fn new<'a>(
-        contents: Contents<'_>,
+        store: &Store,
         changes: impl Iterator<Item = KeyChange<'a>>,
         cost: WriteCost,
         bound: WriteCost,
     ) -> Result<WaitingDeletion, engine::Error> {
+        let contents = store.contents();
         let mut keys = 0;
+        let mut run_bytes = 0;
+        let mut add_run = |key: &[u8]| run_bytes += Store::deletion_run_bytes(key.len() as u64);
         let mut ranges = Vec::new();
-        let mut ends_lease = false;
+        let mut leases = Vec::new();
         for change in changes {
             match change {
-                KeyChange::Put { .. } | KeyChange::Delete { range_end: [], .. } => keys += 1,
+                KeyChange::Put { key, .. } | KeyChange::Delete { key, range_end: [] } => {
+                    keys += 1;
+                    add_run(key);
+                }
                 KeyChange::Delete { key, range_end } => ranges.push(key_range(key, range_end)),
                 KeyChange::EndLease(id) => {
                     keys += contents.count_lease_keys(id)?;
-                    ends_lease = true;
+                    leases.push(id);
                 }
             }
         }
@@ -79,7 +90,33 @@ impl WaitingDeletion {
         for range in &ranges {
             keys += contents.count(range, 0)?;
         }
-        Ok(WaitingDeletion { cost, bound, keys, ranges, ends_lease, checkpoints: 0 })
+
+        // A write beyond the bound is rejected anyway, and may have any number of keys.
+        if store.reserves_for_long_keys() && (keys == 1 || !cost.exceeds(bound)) {
+            for range in &ranges {
+                let mut found = contents.range(range, 0).heads_only();
+                while let Some(item) = found.try_next()? {
+                    add_run(item.key);
+                }
+            }
+            for id in &leases {
+                contents.visit_lease_keys(*id, |key| {
+                    add_run(key);
+                    true
+                })?;
+            }
+        }
+        let ends_lease = !leases.is_empty();
+        Ok(WaitingDeletion {
+            cost,
+            bound,
+            keys,
+            run_bytes,
+            ranges,
+            ends_lease,
+            has_waited: false,
+            checkpoints: 0,
+        })
     }
 
     /// All earlier entries must be applied and published. If a checkpoint was not enough, this continues a compaction, so
@@ -88,9 +125,18 @@ impl WaitingDeletion {
         if self.cost.exceeds(self.bound) && !self.is_smallest() {
             return self.reject(store);
         }
-        let must_proceed = self.keys == 0 && !self.ends_lease;
-        if must_proceed || store.make_room_to_delete(WaitingDeletion::needed_room(self.cost.disk_bytes))? {
-            return Ok(Decision::Accept);
+        let room = match self.keys {
+            0 if !self.ends_lease => Room::Found,
+            0 | 1 => store.make_room_to_delete_key(self.run_bytes)?,
+            _ => store
+                .make_room_to_delete(WaitingDeletion::needed_room(self.cost.disk_bytes), self.run_bytes)?,
+        };
+        match room {
+            Room::Found => return Ok(Decision::Accept),
+            Room::Unknown if !std::mem::replace(&mut self.has_waited, true) => {
+                return Ok(Decision::FinishWrite);
+            }
+            Room::Unknown | Room::Lacking => store.reduce_estimated_reserve()?,
         }
         if self.checkpoints > 0 {
             if is_room_pinned(store) {
@@ -106,7 +152,7 @@ impl WaitingDeletion {
 
     /// Whether it would not help to delete fewer keys.
     fn is_smallest(&self) -> bool {
-        self.keys <= 1 || (self.keys <= MIN_KEYS && self.cost.disk_bytes <= MIN_KEYS_BYTES)
+        self.keys <= 1
     }
 
     /// Rejects the write only if its caller can do something about the lack of room.
@@ -172,7 +218,8 @@ fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
             let ahead = ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES)?;
             store.finish_read_ahead(ahead);
         }
-        let is_done = store.compact_slice(SLICE_RECORDS)?.done;
+        let records = (store.checkpoint_backlog().room_bytes / SLICE_ROOM_BYTES).clamp(1, MAX_SLICE_RECORDS);
+        let is_done = store.compact_slice(records as usize)?.done;
         store.publish();
         let backlog = store.checkpoint_backlog();
         if is_done || backlog.dirty_bytes as u64 >= backlog.room_bytes / 2 {
@@ -183,7 +230,7 @@ fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
 
 /// A deletion may take this fraction of the room. The rest is for the compaction and for the next deletion.
 const ROOM_DIVISOR: u64 = 2;
-/// This many keys can always be deleted at once.
+/// A server can always delete this many keys at once.
 const MIN_KEYS: u64 = 16;
 /// Bounds the time for a transaction with many nested ones.
 const MAX_RANGES: usize = 1024;

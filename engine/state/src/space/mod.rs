@@ -15,14 +15,26 @@
 //! | room | what requests that need space may still take: the free space less the reserve and all unwritten changes |
 //! | deletion room | what requests that free space may take in the database: the room and the reserve |
 //!
-//! A reserve is part of a file, so no other program can take it.
+//! A reserve is part of a file, so no other program can take it. A file that has reached `ulimit -f` is on a full disk.
+//!
+//! # The library's invariant
+//!
+//! **After each write that adds data, and after closing, the files hold the next checkpoint, the deletion of any one
+//! stored key, and the compaction and checkpoint after that.** `Store::can_delete_any_key` tests it.
+//!
+//! - The database's reserve is never below 64 KiB. For keys beyond a page it also has one run of free pages, three times
+//!   as long as the longest key, which only the deletion of a single key may use.
+//! - The log has two files, which take turns. A deletion whose entry fits into neither is written without one.
+//! - Deletions may use up the reserve. A compaction and its checkpoint then restore it.
+//!
+//! On a disk with more than 256 MiB to spare, the file may grow just after a write instead of before it.
 //!
 //! # The database
 //!
 //! Only a checkpoint frees pages, and it must first write every dirty page. So the file grows ahead of the changes,
 //! until its free pages hold the dirty pages and the reserve. The reserve is an eighth of the data, at most 64 MiB. A
-//! database below 24 MiB reserves 3 MiB or half of its size, and one below 512 KiB nothing. Defragmentation keeps the
-//! reserve. The library shortens it while a store is closed, and restores it before the first write.
+//! database below 24 MiB reserves 3 MiB or half of its size, and a server's below 512 KiB nothing. Defragmentation keeps
+//! the reserve. The library shortens it while a store is closed, and restores it before the first write.
 //!
 //! The attempts to grow the file drive one state machine, the engine's `DiskState` (`btree/space/disk_state.rs`):
 //!
@@ -74,7 +86,7 @@
 //! deleted key takes about 100 bytes and twice its name until a compaction, and a scattered one about 8 KiB until a
 //! checkpoint.
 //!
-//! The library checks every deletion, also of single keys and by the end of a large lease. One of its writes may delete a
+//! The library checks every deletion, also of single keys and by the end of a lease. One of its writes may delete a
 //! million keys, and it can delay that write until a checkpoint has freed pages. A server checks only ranges. Its
 //! transactions are limited by `--max-txn-ops`, and it relies on the early checkpoint above. That is weaker: many
 //! deletions of single keys, or the end of a large lease, can exceed the reserve.

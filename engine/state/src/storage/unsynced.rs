@@ -80,12 +80,14 @@ pub struct UnsyncedFile {
     file: Option<File>,
     /// How many entries of the next append the file has.
     copied_entries: usize,
+    /// Their length in the file.
+    file_bytes: u64,
     buffer: Vec<u8>,
 }
 
 impl UnsyncedFile {
     pub fn new(data_dir: Arc<DataDir>, mode: Option<u32>) -> UnsyncedFile {
-        UnsyncedFile { data_dir, mode, file: None, copied_entries: 0, buffer: Vec::new() }
+        UnsyncedFile { data_dir, mode, file: None, copied_entries: 0, file_bytes: 0, buffer: Vec::new() }
     }
 
     /// Adds those of the next append's entries that the file lacks, with one write. After an error the caller must
@@ -103,7 +105,9 @@ impl UnsyncedFile {
         log.encode_unsynced(entries, self.copied_entries, vote, &mut self.buffer);
         // The entries count even if the write fails, so that `clear` removes whatever the file has got of them.
         self.copied_entries = entries.len();
-        let written = file.write_all(&self.buffer);
+        self.file_bytes += self.buffer.len() as u64;
+        let written =
+            base::files::check_file_size(self.file_bytes).and_then(|()| file.write_all(&self.buffer));
 
         self.buffer.clear();
         self.buffer.shrink_to(MAX_BUFFER_BYTES);
@@ -126,6 +130,7 @@ impl UnsyncedFile {
             return;
         }
         self.copied_entries = 0;
+        self.file_bytes = 0;
         // A failure is harmless, because the old records no longer continue the log. The next write then opens and
         // empties the file again.
         if let Some(file) = &self.file

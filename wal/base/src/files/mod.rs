@@ -8,6 +8,7 @@ mod durable;
 pub mod force;
 mod lock;
 mod optional_calls;
+mod size_limit;
 mod temporary;
 
 use std::fmt;
@@ -25,6 +26,7 @@ pub use lock::{
     LockError, create_marker, lock_existing, lock_or_create, outside_locks, raise_marker, set_witness_format,
 };
 pub use optional_calls::OptionalCall;
+pub use size_limit::{LimitedWriter, check_file_size, max_file_bytes};
 pub use temporary::TemporaryDir;
 
 /// For messages: replaces a directory's descriptor in `/proc` at the start of `path` by the path of that directory.

@@ -76,15 +76,22 @@ impl Committer {
     /// The result is as that of [`Committer::admit`].
     #[inline]
     fn find_place(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
-        let cost =
-            match self.with_feed_changes(entry.feeds.clone(), |committer| committer.route_entry(entry))? {
-                Route::Log(cost) => cost,
-                Route::Exclusive(Written { revision, deleted_keys }) => {
-                    let response = Response { revision, deleted_keys, expired_keys: entry.expired_keys };
-                    return Ok(Some(Outcome::Applied(Ok(response))));
-                }
-                Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
-            };
+        let route = self.with_feed_changes(entry.feeds.clone(), |committer| {
+            let route = committer.route_entry(entry)?;
+            let names_keys_to_delete = entry.space_effect == SpaceEffect::Frees && !entry.spans.is_empty();
+            if names_keys_to_delete && matches!(route, Route::Log(_)) && !committer.find_room_in_log(entry)? {
+                return committer.delete_without_log(entry.changes());
+            }
+            Ok(route)
+        })?;
+        let cost = match route {
+            Route::Log(cost) => cost,
+            Route::Exclusive(Written { revision, deleted_keys }) => {
+                let response = Response { revision, deleted_keys, expired_keys: entry.expired_keys };
+                return Ok(Some(Outcome::Applied(Ok(response))));
+            }
+            Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
+        };
         if let Some(refusal) = self.grant_key_leases(entry)? {
             return Ok(Some(Outcome::Rejected(refusal)));
         }
@@ -137,6 +144,7 @@ impl Committer {
         if entry.space_effect == SpaceEffect::Needs {
             let group_bytes = self.group.entry_bytes() + entry.data.len() as u64;
             if let Err(error) = self.machine.check_room(wal::append_cost(group_bytes)) {
+                self.with_store(engine::Store::reduce_reserve)?;
                 return Ok(Route::Refusal(error));
             }
         }

@@ -26,6 +26,7 @@ impl Committer {
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let step = self.machine.step()?;
 
+        self.log.follow_data(self.machine.state().store().data_bytes());
         if step.short_of_space {
             self.log.release_spares();
         }

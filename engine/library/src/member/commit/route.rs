@@ -11,13 +11,15 @@
 //! | up to a half, or all of it for a deletion | exclusive | the log, after a checkpoint, or else a refusal |
 //! | more | exclusive | a refusal |
 //!
+//! A deletion that the database has room for, but not the log, is exclusive too, and may use the reserve.
+//!
 //! A server logs every write, measures its changes and spills them (`apply/spills.rs`). The library must decide before
 //! it logs, so it estimates. An entry of a few bytes may delete millions of keys. If the writer crashes after the append,
 //! or its checkpoint finds the disk full, that entry stays in the log. A read-only store cannot spill, so it would have
 //! to hold all those changes, or show nothing from that entry on until a writer has stored them.
 
 use base::mutants::fault;
-use engine::Contents;
+use engine::{Contents, Room, Store};
 use entries::SpaceEffect;
 use state::space::write_cost::{KeyChange, WriteCost};
 use state::space::{Decision, WaitingDeletion};
@@ -32,8 +34,8 @@ const MIN_LOGGED_BYTES: u64 = 1 << 20;
 const SHARES_OF_LIMIT: u64 = 4;
 /// A write below this fraction of such a share needs no check of the memory beyond its caller's wait.
 const UNCHECKED_MEMORY_DIVISOR: u64 = 16;
-/// A smaller request has no value that needs more consecutive pages than the reserve keeps.
-const MAX_UNCHECKED_REQUEST_BYTES: u64 = 64 << 10;
+/// A smaller put needs no more consecutive pages than the reserve keeps.
+const MAX_UNCHECKED_PUT_BYTES: u64 = 64 << 10;
 
 /// A write whose conditions are true.
 pub(in crate::member) struct Write<C> {
@@ -43,6 +45,13 @@ pub(in crate::member) struct Write<C> {
     pub(in crate::member) request_bytes: u64,
     pub(in crate::member) effect: SpaceEffect,
     pub(in crate::member) routes: Routes,
+}
+
+/// The longest of a write's puts with key and value, and the longest of their keys.
+#[derive(Clone, Copy, Default)]
+struct LongestPut {
+    bytes: u64,
+    key_bytes: u64,
 }
 
 /// The routes that a write can take.
@@ -159,20 +168,30 @@ impl Committer {
 
     /// Whether the file or its disk holds the group so far and this write. It makes at most one system call in a round.
     #[inline]
-    fn clearly_has_room<C>(&mut self, write: &Write<C>, cost: WriteCost) -> bool {
+    fn clearly_has_room<'a, C>(&mut self, write: &Write<C>, cost: WriteCost) -> bool
+    where
+        C: Iterator<Item = KeyChange<'a>> + Clone,
+    {
         let store = self.machine.state().store();
         let mut bytes = self.group.cost.disk_bytes + cost.disk_bytes;
         let fits_into_file = match write.effect {
             SpaceEffect::Needs => {
                 fault!(CommitFault::AddsWithoutRoom, return true);
-                write.request_bytes <= MAX_UNCHECKED_REQUEST_BYTES && store.has_room_to_add(bytes)
+                let is_short = Store::deletion_run_bytes(write.request_bytes) == 0;
+                let longest = if is_short { LongestPut::default() } else { write.longest_put() };
+                // The reserve must grow before it has to hold the deletion of such a key.
+                if Store::deletion_run_bytes(longest.key_bytes) > 0 {
+                    return false;
+                }
+                longest.bytes <= MAX_UNCHECKED_PUT_BYTES && store.has_room_to_add(bytes)
             }
             SpaceEffect::Frees => {
                 bytes = WaitingDeletion::needed_room(bytes);
                 store.has_room_to_delete(bytes)
             }
         };
-        fits_into_file || bytes <= *self.group.ample_bytes.get_or_insert_with(|| store.ample_bytes())
+        (fits_into_file && !store.reserves_for_long_keys())
+            || bytes <= *self.group.ample_bytes.get_or_insert_with(|| store.ample_bytes())
     }
 
     /// For a disk that is nearly full. The write's entry may take `max_memory_bytes`.
@@ -189,10 +208,10 @@ impl Committer {
 
         let refusal = match write.effect {
             SpaceEffect::Needs if cost.exceeds(bound) => Some(self.no_space_in_database()),
-            SpaceEffect::Needs => self.make_room_to_add(cost, write.longest_put_bytes())?,
+            SpaceEffect::Needs => self.make_room_to_add(cost, write.longest_put())?,
             SpaceEffect::Frees => {
                 let changes = write.changes.clone();
-                let deletion = self.read(|contents| WaitingDeletion::new(contents, changes, cost, bound))?;
+                let deletion = self.with_store(|store| WaitingDeletion::new(store, changes, cost, bound))?;
                 self.make_room_to_delete(deletion)?
             }
         };
@@ -201,15 +220,24 @@ impl Committer {
 
     /// Grows the file before the write is accepted, so that no other file can take the space. Otherwise returns the
     /// refusal.
-    fn make_room_to_add(&mut self, cost: WriteCost, longest_put_bytes: u64) -> Result<Option<Error>, Error> {
-        let bytes = self.group.cost.disk_bytes + cost.disk_bytes;
-        if self.with_store(|store| store.make_room_to_add(bytes, longest_put_bytes))? {
+    fn make_room_to_add(&mut self, cost: WriteCost, longest: LongestPut) -> Result<Option<Error>, Error> {
+        let make_room = |committer: &mut Committer| {
+            let bytes = committer.group.cost.disk_bytes + cost.disk_bytes;
+            committer.with_store(|store| store.make_room_to_add(bytes, longest.bytes, longest.key_bytes))
+        };
+        let mut room = make_room(self)?;
+        if room == Room::Unknown {
+            self.finish_background_write()?;
+            room = make_room(self)?;
+        }
+        if room == Room::Found {
             return Ok(None);
         }
         // A checkpoint frees the pages that earlier writes have replaced. One that has failed is repeated with backoff.
         if !self.machine.state().maintainer().is_out_of_space() {
             self.checkpoint_and_recycle_log()?;
-            if self.with_store(|store| store.make_room_to_add(cost.disk_bytes, longest_put_bytes))? {
+            self.with_store(Store::reduce_reserve)?;
+            if make_room(self)? == Room::Found {
                 return Ok(None);
             }
         }
@@ -225,11 +253,40 @@ impl Committer {
         loop {
             match self.with_store(|store| deletion.decide(store))? {
                 Decision::Accept => return Ok(None),
+                Decision::FinishWrite => self.finish_background_write()?,
                 Decision::Checkpoint => self.checkpoint_and_recycle_log()?,
                 Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
                 Decision::NoSpace => return Ok(Some(self.no_space_in_database())),
             }
         }
+    }
+
+    /// Its end publishes the store, so the group so far is committed first. The write makes no more pauses.
+    fn finish_background_write(&mut self) -> Result<(), Error> {
+        self.commit_partial_group()?;
+        let finished = self.machine.state_mut().finish_background_write();
+        finished.map_err(|error| self.shared.paths.of_engine(error))
+    }
+
+    /// For a deletion that the database has room for, and whose entry is longer than any segment that the log can get.
+    #[cold]
+    pub(super) fn delete_without_log<'a>(
+        &mut self,
+        changes: impl Iterator<Item = KeyChange<'a>> + Clone,
+    ) -> Result<Route, Error> {
+        self.commit_partial_group()?;
+        let written = self.begin_exclusive().and_then(|()| {
+            self.machine.state_mut().store_mut().suspend_reserve();
+            self.commit_changes(changes)
+        });
+        let route = match written {
+            Ok(written) => Route::Exclusive(written),
+            Err(error) if error.is_storage_failure() => return Err(error),
+            Err(error) => Route::Refusal(error),
+        };
+        self.abort_exclusive()?;
+        self.with_store(Store::resume_reserve)?;
+        Ok(route)
     }
 
     /// An exclusive write that cannot fit is not tried, because it would first fill the disk. After an error it may be
@@ -263,12 +320,15 @@ impl Committer {
 }
 
 impl<'a, C: Iterator<Item = KeyChange<'a>> + Clone> Write<C> {
-    fn longest_put_bytes(&self) -> u64 {
-        let bytes_of = |change| match change {
-            KeyChange::Put { key, value, .. } => (key.len() + value.len()) as u64,
-            KeyChange::Delete { .. } | KeyChange::EndLease(_) => 0,
-        };
-        self.changes.clone().map(bytes_of).max().unwrap_or(0)
+    fn longest_put(&self) -> LongestPut {
+        let mut longest = LongestPut::default();
+        for change in self.changes.clone() {
+            if let KeyChange::Put { key, value, .. } = change {
+                longest.bytes = longest.bytes.max((key.len() + value.len()) as u64);
+                longest.key_bytes = longest.key_bytes.max(key.len() as u64);
+            }
+        }
+        longest
     }
 
     fn ends_lease(&self) -> bool {

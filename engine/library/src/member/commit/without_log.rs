@@ -235,7 +235,11 @@ impl Committer {
             return Ok(());
         }
         self.discard_exclusive_leases();
-        self.with_store(Store::abort_exclusive)
+        self.with_store(Store::abort_exclusive)?;
+        if self.machine.state().store().room_on_full_disk().is_some() {
+            self.with_store(Store::reduce_reserve)?;
+        }
+        Ok(())
     }
 
     /// Like [`Committer::abort_exclusive`], but fails if that would discard a change.

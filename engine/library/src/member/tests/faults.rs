@@ -52,7 +52,7 @@ fn a_full_database_disk_is_an_error_until_there_is_space() {
     file.max_bytes.store(0, Ordering::SeqCst);
     let error = (0..100).find_map(|_| put(&member, "key", &vec![1; VALUE_BYTES]).err());
     assert!(matches!(&error, Some(Error::NoSpace { path }) if path.ends_with("member/db")), "{error:?}");
-    assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
+    member.checkpoint().unwrap();
     file.max_bytes.store(u64::MAX, Ordering::SeqCst);
     advance(60);
     wait_until("a put succeeds", || put(&member, "key", b"again").is_ok());

@@ -4,9 +4,11 @@ mod directories;
 mod erasure;
 mod exclusive;
 mod faults;
+mod file_sizes;
 mod full_disk;
 mod leases;
 mod maintenance;
+mod reserve;
 mod stored_options;
 mod writes;
 

@@ -82,7 +82,7 @@ fn writers_that_wait_share_one_write() {
 
 #[test]
 fn large_writes_share_one_write_too() {
-    assert_one_shared_write(3, 1 << 20);
+    assert_one_shared_write(3, 512 << 10);
 }
 
 fn assert_one_shared_write(writers: usize, value_bytes: usize) {

@@ -56,8 +56,10 @@ const MIN_GAIN_DIVISOR: u64 = 32;
 const MIN_GAIN_PAGES: u64 = 16;
 /// The target leaves at least this fraction of the pages in use free for the next changes.
 const HEADROOM_DIVISOR: u64 = 16;
-/// Before closing, pages are moved only in a tree with at most this many in use (16 MiB).
-const MAX_QUICK_PAGES: u64 = 4096;
+/// Before closing, pages are moved only in a tree with at most this many in use (32 MiB).
+const MAX_QUICK_PAGES: u64 = 8192;
+/// A gain of this much, and of an eighth, is worth such moves.
+const QUICK_GAIN_PAGES: u64 = 1024;
 
 /// The tree's state for defragmentations.
 #[derive(Default)]
@@ -200,7 +202,7 @@ impl Tree {
     }
 
     /// Starts a defragmentation that takes little time, and returns whether it would gain enough. It moves pages only
-    /// if they are few and fill less than half of the file. Otherwise it only cuts off the free pages at the end.
+    /// if they are few and much of the file is free. Otherwise it only cuts off the free pages at the end.
     pub(crate) fn defragment_begin_quick(&mut self) -> bool {
         while self.pages.sweep() {}
         let Some(freelist) = self.pages.file.freelist() else { return false };
@@ -209,7 +211,8 @@ impl Tree {
         let kept = self.kept_pages(in_use);
 
         let fills_less_than_half = gains_enough(2 * kept.min_len + MIN_GAIN_PAGES, file_pages);
-        let job = if in_use <= MAX_QUICK_PAGES && fills_less_than_half {
+        let gains_much = file_pages >= kept.min_len + (kept.min_len / 8).max(QUICK_GAIN_PAGES);
+        let job = if in_use <= MAX_QUICK_PAGES && (fills_less_than_half || gains_much) {
             Job::new(Phase::Plan)
         } else {
             let end = kept.min_len.max(freelist.used_end() + kept.free_at_end);
@@ -322,6 +325,7 @@ impl Tree {
         if self.pages.sweep() {
             return Defragment::More;
         }
+        self.list_reserve();
         let Some(freelist) = self.pages.file.freelist() else { return self.wait_for_freelist(job) };
         let pages = freelist.pages();
         // A crash or a restart of the job came between the shortening of the free map and the truncation.
@@ -351,6 +355,14 @@ impl Tree {
         job.pinned_waits = 0;
         job.drain_waits = 0;
         Defragment::More
+    }
+
+    /// The writer grows the file without the freelist, and a truncation cuts off whatever that lacks.
+    fn list_reserve(&mut self) {
+        let Some(freelist) = self.pages.file.freelist().filter(|_| self.reserve_pages() > 0) else { return };
+        let kept = self.kept_pages(0);
+        let end = kept.min_len.max(freelist.used_end() + kept.free_at_end).min(self.pager.file_pages());
+        self.pages.file.lengthen(end.max(freelist.pages()));
     }
 
     /// Waits until the end of the file is free, and then shortens the freelist.
@@ -398,8 +410,10 @@ impl Tree {
             return KeptPages { min_len: target, free_at_end: 0 };
         }
         let with_reserve = self.allocated_and_dirty_pages() + reserve + MIN_GAIN_PAGES;
-        // Half of the reserve must consist of consecutive pages: see `disk_state`.
-        KeptPages { min_len: target.max(with_reserve), free_at_end: reserve / 2 + MIN_GAIN_PAGES }
+        KeptPages {
+            min_len: target.max(with_reserve),
+            free_at_end: self.consecutive_reserve_pages() + MIN_GAIN_PAGES,
+        }
     }
 }
 

@@ -30,11 +30,11 @@ impl Maintainer {
         self.held_checkpoint.is_some()
     }
 
-    /// Waits for the background write in progress, if there is one.
+    /// Waits for the background write in progress, if there is one. The next step reports it.
     pub(crate) fn finish_write(&mut self, store: &mut Store) -> Result<(), Error> {
         let written = self.wait_for_write();
         if let Some(outcome) = self.schedules.finish(store, written, (self.clock)())? {
-            log_write(&outcome, store);
+            self.written = Some(outcome);
         }
         Ok(())
     }

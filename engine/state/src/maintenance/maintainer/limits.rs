@@ -7,7 +7,11 @@ use std::time::{Duration, Instant};
 use engine::{CheckpointPolicy, Store};
 
 use super::Maintainer;
+use super::log_limit::{LogLevel, LogLimit};
 use crate::memory::{self, MemoryFollower};
+
+/// What the history of a small store may grow by during a compaction, if its files follow its data.
+const SMALL_COMPACTION_LAG_BYTES: u64 = 8 << 20;
 
 impl Maintainer {
     /// From now on, the limits that depend on the memory of the process follow its changes.
@@ -76,11 +80,29 @@ impl Maintainer {
         self.replay_size = Some(ReplaySize::default());
     }
 
-    /// Call it for each entry that is applied. See [`Maintainer::limit_replay`].
+    /// From now on, the files stay in proportion to the data: see `log_limit.rs`.
+    pub fn limit_files(&mut self, store: &Store) -> Result<(), engine::Error> {
+        self.log_limit = Some(LogLimit::new(store)?);
+        self.schedules.lag.set_min_growth_bytes(SMALL_COMPACTION_LAG_BYTES);
+        Ok(())
+    }
+
+    /// A full disk has its own rules for writes.
+    pub(super) fn log_level(&self) -> LogLevel {
+        match &self.log_limit {
+            Some(limit) if !self.is_out_of_space() => limit.level(),
+            _ => LogLevel::Short,
+        }
+    }
+
+    /// Call it for each entry that is applied. See [`Maintainer::limit_replay`] and [`Maintainer::limit_files`].
     #[inline]
     pub fn count_entry(&mut self, index: u64, bytes: usize) {
         if let Some(size) = &mut self.replay_size {
             size.add_entry(index, bytes);
+        }
+        if let Some(limit) = &mut self.log_limit {
+            limit.add_entry(bytes);
         }
     }
 
@@ -108,7 +130,10 @@ impl Maintainer {
     /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
     /// compaction, which another leader would have too.
     pub fn stops_writes(&self, store: &Store) -> bool {
-        self.is_full(store) || self.schedules.lag.is_behind(store) || self.is_replay_at_limit(store)
+        self.is_full(store)
+            || self.schedules.lag.is_behind(store)
+            || self.is_replay_at_limit(store)
+            || self.log_level() == LogLevel::AtLimit
     }
 
     /// How long the writes that add data should wait after the last step, because extents wait to be written.

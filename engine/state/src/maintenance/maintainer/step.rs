@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use engine::{BackgroundWrite, BackgroundWriteDone, Error, ReadAhead, Store, Sweepers};
 
+use super::log_limit::LogLevel;
 use super::{Maintainer, Report};
 use crate::kv::StoreSizes;
 use crate::maintenance::background::Completion;
@@ -77,6 +78,10 @@ impl Maintainer {
         // 3. Give the threads new work, which includes the changes of the slices.
         self.begin_sweeps(store)?;
         let read = self.schedules.begin_read(store);
+        if let Some(limit) = &mut self.log_limit {
+            limit.observe(store)?;
+        }
+        let wants_checkpoint = wants_checkpoint || self.log_level() >= LogLevel::NeedsCheckpoint;
         let write = self.schedules.begin_write(store, now, wants_checkpoint)?;
         let began_checkpoint = matches!(write, Some(BackgroundWrite::Checkpoint(_)));
         self.pace_writer(store);
@@ -96,9 +101,9 @@ impl Maintainer {
         Ok(self.report(slices, began_checkpoint, store, sizes, now))
     }
 
-    /// Writes soon wait for the checkpoint of a long replay, so it makes no pauses.
+    /// Writes soon wait for the checkpoint of a long replay or log, so it makes no pauses.
     fn pace_writer(&mut self, store: &Store) {
-        if self.is_replay_long(store) {
+        if self.is_replay_long(store) || self.log_level() >= LogLevel::Urgent {
             self.writer.set_pace(u64::MAX, false);
         } else {
             self.writer.set_pace(self.schedules.rate(), self.schedules.should_share_device(store));

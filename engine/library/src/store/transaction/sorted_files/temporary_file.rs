@@ -64,8 +64,8 @@ impl TemporaryFile {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.file
-            .write_all_at(bytes, self.written_bytes)
+        base::files::check_file_size(self.written_bytes + bytes.len() as u64)
+            .and_then(|()| self.file.write_all_at(bytes, self.written_bytes))
             .map_err(|error| to_error(self.path.clone(), &error))?;
         self.written_bytes += bytes.len() as u64;
         Ok(())
@@ -99,7 +99,9 @@ impl Location {
 
 fn to_error(path: PathBuf, error: &io::Error) -> Error {
     match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::NoSpace { path },
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
+            Error::NoSpace { path }
+        }
         _ => Error::io(path, error),
     }
 }

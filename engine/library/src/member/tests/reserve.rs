@@ -1,0 +1,210 @@
+//! Random histories in which another program fills the disk, and then takes all space that the store gives back.
+//!
+//! After each accepted write the next checkpoint must fit, and after each put the invariant of `state::space` must hold.
+//! At the end, the steps of LIBRARY.md must delete every key and make the store accept a put.
+
+use std::io::ErrorKind;
+use std::sync::atomic::AtomicBool;
+
+use harness::fake_disk::{FailingFile, Hooked, Operation};
+use harness::test_size::{seeds, sized};
+use harness::test_support::memory_dir;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use tempfile::TempDir;
+
+use super::*;
+use crate::{Options, Store};
+
+/// The disk is never so empty that the store may accept a write before its file has grown.
+const DISK_BYTES: u64 = 128 << 20;
+const TTL_SECONDS: u64 = 1000;
+
+struct History {
+    random: ChaCha8Rng,
+    key_lengths: Vec<usize>,
+    keys: Vec<Vec<u8>>,
+    options: Options,
+    file: Arc<FailingFile>,
+    is_log_full: Arc<AtomicBool>,
+    advance: Box<dyn Fn(u64)>,
+    dir: TempDir,
+}
+
+impl History {
+    fn new(seed: u64, key_lengths: &[usize]) -> History {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let dir = memory_dir();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        file.max_bytes.store(DISK_BYTES, Ordering::SeqCst);
+        let is_log_full = Arc::new(AtomicBool::new(false));
+        let is_full = Arc::clone(&is_log_full);
+        let log = Hooked::new(move |operation| match operation {
+            Operation::Grow if is_full.load(Ordering::SeqCst) => Err(ErrorKind::StorageFull.into()),
+            _ => Ok(()),
+        });
+
+        let mut settings = Settings { database: Some(file.clone()), wal_io: Arc::new(log), ..options() };
+        let advance = Box::new(manual_clock(&mut settings));
+        let boot_clock = Arc::clone(&settings.boot_clock);
+        settings.wall_clock = Arc::new(move || Duration::from_secs(1_800_000_000) + boot_clock());
+        settings.memory_bytes = *[None, Some(4 << 20)].choose(&mut random).unwrap();
+        settings.tick = Duration::from_millis(1);
+        let options = Options::new().member_options(|options| *options = settings);
+        let key_lengths = key_lengths.to_vec();
+        History { random, key_lengths, keys: Vec::new(), options, file, is_log_full, advance, dir }
+    }
+
+    fn open(&self) -> Store {
+        self.options.open(self.dir.path().join("store")).unwrap()
+    }
+
+    fn reopen(&self, store: Store) -> Store {
+        store.close().unwrap();
+        self.open()
+    }
+
+    /// The database may still grow by `left_bytes`.
+    fn fill_disk(&self, left_bytes: u64) {
+        let length = engine::File::len(&*self.file).unwrap();
+        self.file.max_bytes.store(if left_bytes == 0 { 0 } else { length + left_bytes }, Ordering::SeqCst);
+        self.is_log_full.store(true, Ordering::SeqCst);
+    }
+
+    fn bytes(&mut self, length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; length];
+        self.random.fill_bytes(&mut bytes);
+        bytes
+    }
+
+    fn put(&mut self, store: &Store, count: usize, key_bytes: usize, value_bytes: usize, expires: bool) {
+        let mut batch = Batch::new();
+        for _ in 0..count {
+            let key = [b"k", &self.bytes(key_bytes)[..]].concat();
+            let value = self.bytes(value_bytes);
+            if expires {
+                batch.put_with_ttl(&key, value, Duration::from_secs(TTL_SECONDS));
+            } else {
+                batch.put(&key, value);
+            }
+            self.keys.push(key);
+        }
+        match store.write(&batch) {
+            Ok(_) => assert!(inspect(store, engine::Store::can_delete_any_key), "the reserve is too small"),
+            Err(Error::NoSpace { .. }) => self.keys.truncate(self.keys.len() - count),
+            Err(error) => panic!("{error}"),
+        }
+    }
+
+    #[expect(clippy::print_stdout, reason = "a failed test shows its history")]
+    fn step(&mut self, store: Store) -> Store {
+        let kind = self.random.random_range(0..20);
+        let queue = store.member().proposals.queue().unwrap();
+        let sizes = queue.with_committer(|committer| Ok(committer.store().sizes())).unwrap();
+        println!("step {kind}: {sizes:?}");
+        match kind {
+            0..9 => {
+                let key_bytes = *self.key_lengths.choose(&mut self.random).unwrap();
+                let value_bytes = *[0, 0, 10, 100, 3000, 80_000].choose(&mut self.random).unwrap();
+                let max_count = (200_000 / (key_bytes + value_bytes)).clamp(1, 200);
+                let count = self.random.random_range(1..=max_count);
+                println!("put {count} x ({key_bytes} + {value_bytes})");
+                self.put(&store, count, key_bytes, value_bytes, kind < 3);
+            }
+            9..12 => {
+                let mut batch = Batch::new();
+                for _ in 0..self.keys.len().min(*[1, 1, 10, 100].choose(&mut self.random).unwrap()) {
+                    batch.delete(self.keys.swap_remove(self.random.random_range(0..self.keys.len())));
+                }
+                let deleted = store.write(&batch);
+                assert!(matches!(deleted, Ok(_) | Err(Error::Rejected { .. })), "{deleted:?}");
+            }
+            12 => store.compact(store.revision().unwrap()).unwrap(),
+            13 => store.member().checkpoint().unwrap(),
+            14 => (self.advance)(TTL_SECONDS / 2 + 1),
+            15 | 16 => return self.reopen(store),
+            17 => {
+                store.member().read_failed(engine::Error::Poisoned);
+                drop(store);
+                return self.open();
+            }
+            _ => {
+                let left_bytes = *[0, 0, 20_000, 500_000].choose(&mut self.random).unwrap();
+                self.fill_disk(left_bytes);
+            }
+        }
+        store
+    }
+
+    /// The steps of LIBRARY.md.
+    #[expect(clippy::print_stdout, reason = "a failed test shows its history")]
+    fn recover(&self, store: &Store) {
+        println!("recovery");
+        let mut failed_at = None;
+        while let Err(error) = store.clear_range(..) {
+            let revision = store.revision().unwrap();
+            assert!(matches!(error, Error::Rejected { .. }), "{error}");
+            assert!(failed_at.replace(revision) != Some(revision), "a compaction has not helped: {error}");
+            store.compact(revision).unwrap();
+        }
+        store.compact(store.revision().unwrap()).unwrap();
+        store.member().wait_for_compaction().unwrap();
+        let defragmented = store.defragment();
+        assert!(matches!(defragmented, Ok(()) | Err(Error::NoSpace { .. })), "{defragmented:?}");
+        wait_until("a put succeeds", || {
+            (self.advance)(1);
+            let put = store.put("later", "value");
+            println!("{put:?}, {:?}", store.member().sizes());
+            put.is_ok()
+        });
+        store.member().checkpoint().unwrap();
+        assert_eq!(store.view().unwrap().count(..), Ok(1));
+    }
+}
+
+fn inspect(store: &Store, read: fn(&engine::Store) -> bool) -> bool {
+    let queue = store.member().proposals.queue().unwrap();
+    queue.with_committer(|committer| Ok(read(committer.store()))).unwrap()
+}
+
+#[test]
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
+fn no_history_with_a_full_disk_ends_blocked() {
+    const KEY_LENGTHS: [&[usize]; 6] =
+        [&[8], &[8, 32], &[32, 600], &[8, 1500, 3000], &[16, 5000, 70_000], &[16, 40_000, 300_000]];
+    for seed in seeds(sized(0..12, 0..2000)) {
+        println!("seed {seed}");
+        let mut history = History::new(seed, KEY_LENGTHS[seed as usize % KEY_LENGTHS.len()]);
+        let mut store = history.open();
+        for _ in 0..history.random.random_range(1..30) {
+            store = history.step(store);
+        }
+        if history.random.random() {
+            store.close().unwrap();
+            println!("closed");
+            history.fill_disk(0);
+            store = history.open();
+        }
+        history.fill_disk(0);
+        history.recover(&store);
+    }
+}
+
+#[test]
+fn tiny_stores_and_long_keys_recover_also_after_closing() {
+    for (keys, key_bytes) in [(1, 8), (300, 8), (1, 70_000), (12, 70_000), (3, 600_000), (1, 2_500_000)] {
+        for is_closed in [false, true] {
+            let mut history = History::new(keys, &[]);
+            let mut store = history.open();
+            (0..keys).for_each(|_| history.put(&store, 1, key_bytes, 5, false));
+            if is_closed {
+                store.close().unwrap();
+                history.fill_disk(0);
+                store = history.open();
+            }
+            history.fill_disk(0);
+            history.recover(&store);
+        }
+    }
+}

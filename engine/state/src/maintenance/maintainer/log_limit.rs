@@ -1,0 +1,110 @@
+//! Keeps the files of a library's store in proportion to its data.
+//!
+//! Only a checkpoint releases the log, and frees the pages that overwrites have replaced. So the log and the database
+//! each grow by about the bytes of the entries that the last checkpoint lacks. Those may have [`MIN_BYTES`] and a third
+//! of the data. The entries of new keys come on top, because the data has grown by as much.
+//!
+//! | entries after the last checkpoint | effect |
+//! |---|---|
+//! | half of the limit | a checkpoint starts |
+//! | three quarters | it makes no pauses |
+//! | the limit | writes that add data wait |
+
+use std::collections::VecDeque;
+
+use engine::{KeyRange, Store};
+
+/// A checkpoint's two syncs are cheap beside half of this.
+const MIN_BYTES: u64 = 16 << 20;
+const DATA_DIVISOR: u64 = 3;
+/// The distance between two marks.
+const MARK_BYTES: u64 = 256 << 10;
+/// About what the log adds to an entry that is written alone.
+const ENTRY_OVERHEAD_BYTES: u64 = 128;
+
+/// How near the log is to its limit.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LogLevel {
+    Short,
+    NeedsCheckpoint,
+    Urgent,
+    AtLimit,
+}
+
+/// The state after an entry.
+#[derive(Clone, Copy)]
+struct Mark {
+    index: u64,
+    total_bytes: u64,
+    keys: u64,
+}
+
+pub(super) struct LogLimit {
+    /// The bytes of all entries so far.
+    total_bytes: u64,
+    /// The newest mark that the last checkpoint contains, and the later ones.
+    checkpointed: Mark,
+    later: VecDeque<Mark>,
+    /// The bytes of the keys that were added between the first and the last of those marks.
+    new_key_bytes: u64,
+    limit_bytes: u64,
+}
+
+impl LogLimit {
+    pub(super) fn new(store: &Store) -> Result<LogLimit, engine::Error> {
+        Ok(LogLimit {
+            total_bytes: 0,
+            checkpointed: Mark::of(store, 0)?,
+            later: VecDeque::new(),
+            new_key_bytes: 0,
+            limit_bytes: MIN_BYTES,
+        })
+    }
+
+    #[inline]
+    pub(super) fn add_entry(&mut self, bytes: usize) {
+        self.total_bytes += bytes as u64 + ENTRY_OVERHEAD_BYTES;
+    }
+
+    /// Call it in each step, before a checkpoint may start.
+    pub(super) fn observe(&mut self, store: &Store) -> Result<(), engine::Error> {
+        let mut newest = *self.later.back().unwrap_or(&self.checkpointed);
+        if self.total_bytes >= newest.total_bytes + MARK_BYTES {
+            newest = Mark::of(store, self.total_bytes)?;
+            self.later.push_back(newest);
+        }
+        while let Some(mark) = self.later.front()
+            && mark.index <= store.durable_applied().index
+        {
+            self.checkpointed = *mark;
+            self.later.pop_front();
+        }
+
+        let data_bytes = store.data_bytes();
+        let new_keys = newest.keys.saturating_sub(self.checkpointed.keys);
+        self.new_key_bytes = new_keys * (data_bytes / newest.keys.max(1));
+        self.limit_bytes = MIN_BYTES + data_bytes / DATA_DIVISOR;
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn level(&self) -> LogLevel {
+        let bytes = (self.total_bytes - self.checkpointed.total_bytes).saturating_sub(self.new_key_bytes);
+        if bytes < self.limit_bytes / 2 {
+            LogLevel::Short
+        } else if bytes < self.limit_bytes / 4 * 3 {
+            LogLevel::NeedsCheckpoint
+        } else if bytes < self.limit_bytes {
+            LogLevel::Urgent
+        } else {
+            LogLevel::AtLimit
+        }
+    }
+}
+
+impl Mark {
+    fn of(store: &Store, total_bytes: u64) -> Result<Mark, engine::Error> {
+        let keys = store.contents().count(&KeyRange::all(), 0)?;
+        Ok(Mark { index: store.applied().index, total_bytes, keys })
+    }
+}
