@@ -33,14 +33,9 @@ impl<'v> Contents<'v> {
         }
         let segment = self.segment_of(key)?;
         let hash = if segment.has_deltas() { KeyHash::of(key) } else { KeyHash(0) };
-        let bucket = self.bucket(schema::RUNS);
         let mut found: Option<Entry<'v>> = None;
         for info in segment.runs().rev() {
-            let mut run = self.run(info.id)?;
-            if !run.may_have(hash) {
-                continue;
-            }
-            let Some(entry) = run.get(&bucket, key)? else { continue };
+            let Some(entry) = self.entry_in_run(info.id, key, hash)? else { continue };
             let entry = found.map_or(Ok(entry), |newer| newer.over(&entry))?;
             found = Some(entry);
             if !entry.is_blind() || numbers == Numbers::Unused {

@@ -17,7 +17,8 @@
 //! A row has the position of the page's first entry, and the sum of the weights before it. Its *fence* is above the keys
 //! before it, and not above its own. So a lookup reads the pages of one entry, and verifies only those.
 //!
-//! A delta has a Bloom filter of its keys. The bits of one key are within one cache line.
+//! A delta has a Bloom filter of its keys. The bits of one key are within one *line* of 64 bytes, which ends with a
+//! checksum of its own.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -37,7 +38,9 @@ const ROW_BYTES: usize = 12;
 const FILTER_BITS_PER_KEY: usize = 10;
 const FILTER_LINE_BYTES: usize = 64;
 const FILTER_PROBES: u32 = 6;
-const BITS_PER_PROBE: u32 = (FILTER_LINE_BYTES * 8).ilog2();
+/// The bytes of a line before its checksum.
+const FILTER_BITS_BYTES: usize = FILTER_LINE_BYTES - size_of::<u32>();
+const BITS_PER_PROBE: u32 = 10;
 
 /// The key of a run's index.
 pub(super) fn index_key(id: u64) -> u128 {
@@ -68,7 +71,10 @@ impl KeyHash {
     #[inline]
     fn place(self, lines: usize) -> (usize, impl Iterator<Item = usize>) {
         let bits = mix(self.0);
-        let probe = move |probe| (bits >> (BITS_PER_PROBE * probe)) as usize % (FILTER_LINE_BYTES * 8);
+        let probe = move |probe| {
+            let piece = (bits >> (BITS_PER_PROBE * probe)) as usize % (1 << BITS_PER_PROBE);
+            (piece * FILTER_BITS_BYTES * 8) >> BITS_PER_PROBE
+        };
         (((self.0 >> 32) as usize * lines) >> 32, (0..FILTER_PROBES).map(probe))
     }
 }
@@ -79,6 +85,12 @@ fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ number >> 31
+}
+
+/// It also covers the place of the line, so it does not match if the index has led to the wrong one.
+#[inline]
+fn checksum_of_line(line: &[u8; FILTER_LINE_BYTES], index: usize, lines: usize) -> [u8; 4] {
+    (crc32fast::hash(&line[..FILTER_BITS_BYTES]) ^ mix((index << 32 | lines) as u64) as u32).to_le_bytes()
 }
 
 /// An index that is being built.
@@ -94,7 +106,7 @@ pub(super) struct NewIndex {
 impl NewIndex {
     /// All keys begin with `prefix`. The filter is for `filtered_keys` keys; there is none for 0.
     pub(super) fn new(prefix: &[u8], filtered_keys: usize) -> NewIndex {
-        let lines = (filtered_keys * FILTER_BITS_PER_KEY).div_ceil(FILTER_LINE_BYTES * 8);
+        let lines = (filtered_keys * FILTER_BITS_PER_KEY).div_ceil(FILTER_BITS_BYTES * 8);
         NewIndex { filter: vec![[0; _]; lines], prefix: prefix.to_vec(), ..NewIndex::default() }
     }
 
@@ -112,8 +124,13 @@ impl NewIndex {
         self.rows.extend(fields.into_iter().flat_map(u32::to_le_bytes));
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let NewIndex { checksums, rows, filter, prefix, fences } = self;
+    pub(super) fn encode(mut self) -> Vec<u8> {
+        let lines = self.filter.len();
+        for (index, line) in self.filter.iter_mut().enumerate() {
+            let checksum = checksum_of_line(line, index, lines);
+            line[FILTER_BITS_BYTES..].copy_from_slice(&checksum);
+        }
+        let NewIndex { checksums, rows, filter, prefix, fences } = &self;
         let filter = filter.as_flattened();
         let header = [checksums.len(), rows.len() / ROW_BYTES, filter.len(), prefix.len()];
         let header = header.map(|number| (number as u32).to_le_bytes());
@@ -157,9 +174,41 @@ pub(super) struct Place {
 
 impl<'v> Contents<'v> {
     pub(super) fn run(&self, id: u64) -> Result<Run<'v>, Error> {
+        self.run_in(id, self)
+    }
+
+    /// The entry of a key in one run.
+    ///
+    /// A lookup for a write must verify what it relies on, and a whole index would take longer than the rest of the
+    /// write. But a line of the filter proves that the key is absent, and a verified page proves its entry.
+    #[inline]
+    pub(super) fn entry_in_run(
+        &self,
+        id: u64,
+        key: &[u8],
+        hash: KeyHash,
+    ) -> Result<Option<Entry<'v>>, Error> {
+        let bucket = self.bucket(schema::RUNS);
+        if !self.is_trusting() {
+            let mut run = self.run_in(id, &self.trusting())?;
+            if run.may_have(hash) {
+                if let Some(entry) = run.get(&bucket, key)? {
+                    return Ok(Some(entry));
+                }
+            } else if run.has_intact_line(hash) {
+                return Ok(None);
+            }
+        }
+        let mut run = self.run(id)?;
+        if run.may_have(hash) { run.get(&bucket, key) } else { Ok(None) }
+    }
+
+    /// `index_reader` decides which verification of the index suffices.
+    #[inline]
+    fn run_in(&self, id: u64, index_reader: &Contents<'v>) -> Result<Run<'v>, Error> {
         let bucket = self.bucket(schema::RUNS);
         let found = bucket.floor(index_key(id))?.filter(|found| found.number() == Some(index_key(id)));
-        let index = bucket.value(found.ok_or_else(|| malformed_run(id))?.value())?;
+        let index = index_reader.value(found.ok_or_else(|| malformed_run(id))?.value())?;
         Run::parse(id, index).ok_or_else(|| malformed_run(id))
     }
 }
@@ -211,6 +260,14 @@ impl<'v> Run<'v> {
     pub(super) fn may_have(&self, hash: KeyHash) -> bool {
         let (line, mut bits) = hash.place(self.filter.len());
         self.filter.get(line).is_none_or(|line| bits.all(|bit| line[bit / 8] >> (bit % 8) & 1 == 1))
+    }
+
+    #[inline]
+    fn has_intact_line(&self, hash: KeyHash) -> bool {
+        let (index, _) = hash.place(self.filter.len());
+        let is_intact =
+            |line: &[u8; _]| line[FILTER_BITS_BYTES..] == checksum_of_line(line, index, self.filter.len());
+        self.filter.get(index).is_some_and(is_intact)
     }
 
     /// The only row that can have `key`.
