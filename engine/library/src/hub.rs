@@ -205,6 +205,11 @@ impl Hub {
         }
     }
 
+    /// The last revision that the hub has taken.
+    pub(crate) fn revision(&self) -> Revision {
+        lock(&self.0).revision
+    }
+
     /// Sends the watchers of a revision's keys to the history. The others must stay up to date, or a compaction could end
     /// their watches. The lock is released after each slice, because the revision may have millions of keys.
     fn find_watchers(&self, view: &engine::View, revision: Revision) -> Result<(), engine::Error> {

@@ -274,6 +274,7 @@ impl Committer {
         options: &Settings,
     ) -> Box<Committer> {
         machine.state_mut().store_mut().record_detached_leases(KEY_LEASE_IDS);
+        machine.state_mut().store_mut().set_direct_loads(options.unkept_write_bytes());
         let now = Instant::now();
         let committer = Box::new(Committer {
             opened_at: machine.checkpointed_index(),

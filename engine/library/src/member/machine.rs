@@ -153,8 +153,11 @@ impl Machine {
             let changes = changes.read().map_err(|error| paths.of_engine(error))?;
             hub.publish(&changes);
         }
-        if self.state.take_changes_in_history() {
-            hub.published_in_history(&self.shared.reader, self.state.store().revision());
+        let revision = self.state.store().revision();
+        if self.state.take_changes_in_history() && !hub.skip(revision) {
+            for revision in hub.revision() + 1..=revision {
+                hub.published_in_history(&self.shared.reader, revision);
+            }
         }
 
         self.shared.set_memory(&self.state);

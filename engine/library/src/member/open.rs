@@ -323,7 +323,6 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
     if cfg!(feature = "sorted-base") && !is_read_only {
         store.add_base().map_err(|error| paths.of_engine(error))?;
         store.allow_blind_puts();
-        store.set_direct_loads(Some(((options.read_memory)() / 16).min(256 << 20)));
     }
     let settings = store.write_settings_mut();
     settings.reads_back = options.reads_back;

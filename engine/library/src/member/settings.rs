@@ -162,6 +162,17 @@ impl Settings {
         !self.lock_timeout.is_zero()
     }
 
+    /// The size from which neither the retention, a watcher nor a feed may claim the changes of one write. `None` if
+    /// the history has no limit in bytes.
+    pub(super) fn unkept_write_bytes(&self) -> Option<u64> {
+        match self.retention {
+            None if self.earlier_revision == 0 => Some(self.max_held_bytes),
+            Some(Retention::None) => Some(self.max_held_bytes),
+            Some(Retention::Bytes(bytes)) => Some(bytes.max(self.max_held_bytes)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn write_mode(&self) -> WriteMode {
         if self.syncs_writes {
             WriteMode::Synced

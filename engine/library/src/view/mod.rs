@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use engine::KeyValueRef;
+use engine::{Contents, Item, KeyValueRef};
 use state::lost_revisions::LostRevisions;
 
 use crate::member::{Expired, Hold, MemberState, oldest_revision};
@@ -130,17 +130,26 @@ impl View {
     /// The value of a key.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&[u8]>> {
-        Ok(self.entry(key)?.map(|entry| entry.value))
+        Ok(self.find(key.as_ref(), Contents::get_for_value)?.map(|entry| entry.value))
     }
 
     /// The value of a key, with its revisions and its lease.
     #[inline]
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
+        self.find(key.as_ref(), Contents::get)
+    }
+
+    #[inline]
+    fn find<'k, 'v>(
+        &'v self,
+        key: &'k [u8],
+        get: impl FnOnce(&Contents<'v>, &'k [u8], Revision) -> Result<Option<Item<'k, 'v>>, engine::Error>,
+    ) -> Result<Option<Entry<'v>>> {
         self.member.check_process()?;
         self.member.expire_verifications();
-        let key = key.as_ref();
         self.note_key(key, Returned::Values);
-        match self.view.get_key_value(key, self.revision) {
+        let item = get(&self.view.contents(), key, self.revision);
+        match item.and_then(|item| item.map(|item| item.key_value()).transpose()) {
             Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
             Ok(stored) => Ok(self.unless_hidden(stored)?.map(Entry::from_stored)),
             Err(error) => Err(self.read_failed(error)),
