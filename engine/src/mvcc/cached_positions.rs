@@ -3,7 +3,7 @@
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
-use crate::btree::{CachedPositions, MissingLeaves};
+use crate::btree::{BucketView, CachedPositions, MissingLeaves, Weight};
 use crate::schema;
 
 /// Fewer keys are not worth the allocations.
@@ -16,6 +16,11 @@ const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 5
 /// write, only its cost. They pin no view.
 #[derive(Debug, Default)]
 pub struct WriteHints(CachedPositions);
+
+fn has_many_heads(keys: BucketView<'_>) -> bool {
+    let (live, _) = Weight::split(keys.root.count);
+    live >= MIN_STORED_KEYS
+}
 
 impl Reader {
     /// Finds the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.
@@ -39,7 +44,7 @@ impl Reader {
     /// Whether the store is so large that [`Reader::prepare_writes`] saves more time than it takes.
     pub fn is_worth_preparing(&self) -> bool {
         let view = self.view();
-        view.txn().bucket(schema::KEYS).root.count >= MIN_STORED_KEYS
+        has_many_heads(view.txn().bucket(schema::KEYS))
     }
 }
 
@@ -52,7 +57,7 @@ impl Store {
     /// Finds and offers cached positions on the writer's own thread, and reads their missing leaves together. A small
     /// store skips this.
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
+        if has_many_heads(self.tree.bucket(schema::KEYS)) {
             let positions = self.reader.find_positions(keys, MissingLeaves::Read);
             self.offer_hints(positions);
         }
