@@ -15,7 +15,8 @@ type Row = (Vec<u8>, Vec<u8>, Option<LeaseId>);
 /// # Migrations
 impl Store {
     /// [Migrates](Table::migrate) a table, unless it has recorded the new types already, and returns it. So a program
-    /// can call this at each start. Both definitions must have the same name.
+    /// can call this at each start. Both definitions must have the same name and different
+    /// [recorded types](Value::recorded_name), or it fails with [`Error::InvalidArgument`].
     ///
     /// ```
     /// use graven::TableDefinition;
@@ -39,6 +40,15 @@ impl Store {
         if old.name != new.name {
             let reason =
                 format!("a migration keeps the name {:?} of its table, but got {:?}", old.name, new.name);
+            return Err(Error::InvalidArgument { reason }.into());
+        }
+        let old_record = Table::<K, V>::unopened(self.keyspace(old.name)?, None).record;
+        let new_record = Table::<NewK, NewV>::unopened(self.keyspace(new.name)?, None).record;
+        // Otherwise the table would still open with the old types, and each start would convert it again.
+        if old_record.is_stored(Some(new_record.value.as_slice())).is_ok() {
+            let name = old.name;
+            let reason =
+                format!("the old and new types of {name:?} have the same recorded names; use Table::migrate");
             return Err(Error::InvalidArgument { reason }.into());
         }
         let begun = self.table(old).and_then(|old| Ok((old.begin_migration()?, old)));

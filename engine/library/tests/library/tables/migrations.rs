@@ -98,6 +98,8 @@ fn a_migration_that_fails_changes_nothing() {
     assert!(merged.to_string().ends_with("its 10 entries only 5 different keys"), "{merged}");
     let renamed = store.migrate(CENTS, TableDefinition::new("other"), |id, _| Ok::<_, Error>((id, ())));
     assert!(matches!(renamed, Err(Error::InvalidArgument { .. })));
+    let same_types = store.migrate(CENTS, CENTS, |id, cents| Ok::<_, Error>((id, cents + 1)));
+    assert!(matches!(same_types, Err(Error::InvalidArgument { .. })));
     assert_eq!((store.revision(), contents(&store)), before);
 
     store.put(old.key(5), "?").unwrap();
