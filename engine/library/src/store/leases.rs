@@ -116,7 +116,8 @@ impl Store {
 
     /// The time until a lease expires, rounded down to milliseconds.
     pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
-        self.view_with(lease)?;
+        // A read-only store reads the database for the time, so the directory must stay locked.
+        let _view = self.view_with(lease)?;
         self.member.leases.time_left(lease.get())
     }
 
