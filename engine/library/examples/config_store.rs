@@ -26,15 +26,15 @@ pub(crate) fn run(dir: &Path, out: &mut impl Write) -> Result<(), Box<dyn Error>
     let no_settings = Condition::empty(KeyRange::prefix(PREFIX));
     store.write_if([no_settings], Batch::new().put("config/host", "localhost").put("config/port", "80"))?;
 
-    // Read the settings from a view, and watch after its revision. No change can fall between the two.
+    // Watch after a view's revision, and then read the view. The watcher holds the changes that happen meanwhile.
     let view = store.view()?;
+    let watcher = store.watch_after(KeyRange::prefix(PREFIX), view.revision())?;
     let mut settings = BTreeMap::new();
     for entry in view.prefix(PREFIX) {
         let entry = entry?;
         settings.insert(text(entry.key), text(entry.value));
     }
     writeln!(out, "revision {}: {settings:?}", view.revision())?;
-    let watcher = store.watch_after(KeyRange::prefix(PREFIX), view.revision())?;
     drop(view);
 
     let operator = thread::spawn(move || {
