@@ -18,7 +18,6 @@ fn bytes_of(path: &Path) -> u64 {
 }
 
 /// Overwrites `keys` values of 10,000 bytes, and returns the largest size of the open store and that of the closed one.
-#[expect(clippy::print_stdout, reason = "shows the margin")]
 fn overwrite(keys: u64, writes: u64, next_key: impl Fn(u64) -> u64) -> (u64, u64) {
     let dir = memory_dir();
     let large_memory = |settings: &mut Settings| settings.read_memory = Arc::new(|| 64 << 30);

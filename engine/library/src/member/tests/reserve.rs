@@ -97,7 +97,6 @@ impl History {
         }
     }
 
-    #[expect(clippy::print_stdout, reason = "a failed test shows its history")]
     fn step(&mut self, store: Store) -> Store {
         let kind = self.random.random_range(0..20);
         let queue = store.member().proposals.queue().unwrap();
@@ -138,7 +137,6 @@ impl History {
     }
 
     /// The steps of LIBRARY.md.
-    #[expect(clippy::print_stdout, reason = "a failed test shows its history")]
     fn recover(&self, store: &Store) {
         println!("recovery");
         let mut failed_at = None;
@@ -169,7 +167,6 @@ fn inspect(store: &Store, read: fn(&engine::Store) -> bool) -> bool {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn no_history_with_a_full_disk_ends_blocked() {
     const KEY_LENGTHS: [&[usize]; 6] =
         [&[8], &[8, 32], &[32, 600], &[8, 1500, 3000], &[16, 5000, 70_000], &[16, 40_000, 300_000]];
