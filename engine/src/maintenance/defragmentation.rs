@@ -7,6 +7,7 @@
 //! | stage | to shrink | to erase |
 //! |---|---|---|
 //! | compaction | | waits until the obsolete records are dropped |
+//! | fold | | the sweep removes them from each segment of the base (`mvcc::base::rewrite`) |
 //! | repack | the extents that compaction has left sparse | all extents with a dropped record |
 //! | rewrite | | the background writer encodes all values by the current settings, with new dictionaries |
 //! | clean | | removes old bytes from the live pages (`btree::space::erasure`) |
@@ -23,7 +24,7 @@ use super::disk_space;
 use crate::btree::Defragment;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::{OldDictionaries, ReadAhead, Removals, Store};
+use crate::mvcc::{OldDictionaries, ReadAhead, Removals, Store, SweepPurpose};
 
 /// A defragmentation that only shrinks repacks extents if more than this percentage is dropped. Compaction alone uses
 /// 50.
@@ -42,7 +43,7 @@ pub(crate) struct Defragmentation {
     needs_checkpoint: bool,
     /// What an erasing defragmentation erases, once it has begun.
     erased: Option<Removals>,
-    /// Old dictionaries or free pages could not be replaced.
+    /// Segments, old dictionaries or free pages could not be replaced.
     pub(super) is_incomplete: bool,
 }
 
@@ -52,6 +53,7 @@ enum Stage {
     Begin,
     /// Waits for the compaction at this revision.
     Compaction(i64),
+    Fold,
     /// Repacking, with the bytes repacked since the last checkpoint.
     Repack(usize),
     Rewrite,
@@ -93,7 +95,10 @@ impl Defragmentation {
         }
         let is_blocked = match self.stage {
             Stage::Begin | Stage::Rewritten | Stage::Cleaned => false,
-            Stage::Compaction(revision) => !store.has_dropped_records_up_to(revision),
+            Stage::Compaction(revision) => {
+                !store.has_dropped_records_up_to(revision) && !store.is_sweep_stuck(SweepPurpose::Rotation)
+            }
+            Stage::Fold => store.is_erasing_base() && !store.is_sweep_stuck(SweepPurpose::Erase),
             Stage::Repack(_) => store.repack_awaits_read_ahead(),
             Stage::Rewrite => store.is_rewriting_values(),
             Stage::Clean | Stage::Move => store.defragment_awaits_read_ahead(),
@@ -101,6 +106,14 @@ impl Defragmentation {
             Stage::Zero => store.tree.is_writing() || store.tree.has_unerased_free_pages(),
         };
         !is_blocked
+    }
+
+    pub(super) fn awaits_sweep(&self) -> bool {
+        matches!(self.stage, Stage::Compaction(_))
+    }
+
+    pub(super) fn needs_all_pages(&self) -> bool {
+        matches!(self.stage, Stage::Cleaned | Stage::Move | Stage::Moved | Stage::Zero)
     }
 
     /// Whether a snapshot has replaced the store that this defragmentation was erasing.
@@ -160,7 +173,13 @@ impl Defragmentation {
                 self.erased = Some(store.removals());
                 (Stage::Compaction(store.compact_revision()), More)
             }
-            Stage::Compaction(_) => {
+            Stage::Compaction(revision) if store.has_base() => {
+                self.is_incomplete |= !store.has_dropped_records_up_to(revision);
+                store.begin_erasing_base();
+                (Stage::Fold, More)
+            }
+            Stage::Compaction(_) | Stage::Fold => {
+                self.is_incomplete |= !store.end_erasing_base();
                 store.restart_repacking();
                 (Stage::Repack(0), More)
             }
@@ -213,7 +232,7 @@ impl Defragmentation {
 
     fn after_rewrite(&mut self, store: &mut Store) -> Result<Stage, Error> {
         let old = store.replace_old_dictionaries()?;
-        self.is_incomplete = old == OldDictionaries::Kept;
+        self.is_incomplete |= old == OldDictionaries::Kept;
         Ok(if old == OldDictionaries::Rewriting { Stage::Rewrite } else { begin_cleaning(store) })
     }
 }

@@ -157,6 +157,18 @@ impl Defragmenter {
             .is_some_and(|current| now >= current.not_before && current.steps.wants_slice(store))
     }
 
+    /// Whether an erasure waits for the sweep of the base.
+    pub(super) fn awaits_sweep(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| current.steps.awaits_sweep())
+    }
+
+    /// Whether a requested defragmentation moves or overwrites pages, of which none may be lent then.
+    pub(super) fn needs_lent_pages(&self) -> bool {
+        self.current
+            .as_ref()
+            .is_some_and(|current| current.automatic.is_none() && current.steps.needs_all_pages())
+    }
+
     pub(super) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
         self.current.as_ref()?.steps.next_read_ahead(store)
     }

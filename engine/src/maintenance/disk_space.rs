@@ -99,7 +99,7 @@ fn is_filling_up(store: &Store) -> bool {
 /// Whether a file that cannot grow needs a checkpoint now: while one still fits, or because it frees more than it
 /// writes.
 pub(super) fn needs_checkpoint(store: &Store) -> bool {
-    if is_filling_up(store) {
+    if is_filling_up(store) || store.sweep_needs_checkpoint() {
         return true;
     }
     if store.tree.disk_state().can_grow() || store.compaction_pending() {

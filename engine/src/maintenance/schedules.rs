@@ -285,6 +285,7 @@ impl Schedules {
             || self.has_memory_to_release
             || store.compaction_pending()
             || store.tree.has_lent_pages()
+            || store.is_reclaiming_base()
             || self.defragmenter.is_running()
             || self.is_erasing
             || self.checkpoints.is_out_of_space()

@@ -151,7 +151,11 @@ impl SweepSchedule {
         if self.is_lending && lacks_pages && store.tree.has_background_write() {
             return Ok(None);
         }
-        let mut step = None;
+        let mut step = store.begin_urgent_sweep()?;
+        if step.is_some() {
+            self.running += 1;
+            return Ok(step);
+        }
         if store.compaction_pending() && (self.debt_bytes > 0 || self.is_idle || is_awaited) {
             step = store.begin_sweep_for(SweepPurpose::Rotation)?;
         }

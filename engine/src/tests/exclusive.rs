@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::mutants::ExclusiveFault;
-use harness::fake_disk::{Disk, Image};
+use harness::fake_disk::{Disk, Image, Sampling, crash_points};
 use harness::test_size;
 use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
@@ -14,19 +14,29 @@ use rand_chacha::ChaCha8Rng;
 
 use super::memory_file;
 use crate::{
-    Applied, BackgroundWrite, CheckpointPolicy, Compression, Error, KeyRange, Options, Schedules,
+    Applied, BackgroundWrite, BaseShape, CheckpointPolicy, Compression, Error, KeyRange, Options, Schedules,
     SortedLeaseKeys, Store, View, Write,
 };
 
-/// The value and the lease of each key.
-type Model = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+/// The value, the lease and the version of each key.
+type Model = BTreeMap<Vec<u8>, (Vec<u8>, i64, i64)>;
 
-fn assert_equal(view: &View, model: &Model) {
+fn put(model: &mut Model, key: Vec<u8>, value: Vec<u8>, lease: i64) {
+    let version = model.get(&key).map_or(1, |(.., version)| version + 1);
+    model.insert(key, (value, lease, version));
+}
+
+fn contents_of(view: &View) -> Model {
     let mut found = Model::new();
     let mut items = view.range(&KeyRange::all(), view.revision());
     while let Some(item) = items.try_next().unwrap() {
-        found.insert(item.key.to_vec(), (item.copy_value().unwrap(), item.head.lease));
+        found.insert(item.key.to_vec(), (item.copy_value().unwrap(), item.head.lease, item.head.version));
     }
+    found
+}
+
+fn assert_equal(view: &View, model: &Model) {
+    let found = contents_of(view);
     assert!(
         found == *model,
         "revision {} has {} keys, the model {}",
@@ -34,6 +44,7 @@ fn assert_equal(view: &View, model: &Model) {
         found.len(),
         model.len()
     );
+    assert_eq!(view.count(&KeyRange::all(), 0).unwrap(), model.len() as u64);
     assert_eq!(view.audit().unwrap(), [""; 0]);
 }
 
@@ -45,27 +56,49 @@ struct Script {
     held: Vec<(View, Model)>,
 }
 
-/// Puts or deletes a random key. Some keys are long, and some values need an extent of their own.
+/// Some keys are long.
+fn key(number: u32) -> Vec<u8> {
+    let padding = if number.is_multiple_of(97) { 2000 } else { 90 };
+    format!("{}{number:03}", "k".repeat(padding)).into_bytes()
+}
+
+/// Some values need an extent of their own.
+fn value(rng: &mut ChaCha8Rng) -> Vec<u8> {
+    let bytes = if rng.random_bool(0.01) { 80_000 } else { rng.random_range(0..700) };
+    vec![rng.random(); bytes]
+}
+
+/// Puts or deletes a random key.
 fn change(rng: &mut ChaCha8Rng, write: &mut Write<'_>, model: &mut Model) -> Result<(), Error> {
     let number = rng.random_range(0..600);
-    let padding = if number % 97 == 0 { 2000 } else { 90 };
-    let key = format!("{}{number}", "k".repeat(padding)).into_bytes();
+    let key = key(number);
     if rng.random_bool(0.3) {
         assert_eq!(write.delete(&key)?, model.remove(&key).is_some());
         return Ok(());
     }
-    let bytes = if rng.random_bool(0.01) { 80_000 } else { rng.random_range(0..700) };
-    let value = vec![rng.random(); bytes];
+    let value = value(rng);
     let lease = rng.random_range(0..3);
+    // Only a segment without leases has blind puts.
+    let lease = if write.store().has_base() && number >= 200 { 0 } else { lease };
     write.put(&key, &value, lease)?;
-    model.insert(key, (value, lease));
+    put(model, key, value, lease);
     Ok(())
+}
+
+/// Puts a series of keys, which mostly ascend.
+fn load(rng: &mut ChaCha8Rng, store: &mut Store, model: &mut Model) {
+    let first = rng.random_range(0..900);
+    for number in (first..999).step_by(rng.random_range(1..4)).take(rng.random_range(1..200)) {
+        let (key, value) = (key(number), value(rng));
+        store.put_exclusive(&key, &value).unwrap();
+        put(model, key, value, 0);
+    }
 }
 
 impl Script {
     fn new(seed: u64) -> Script {
         println!("seed {seed}");
-        let disk = Disk::new(Image::default());
+        let disk = Disk::recording(Image::default());
         let options = Options { grow_bytes: 64 << 10, ..Options::default() };
         let mut store = Store::open(Arc::new(disk.database()), options).unwrap();
         let compression = Compression { min_batch_bytes: 20_000, ..Compression::except([""; 0]) };
@@ -91,11 +124,14 @@ impl Script {
             write.finish().unwrap();
         }
         self.store.publish();
+        // Only the history has the numbers of blind puts.
+        assert!(!self.store.discard_incomplete_changes() || self.store.has_base());
         drop(self.store.take_changes());
         self.hold(self.store.reader().view(), &self.model.clone());
 
         if self.rng.random_bool(0.3) && self.store.compact(self.store.revision()).is_ok() {
-            self.store.compact_slice(100).unwrap();
+            let slices = if self.store.has_base() { self.rng.random_range(1..100) } else { 1 };
+            (0..slices).for_each(|_| _ = self.store.compact_slice(100).unwrap());
             self.store.publish();
         }
         if let Some(extents) = self.store.begin_extents(1 << 20) {
@@ -109,8 +145,12 @@ impl Script {
         let mut model = self.model.clone();
         self.store.begin_exclusive();
         let mut has_space = true;
-        for _ in 0..self.rng.random_range(1..400) {
-            self.store.write_exclusive(|write| change(&mut self.rng, write, &mut model)).unwrap();
+        for _ in 0..self.rng.random_range(1..if self.store.has_base() { 40 } else { 400 }) {
+            if self.store.has_base() && self.rng.random_bool(0.2) {
+                load(&mut self.rng, &mut self.store, &mut model);
+            } else {
+                self.store.write_exclusive(|write| change(&mut self.rng, write, &mut model)).unwrap();
+            }
             match self.rng.random_range(0..100) {
                 0..4 => has_space = unless_full(self.store.spill()),
                 4..12 => drop(self.store.exclusive_view().unwrap()),
@@ -188,11 +228,27 @@ impl Script {
         assert_equal(&store.reader().view(), &self.model);
     }
 
+    /// A power cut at any time since `journal_from` leaves one of these states.
+    fn cut_power(&mut self, start: Image, journal_from: usize, states: [&Model; 2]) {
+        let sampling = Sampling { exhaustive_up_to: 1, samples: 1 };
+        crash_points(start, &self.disk.journal()[journal_from..], |point| {
+            let check = |image: &Image| {
+                let disk = Disk::new(image.clone());
+                assert_eq!(crate::check(&disk.database()).unwrap().findings, []);
+                let store = Store::open(Arc::new(disk.database()), Options::default()).unwrap();
+                states.contains(&&contents_of(&store.reader().view())).then_some(()).ok_or(point.number)
+            };
+            point.images(&mut self.rng, sampling, check).map(drop)
+        })
+        .unwrap();
+    }
+
     /// Without views, no page stays in memory or waits to be freed.
     fn finish(mut self) {
         for (view, model) in std::mem::take(&mut self.held) {
             assert_equal(&view, &model);
         }
+        self.store.lend_pages(0).unwrap();
         self.store.set_applied(Applied { index: u64::MAX, term: 1 });
         self.store.checkpoint_now().unwrap();
         assert_eq!(self.store.memory_bytes(), 0);
@@ -231,6 +287,38 @@ fn commits_and_aborts_match_the_model_and_leak_no_page() {
     for seed in test_size::seeds(0..sized(6, 60)) {
         run_script(seed);
     }
+}
+
+#[test]
+fn direct_loads_match_the_model_and_leak_no_page() {
+    let mut direct_loads = 0;
+    for seed in test_size::seeds(0..sized(6, 60)) {
+        let mut script = Script::new(seed);
+        let wide = BaseShape { segment_bytes: 40 << 10, segment_entries: 128, ..BaseShape::TINY };
+        script.store.add_base().unwrap();
+        script.store.set_base_shape(if seed % 3 == 1 { BaseShape::TINY } else { wide });
+        script.store.set_blind_puts(seed % 4 < 3);
+        script.store.set_direct_loads(Some(if seed % 5 == 4 { 20_000 } else { 0 }));
+        for round in 0..8 {
+            script.write_ordinarily();
+            script.store.checkpoint_now().unwrap();
+            let (before, compacted) = (script.model.clone(), script.store.compact_revision());
+            let (start, journal_from) = (script.disk.image(), script.disk.journal().len());
+            let is_full = script.rng.random_bool(0.2);
+            script.disk.configure(|disk| {
+                disk.full = is_full;
+                disk.copy_on_write = seed.is_multiple_of(3);
+            });
+            script.write_exclusively();
+            script.disk.configure(|disk| disk.full = false);
+            direct_loads += u32::from(script.store.compact_revision() > compacted);
+            if round % 4 == 1 {
+                script.cut_power(start, journal_from, [&before, &script.model.clone()]);
+            }
+        }
+        script.finish();
+    }
+    assert!(direct_loads > 0 || !test_size::has_usual_seeds());
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl Pager {
     }
 
     /// The file's name in errors.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 

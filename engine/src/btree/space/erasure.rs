@@ -65,6 +65,13 @@ impl Unerased {
         }
     }
 
+    /// Call it for lent pages that have got a value.
+    pub(super) fn on_overwritten(&mut self, range: PageRange) {
+        if self.pinned.free_pages() > 0 {
+            self.pinned.take_those_free(range);
+        }
+    }
+
     /// Takes the result of [`Tree::next_unerased_runs`] after its write.
     pub(in crate::btree) fn on_zeroed(&mut self, runs: &[PageRange]) {
         for run in runs {

@@ -108,6 +108,8 @@ pub(crate) struct ValueWriter {
     reads_back: bool,
     /// Whether values are written and read without the page cache.
     pub(crate) bypasses_cache: bool,
+    /// The usual length of a value that stays in memory.
+    pub(crate) max_pages: u32,
 }
 
 impl ValueWriter {
@@ -123,7 +125,7 @@ impl ValueWriter {
             self.put_back();
             self.hole = self.lent.take(min_pages);
         }
-        let pages = self.hole.map_or(MAX_VALUE_PAGES, |hole| hole.pages.min(MAX_VALUE_PAGES));
+        let pages = self.hole.map_or(self.max_pages, |hole| hole.pages.min(MAX_VALUE_PAGES));
         pages.max(min_pages) as usize * PAGE_BYTES - RUN_HEADER_BYTES
     }
 
@@ -133,7 +135,7 @@ impl ValueWriter {
         }
     }
 
-    /// Any error other than a lack of space poisons the tree. `buffer` is kept between calls.
+    /// An error poisons the tree. `buffer` is kept between calls.
     pub(crate) fn write(&mut self, value: &[u8], buffer: &mut IoBuffer) -> Result<NewValue, Error> {
         let pages = run::pages_for(value.len());
         let Some(hole) = self.hole.filter(|hole| hole.pages >= pages && value.len() >= MIN_WRITTEN_BYTES)
@@ -153,8 +155,12 @@ impl ValueWriter {
         run.checksum.store_in(bytes);
 
         let written = WrittenValue { run: Some(run), lent: Arc::clone(&self.lent) };
-        self.pager.run_write(|| self.write_and_read_back(run, bytes))?;
-        Ok(NewValue::Written(written))
+        match self.pager.run_write(|| self.write_and_read_back(run, bytes)) {
+            Ok(()) => Ok(NewValue::Written(written)),
+            // A file system that copies on write is full. The next background write finds that too.
+            Err(error) if error.is_lack_of_space() => Ok(NewValue::InMemory(value.to_vec())),
+            Err(error) => Err(error),
+        }
     }
 
     fn write_and_read_back(&self, run: FileRun, bytes: &mut [u8]) -> Result<(), Error> {
@@ -247,6 +253,7 @@ impl Tree {
             generation: self.generation(),
             reads_back: self.write_settings.reads_back,
             bypasses_cache,
+            max_pages: MAX_VALUE_PAGES,
         }
     }
 
@@ -275,6 +282,10 @@ impl Tree {
             return Ok(());
         }
 
+        // The zeroing would take a lent page for an overwritten one.
+        if self.has_unerased_free_pages() {
+            return Ok(());
+        }
         self.check_usable()?;
         self.lend_holes(&mut lent, wanted, MIN_HOLE_PAGES);
         let free_and_all = self.pages.file.freelist().map(|list| (list.free_pages(), list.pages()));

@@ -252,6 +252,12 @@ impl Tree {
         freelist.missing_in_runs(pages, longest_run) == 0
     }
 
+    /// Whether the free pages hold the dirty pages and `more_pages` in runs of `run_pages`. False while they are borrowed.
+    pub(crate) fn fits_in_runs(&self, more_pages: u64, run_pages: u32) -> bool {
+        let pages = self.pages.dirty() + more_pages;
+        self.pages.file.freelist().is_some_and(|freelist| freelist.missing_in_runs(pages, run_pages) == 0)
+    }
+
     /// Whether the disk could hold the file once more, and a log. It is as of the last background write, and true if
     /// the file system does not report its space.
     pub(crate) fn has_ample_disk_space(&self) -> bool {

@@ -75,9 +75,17 @@ impl Schedules {
         if !store.has_base() {
             return Ok(None);
         }
-        let is_awaited = self.is_compaction_awaited || self.is_full_speed;
-        // A defragmentation needs the lent pages back.
-        self.sweep.lend_pages(store, self.defragmenter.is_running())?;
+        // Only the sweep frees space on a full disk.
+        let is_awaited = self.is_compaction_awaited
+            || self.is_full_speed
+            || self.defragmenter.awaits_sweep()
+            || !store.tree.disk_state().can_grow();
+        // A defragmentation needs the lent pages back, and a client does not wait for a pause in the writes.
+        if self.defragmenter.needs_lent_pages() {
+            store.lend_pages(0)?;
+        } else {
+            self.sweep.lend_pages(store, self.defragmenter.is_running())?;
+        }
         self.sweep.begin(store, is_awaited, max_steps)
     }
 

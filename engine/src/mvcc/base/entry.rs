@@ -69,6 +69,17 @@ impl<'a> Entry<'a> {
         Entry { flags: self.flags | KEPT, kept_bytes: bytes, ..self }
     }
 
+    /// The same entry for a put that has no head, so that a later blind put does not count it again.
+    pub(super) fn without_head(self) -> Entry<'a> {
+        Entry { flags: self.flags & !COUNTED, counted: 0, ..self }
+    }
+
+    /// The entry that replaces this live one in a fold. `event` has the value and the exact numbers.
+    pub(super) fn replacement(self, event: &'a [u8]) -> Entry<'a> {
+        let flags = self.flags & COUNTED | (Older::Live as u8) << OLDER_SHIFT;
+        Entry { event, flags, kept_bytes: 0, numbers: None, ..self }
+    }
+
     /// The length of the entry with which `bytes` begin. `None` for padding, or if they end before that is known.
     #[inline]
     pub(super) fn stored_len(bytes: &[u8]) -> Option<usize> {

@@ -2,6 +2,7 @@
 
 use base::mutants::fault;
 
+use super::SweepPurpose;
 use super::run::{index_key, part_key};
 use super::segment::RunInfo;
 use super::step::{ChangedKeys, Output, Plan, Swept};
@@ -13,27 +14,67 @@ use crate::mvcc::read::contents::decode_head;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
+/// What has become of a step that recodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::mvcc) enum Recoded {
+    Installed,
+    /// It has found nothing to change.
+    Unchanged,
+    /// Its segment has changed meanwhile.
+    Stale,
+    LacksRoom,
+}
+
 impl Store {
-    /// Stores the result of a step, unless its segments have changed since it began. Returns the bytes of the records
-    /// that it has moved. Publish afterwards. After a lack of space nothing has changed.
+    /// Stores the result of a step, unless its segments have changed since it began, or a full disk has no room for it.
+    /// Returns the bytes of the records that it has moved. Publish afterwards.
     pub fn end_sweep(&mut self, swept: Swept) -> Result<u64, Error> {
         self.assert_no_partial_write();
         let Swept { plan, result } = swept;
         if !self.tree.is_owner_of(&plan.writer) {
             return Ok(0);
         }
-        self.sweep.end_step(&plan);
-        let output = result?;
-        let contents = self.contents();
-        for bytes in &plan.segments {
-            if contents.segment_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
-                return Ok(0);
-            }
+        if plan.round == self.sweep.round {
+            self.sweep.end_step(&plan);
         }
-        if !contents.has_dictionaries_of(&output.dictionaries)? {
+        let output = result?;
+        let is_valid =
+            self.is_current(&plan)? && self.contents().has_dictionaries_of(&output.dictionaries)?;
+        if !is_valid || !self.admit_step(&plan, &output)? {
             return Ok(0);
         }
         self.install_step(&plan, output)
+    }
+
+    /// Like [`Store::end_sweep`] for a step of [`Store::begin_recoding`]. `store_dictionary` is called before it changes
+    /// anything.
+    pub(in crate::mvcc) fn end_recoding(
+        &mut self,
+        Swept { plan, result }: Swept,
+        store_dictionary: impl FnOnce(&mut Store) -> Result<(), Error>,
+    ) -> Result<Recoded, Error> {
+        let output = result?;
+        if output.replaced_runs.is_empty() {
+            return Ok(Recoded::Unchanged);
+        }
+        if !self.is_current(&plan)? {
+            return Ok(Recoded::Stale);
+        }
+        if !self.admit_step(&plan, &output)? {
+            return Ok(Recoded::LacksRoom);
+        }
+        store_dictionary(self)?;
+        self.install_step(&plan, output)?;
+        Ok(Recoded::Installed)
+    }
+
+    fn is_current(&self, plan: &Plan) -> Result<bool, Error> {
+        for bytes in &plan.segments {
+            if self.contents().segment_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
+                return Ok(false);
+            }
+        }
+        Ok(plan.round == self.sweep.round)
     }
 
     /// The segments of `plan` are those of the working state.
@@ -80,7 +121,8 @@ impl Store {
         }
 
         self.update_references(&output.dictionaries)?;
-        self.update_kept_records(&mut output.kept_before, &mut output.kept_after)
+        self.update_kept_records(&mut output.kept_before, &mut output.kept_after)?;
+        if plan.purpose == SweepPurpose::Erase { self.continue_erasing_base(plan) } else { Ok(()) }
     }
 
     fn remove_run(&mut self, run: &RunInfo) -> Result<(), Error> {

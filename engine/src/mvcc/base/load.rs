@@ -150,7 +150,7 @@ impl Store {
                 None => Older::Absent,
             };
             let head = next_head(before, Revision::new(revision, sub), 0);
-            buffers.young.add_event(key, &head, value, |entry| entry, older, is_blind)?;
+            buffers.young.add_event(key, &head, value, |entry| entry.without_head(), older, is_blind)?;
             sub += 1;
         }
         drop(heads);

@@ -48,6 +48,17 @@ impl<'v> Contents<'v> {
         Ok(found)
     }
 
+    /// What the base counts in [`Store::data_bytes`] for the live entry of a record's key, with the record that it keeps.
+    pub(in crate::mvcc) fn entry_bytes_of(&self, record: &record::Record<'_>) -> Result<u64, Error> {
+        let key = record.key().ok_or_else(|| malformed_record(record.revision))?;
+        match self.base_entry(key, Numbers::Unused)?.filter(|entry| !entry.is_tombstone()) {
+            Some(entry) => {
+                Ok(entry.as_record().plain_len()? as u64 + u64::from(entry.kept_bytes().unwrap_or(0)))
+            }
+            None => Ok(0),
+        }
+    }
+
     /// The state of a key for which the young layer has no record.
     #[inline]
     pub(in crate::mvcc) fn base_state(

@@ -45,6 +45,8 @@
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
 //! | `load` | the puts of a very large write, which skip the young layer |
 //! | `layers` | both layers as they are stored, for exports, sizes and checks |
+//! | `room` | the sweep on a full disk |
+//! | `rewrite` | erasing, and changing the compression of values |
 //! | `audit` | checking all of this |
 
 mod audit;
@@ -56,6 +58,8 @@ mod install;
 pub(super) mod layers;
 mod load;
 mod lookup;
+mod rewrite;
+mod room;
 mod run;
 mod run_writer;
 mod segment;
@@ -64,6 +68,7 @@ mod sweep;
 mod young;
 
 pub(super) use count::BaseCount;
+pub(super) use install::Recoded;
 pub(crate) use lookup::Numbers;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;

@@ -10,7 +10,7 @@ use super::entry::{Entry, Older};
 use super::run::{KeyHash, decode_part};
 use super::run_writer::{NewRun, RunBuffers, separator, write_run};
 use super::segment::{NewSegment, RunInfo, Segment};
-use super::sweep::BaseShape;
+use super::sweep::{BaseShape, SweepPurpose};
 use super::young::Young;
 use crate::btree::{IoBuffer, ValueWriter, pages_of};
 use crate::error::Error;
@@ -51,7 +51,12 @@ pub(super) struct Plan {
     pub(super) segments: Vec<Vec<u8>>,
     /// The step moves the records below this revision.
     pub(super) swept: Revision,
+    pub(super) purpose: SweepPurpose,
+    /// See `Sweep::round`.
+    pub(super) round: u64,
     pub(super) must_fold: bool,
+    /// The disk has no room for a fold.
+    pub(super) defers_fold: bool,
     pub(super) shape: BaseShape,
     pub(super) writer: ValueWriter,
 }
@@ -144,7 +149,9 @@ impl Plan {
     ) -> Result<Output, Error> {
         buffers.young.clear();
         let mut cut = None;
-        if self.swept_before() < self.swept {
+        if self.purpose == SweepPurpose::Erase {
+            self.blank_hidden_entries(contents, &mut buffers.young)?;
+        } else if self.swept_before() < self.swept {
             cut = buffers.young.collect(
                 contents,
                 self.span(),
@@ -171,10 +178,12 @@ impl Plan {
         let (start, end) = self.span();
         let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
         let unswept = self.swept_before();
-        let Plan { segments, swept, must_fold, shape, writer } = self;
+        let Plan { segments, swept, purpose, must_fold, defers_fold, shape, writer, .. } = self;
+        let has_dictionaries = contents.has_compressed_values() || *purpose == SweepPurpose::Recode;
         let segments: Vec<_> = segments.iter().map(|bytes| Plan::decode(bytes)).collect();
         let mut whole = NewSegment { swept: *swept, start, end, ..NewSegment::default() };
-        let mut step = Step { contents, shape, writer, buffers: &mut buffers.new_run, output };
+        let mut step =
+            Step { contents, shape, writer, has_dictionaries, buffers: &mut buffers.new_run, output };
 
         if let [segment] = segments[..]
             && step.output.cut.is_none()
@@ -187,8 +196,8 @@ impl Plan {
                 step.output.segments.push((whole, None));
                 return Ok(step.output);
             }
-            if !*must_fold && whole.arrived < fold_at && fold_at >= shape.min_delta_base_bytes / FOLD_DIVISOR
-            {
+            let is_fold_due = whole.arrived >= fold_at && (!*defers_fold || fold_at == 0);
+            if !*must_fold && !is_fold_due && fold_at >= shape.min_delta_base_bytes / FOLD_DIVISOR {
                 step.add_delta(whole, young, &mut buffers.old_runs)?;
                 return Ok(step.output);
             }
@@ -214,6 +223,7 @@ struct Step<'s, 'v> {
     contents: &'s Contents<'v>,
     shape: &'s BaseShape,
     writer: &'s mut ValueWriter,
+    has_dictionaries: bool,
     buffers: &'s mut RunBuffers,
     output: Output,
 }
@@ -351,7 +361,7 @@ impl Step<'_, '_> {
         for entry in entries.iter().filter(|entry| entry.kept_bytes().is_some()) {
             kept.push(entry.head()?.revision());
         }
-        if self.contents.has_compressed_values() {
+        if self.has_dictionaries {
             entries.iter().try_for_each(|entry| dictionaries.count(entry.as_record(), change))?;
         }
         Ok(())

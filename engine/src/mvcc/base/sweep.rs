@@ -7,8 +7,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
+use rustix::io::Errno;
+
 use super::BaseState;
 use super::load::WaitingPuts;
+use super::room::Refusals;
 use super::segment::{NewSegment, Segment, bounds};
 use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
@@ -72,6 +75,17 @@ pub(crate) enum SweepPurpose {
     Rotation,
     /// To fold a segment with deltas, for its readers.
     Fold,
+    /// To fold the segment with the most dead entries, for their space.
+    Reclaim,
+    /// For the passes of `rewrite.rs`.
+    Erase,
+    Recode,
+}
+
+impl SweepPurpose {
+    pub(super) const COUNT: usize = 5;
+    pub(super) const ALL: [SweepPurpose; Self::COUNT] =
+        [Self::Rotation, Self::Fold, Self::Reclaim, Self::Erase, Self::Recode];
 }
 
 #[derive(Default)]
@@ -82,7 +96,14 @@ pub(crate) struct Sweep {
     /// Read from the tree at its first use.
     segments: Option<SegmentLists>,
     /// The keys of the segments whose steps are running.
-    running: BTreeSet<Vec<u8>>,
+    pub(super) running: BTreeSet<Vec<u8>>,
+    /// The result of a step from an earlier round is discarded.
+    pub(super) round: u64,
+    pub(super) refusals: Refusals,
+    /// See [`Store::reclaim_base`].
+    pub(super) reclaims_all: bool,
+    /// The key at which an erasure continues.
+    pub(super) erased_to: Option<Vec<u8>>,
     /// The last segment that was chosen for [`SweepPurpose::Fold`].
     folded: Vec<u8>,
     /// From the oldest segment on, up to the limit of the sweep.
@@ -127,6 +148,11 @@ impl Sweep {
         self.segments = None;
     }
 
+    pub(in crate::mvcc) fn discard_running_steps(&mut self) {
+        self.round += 1;
+        self.running.clear();
+    }
+
     pub(super) fn end_step(&mut self, plan: &Plan) {
         for bytes in &plan.segments {
             self.running.remove(Plan::decode(bytes).start);
@@ -161,6 +187,7 @@ impl Store {
         self.state.base =
             Some(BaseState { history_from, floor, last_blind_put: 0, next_run: 0, data_bytes: 0 });
         self.abandon_dropping();
+        self.compressor.include_base();
         Ok(())
     }
 
@@ -247,7 +274,7 @@ impl Store {
         if marks.is_empty() {
             marks.push_back(Mark { revision: swept, bytes: 0 });
         }
-        let step_bytes = (self.sweep.shape.segment_bytes / MARKS_PER_SEGMENT) as u64;
+        let step_bytes = (self.fitted_shape().segment_bytes / MARKS_PER_SEGMENT) as u64;
         let measured = self.contents().add_marks(&mut marks, base.limit(), step_bytes);
         self.sweep.marks = marks;
         measured
@@ -258,7 +285,7 @@ impl Store {
         let window_bytes =
             (self.tree.pager().process_memory() / WINDOW_DIVISOR).min(self.sweep.shape.window_bytes);
         let marks = &self.sweep.marks;
-        let window_end = self.sweep.swept_bytes().saturating_add(window_bytes);
+        let window_end = self.sweep.swept_bytes().saturating_add(window_bytes.min(self.max_window_bytes()));
         match marks.get(marks.partition_point(|mark| mark.bytes < window_end || mark.revision <= oldest)) {
             Some(mark) => Some(mark.revision),
             None => (oldest >= limit || marks.back()?.revision >= limit).then_some(limit),
@@ -270,11 +297,18 @@ impl Store {
         let Some(base) = self.state.base else { return Ok(None) };
         self.measure_unswept()?;
         let oldest = self.oldest_swept()?;
-        let Some(window_end) = self.end_of_window(base.limit(), oldest) else { return Ok(None) };
+        // Only the first two purposes move records.
+        let window_end = match purpose {
+            SweepPurpose::Rotation | SweepPurpose::Fold => self.end_of_window(base.limit(), oldest),
+            _ => Some(oldest),
+        };
+        let Some(window_end) = window_end else { return Ok(None) };
 
-        let Sweep { segments, running, folded, shape, .. } = &self.sweep;
+        let Sweep { segments, running, folded, erased_to, .. } = &self.sweep;
         let lists = segments.as_ref().expect("the lists were just read");
-        let is_free = |start: &[u8]| !skips_running || !running.contains(start);
+        let recoded = self.segment_in_compression();
+        let is_free = |start: &[u8]| !skips_running || !(running.contains(start) || recoded == Some(start));
+        let contents = self.contents();
         let start = match purpose {
             SweepPurpose::Rotation => {
                 let behind = lists.by_age.iter().take_while(|(swept, _)| *swept < window_end);
@@ -285,14 +319,21 @@ impl Store {
                     lists.with_deltas.range::<[u8], _>((Bound::Excluded(&folded[..]), Bound::Unbounded));
                 after.chain(&lists.with_deltas).find(|start| is_free(start))
             }
+            SweepPurpose::Reclaim => {
+                self.segment_to_reclaim(lists.with_deltas.iter().filter(|start| is_free(start)))?
+            }
+            SweepPurpose::Erase => erased_to.as_ref(),
+            SweepPurpose::Recode => None,
         };
-        let Some(start) = start else { return Ok(None) };
+        let first = start.map(|key| contents.segment_of(key)).transpose()?;
+        let Some(first) = first.filter(|first| is_free(first.start)) else { return Ok(None) };
 
-        let contents = self.contents();
-        let mut segments = vec![contents.segment_of(start)?];
-        if let Some(next) = segments[0].end.filter(|next| is_free(next)) {
+        let mut segments = vec![first];
+        let may_join = matches!(purpose, SweepPurpose::Rotation | SweepPurpose::Fold)
+            && self.tree.disk_state().can_grow();
+        if let Some(next) = first.end.filter(|next| may_join && is_free(next)) {
             let next = contents.segment_of(next)?;
-            if contents.should_join(&segments[0], &next, shape)? {
+            if contents.should_join(&first, &next, &self.fitted_shape())? {
                 segments.push(next);
             }
         }
@@ -307,7 +348,11 @@ impl Store {
 
     pub(super) fn new_plan(&self, segments: Vec<Vec<u8>>, swept: Revision, purpose: SweepPurpose) -> Plan {
         let writer = self.tree.value_writer(self.base_exceeds_memory());
-        Plan { segments, swept, must_fold: purpose == SweepPurpose::Fold, shape: self.sweep.shape, writer }
+        let (round, shape, must_fold) =
+            (self.sweep.round, self.fitted_shape(), purpose != SweepPurpose::Rotation);
+        let mut plan = Plan { segments, swept, purpose, round, must_fold, defers_fold: false, shape, writer };
+        self.fit_to_disk(&mut plan);
+        plan
     }
 
     /// The next step for a background thread, if a segment needs one. All changes must be published. Several steps may
@@ -317,7 +362,7 @@ impl Store {
     }
 
     pub(crate) fn begin_sweep_for(&mut self, purpose: SweepPurpose) -> Result<Option<SweepStep>, Error> {
-        if !self.is_published() || self.exclusive.is_some() {
+        if !self.is_published() || self.exclusive.is_some() || !self.has_room_to_begin(purpose) {
             return Ok(None);
         }
         let Some(plan) = self.plan_step(purpose, true)? else { return Ok(None) };
@@ -327,6 +372,27 @@ impl Store {
             view: self.reader.view(),
             spare_buffers: self.sweep.spare_buffers.clone(),
         }))
+    }
+
+    /// The next step that frees space or erases. These do not wait for the pace of the rotation.
+    pub(crate) fn begin_urgent_sweep(&mut self) -> Result<Option<SweepStep>, Error> {
+        let is_due = self.sweep.reclaims_all && !self.compaction_pending();
+        if is_due || !self.tree.disk_state().can_grow() {
+            let may_begin = self.is_published() && self.sweep.running.is_empty();
+            match self.begin_sweep_for(SweepPurpose::Reclaim)? {
+                Some(step) => return Ok(Some(step)),
+                None if is_due && may_begin && self.has_room_to_begin(SweepPurpose::Reclaim) => {
+                    self.sweep.reclaims_all = false;
+                }
+                None => {}
+            }
+        }
+        if self.is_erasing_base() { self.begin_sweep_for(SweepPurpose::Erase) } else { Ok(None) }
+    }
+
+    /// Whether [`Store::reclaim_base`] has work left.
+    pub fn is_reclaiming_base(&self) -> bool {
+        self.sweep.reclaims_all
     }
 
     /// Whether a segment has deltas.
@@ -340,6 +406,10 @@ impl Store {
         let mut buffers = self.sweep.spare_buffers.take();
         let output = plan.sweep(&self.contents(), &mut buffers)?;
         self.sweep.spare_buffers.keep(buffers);
+        if !self.admit_step(&plan, &output)? {
+            let name = self.tree.pager().name();
+            return Err(Error::growing(name, 0, plan.shape.segment_bytes as u64, Errno::NOSPC.into()));
+        }
         self.install_step(&plan, output)?;
         Ok(true)
     }

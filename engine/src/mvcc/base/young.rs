@@ -190,7 +190,7 @@ impl Young {
         Ok(())
     }
 
-    fn push(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+    pub(super) fn push(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
         entry.encode()?.append_to(&mut self.entries);
         self.count += 1;
         Ok(())

@@ -17,12 +17,15 @@ const MAX_SHRINK_CHECKPOINTS: u32 = 16;
 const SHRINK_SLICE: usize = 1024;
 /// The rest of a longer compaction is left to the next opening.
 const MAX_SHRINK_SLICES: u32 = 256;
+/// A step of the sweep may rewrite a whole segment, so a larger store runs none.
+const MAX_SHRINK_SWEEP_BYTES: u64 = 16 << 20;
 
 impl Store {
     /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. A small
     /// reserve stays. Writes checkpoints on this thread, and nothing if there is little to gain or the last checkpoint
     /// lacks a change. A full disk is no error.
     pub fn shrink_file(&mut self) -> Result<(), Error> {
+        self.lend_pages(0)?;
         self.publish();
         if !self.is_checkpointed() {
             return Ok(());
@@ -35,11 +38,16 @@ impl Store {
 
     fn compact_quickly(&mut self) -> Result<(), Error> {
         self.compact_without_read_ahead();
+        let may_sweep = !self.has_base() || self.tree.in_use_bytes() <= MAX_SHRINK_SWEEP_BYTES;
         for _ in 0..MAX_SHRINK_SLICES {
             if !self.compaction_pending() {
                 break;
             }
-            self.compact_slice(SHRINK_SLICE)?;
+            if may_sweep {
+                self.compact_slice(SHRINK_SLICE)?;
+            } else if !self.remove_swept_extents(SHRINK_SLICE / 16)? {
+                break;
+            }
         }
         self.checkpoint_now()
     }

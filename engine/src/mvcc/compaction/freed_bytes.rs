@@ -12,13 +12,15 @@ pub struct FreedBytes {
     pub revision: i64,
     /// What that frees, at least.
     pub bytes: u64,
-    /// Tombstones at that revision, which only a compaction at a later one frees.
+    /// Tombstones at that revision, which only a compaction at a later one frees. So it is with the entries of the base
+    /// that this revision has replaced.
     pub tombstone_bytes: u64,
 }
 
 impl Contents<'_> {
     /// The first revision at which a compaction frees `wanted` bytes, or else the current one. The last compaction must
-    /// have dropped its records. It reads the history up to the result.
+    /// have dropped its records. It reads the history up to the result. The entries of a base are free only after
+    /// [`Store::reclaim_base`](crate::Store::reclaim_base).
     pub fn freed_by_compaction(&self, wanted: u64) -> Result<FreedBytes, Error> {
         let compact = self.compact_revision().max(0);
         let mut freed = FreedBytes { revision: compact, bytes: 0, tombstone_bytes: 0 };
@@ -36,10 +38,19 @@ impl Contents<'_> {
             if record.is_tombstone() {
                 freed.tombstone_bytes += record.data_bytes()?;
             }
-            if revision > compact
-                && let Some(put) = self.replaced_put(&record)?
-            {
-                freed.bytes += put.data_bytes()?;
+            if revision <= compact {
+                continue;
+            }
+            match self.replaced_put(&record)? {
+                Some(put) if self.base().is_none() => freed.bytes += put.data_bytes()?,
+                Some(put) if put.is_tombstone() => {}
+                // The sweep passes the records below the compact revision, and moves none that is replaced by then.
+                Some(put) if (compact..revision).contains(&put.revision.main) => {
+                    freed.bytes += put.data_bytes()?
+                }
+                Some(put) if put.revision.main == revision => freed.tombstone_bytes += put.data_bytes()?,
+                _ if record.creates() && !record.is_blind() => {}
+                _ => freed.tombstone_bytes += self.entry_bytes_of(&record)?,
             }
         }
         Ok(freed)
@@ -47,7 +58,7 @@ impl Contents<'_> {
 
     /// The put that `record` has replaced or deleted, unless that is dropped.
     fn replaced_put(&self, record: &Record<'_>) -> Result<Option<Record<'_>>, Error> {
-        if record.creates() {
+        if record.creates() && !record.is_blind() {
             return Ok(None);
         }
         let Some(link) = record.previous() else { return Ok(None) };

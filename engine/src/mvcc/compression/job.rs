@@ -10,6 +10,7 @@ use base::threads;
 
 use super::Compression;
 use super::encoder::Encoder;
+use super::segments::{SegmentDone, SegmentJob};
 use super::value::{CompressedEvent, FieldWriter, saves_enough};
 use crate::error::Error;
 use crate::mvcc::compaction::repack::Group;
@@ -37,6 +38,8 @@ pub(crate) struct Job {
     pub(super) settings: Option<Compression>,
     /// The keys of the extents. The job may stop earlier.
     pub(super) extents: Vec<Revision>,
+    /// Takes the place of the extents.
+    pub(super) segment: Option<SegmentJob>,
     /// The extents from this key on have only short values, so the probe need not read them.
     pub(super) only_short_from: Revision,
     pub(super) max_bytes: usize,
@@ -59,6 +62,7 @@ pub(crate) struct JobDone {
     /// The extents up to this revision were visited, and the new ones begin no later.
     pub(super) last: Revision,
     pub(super) groups: Vec<Group>,
+    pub(super) segment: Option<SegmentDone>,
     /// The id of the encoder's dictionary.
     pub(super) dictionary: u64,
     pub(super) encoder: Option<Box<Encoder>>,
@@ -75,8 +79,13 @@ impl Job {
     pub(crate) fn run(mut self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
         let contents = self.view.contents().verifying();
         let encoder = self.encoder.take();
-        let last = *self.extents.last().expect("a job has extents");
-        let mut done = JobDone { number: self.number, last, groups: Vec::new(), dictionary: 0, encoder };
+        let segment = self.segment.take();
+        let last = self.extents.last().copied().unwrap_or_default();
+        let mut done =
+            JobDone { number: self.number, last, groups: Vec::new(), segment: None, dictionary: 0, encoder };
+        if let Some(segment) = segment {
+            return self.recode_segment(segment, done, pace);
+        }
         let pace = &mut |bytes: usize| {
             if self.is_rewrite {
                 pace(bytes as u64)
@@ -229,7 +238,11 @@ impl Job {
     }
 
     /// Continues the newest dictionary, or begins a new one if that is full. Returns the id.
-    fn choose_dictionary(&self, contents: &Contents<'_>, encoder: &mut Encoder) -> Result<u64, Error> {
+    pub(super) fn choose_dictionary(
+        &self,
+        contents: &Contents<'_>,
+        encoder: &mut Encoder,
+    ) -> Result<u64, Error> {
         let id = contents.newest_dictionary()?;
         if id >= self.min_dictionary {
             let mut cursor = contents.copying_cursor(schema::DICTIONARIES);
@@ -261,6 +274,35 @@ fn names_dictionary_before(extent: &Extent<'_>, id: u64) -> Result<bool, Error> 
 
 fn key_value<'r>(record: &Record<'r>) -> Result<KeyValue<'r>, Error> {
     KeyValue::parse(record.event()).ok_or_else(|| malformed_record(record.revision))
+}
+
+/// The sweep corrects the numbers of a blind put without decompressing it. So that value must not depend on the bytes
+/// before it, nor on their length.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EventNumbers {
+    Final,
+    MayChange,
+}
+
+/// Appends a plain event that was parsed, with a compressed value if there is a `writer` and it pays. Returns whether it
+/// does.
+pub(super) fn append_event(
+    event: &[u8],
+    value_len: usize,
+    numbers: EventNumbers,
+    writer: Option<&mut FieldWriter<'_>>,
+    out: &mut Vec<u8>,
+) -> bool {
+    let (before, from_value) = split_at_value(event).expect("the event was parsed");
+    let value_at = before.len() + TAG_BYTES + varint::length(value_len as u64);
+    let value_end = value_at + value_len;
+    let text_at = if numbers == EventNumbers::Final { 0 } else { value_at };
+
+    out.extend_from_slice(before);
+    let is_compressed =
+        writer.is_some_and(|writer| writer.append(&event[text_at..value_end], value_at - text_at, out));
+    out.extend_from_slice(if is_compressed { &event[value_end..] } else { from_value });
+    is_compressed
 }
 
 /// The new form of a record.
@@ -315,25 +357,16 @@ impl Output<'_> {
         let event = contents.read_record(record.as_stored(), &mut self.decompressed)?;
         threads::pace_item(event.len());
         let KeyValue { key, value, .. } = key_value(&record.with_event(event))?;
-        let (before, from_value) = split_at_value(event).expect("the event was parsed");
-        let value_at = before.len() + TAG_BYTES + varint::length(value.len() as u64);
-        let value_end = value_at + value.len();
 
         let start = self.bytes.len();
         record.put_links(&mut self.bytes);
-        self.bytes.extend_from_slice(before);
-
-        let mut is_compressed = false;
-        if let Some((settings, writer)) = &mut self.compression
-            && settings.accepts(key, value.len())
-            && !(settings.keeps_plain_values && record.as_stored().plain().is_some())
-        {
-            // The sweep changes the numbers of a blind put, so its value must not copy from the bytes before it.
-            let from = if record.is_blind() { value_at } else { 0 };
-            is_compressed = writer.append(&event[from..value_end], value_at - from, &mut self.bytes);
-        }
-        let rest = if is_compressed { &event[value_end..] } else { from_value };
-        self.bytes.extend_from_slice(rest);
+        let writer = self.compression.as_mut().filter(|(settings, _)| {
+            settings.accepts(key, value.len())
+                && !(settings.keeps_plain_values && record.as_stored().plain().is_some())
+        });
+        let numbers = if record.is_blind() { EventNumbers::MayChange } else { EventNumbers::Final };
+        let is_compressed =
+            append_event(event, value.len(), numbers, writer.map(|(_, writer)| writer), &mut self.bytes);
 
         self.records.push(EncodedRecord {
             revision: record.revision,

@@ -10,6 +10,9 @@
 //! A full dictionary is followed by a new one. A reader uses a dictionary in place, in the tree of its own view, so
 //! it makes no copy, and an old view keeps its dictionaries.
 //!
+//! The sweep copies compressed values to the base as they are. After the extents, a rewrite passes over the segments
+//! (`segments.rs`).
+//!
 //! # Crash safety
 //!
 //! New extents, their dictionary and its reference count (`dictionaries.rs`) enter the tree between two publishes. So a
@@ -21,6 +24,7 @@ mod encoder;
 mod job;
 mod retained;
 mod schedule;
+mod segments;
 mod sequences;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -92,6 +96,8 @@ pub(crate) struct Progress {
     /// Jobs have visited all extents before this key.
     from: Revision,
     pass: Pass,
+    /// The rewrite goes on with the segments of the base.
+    includes_base: bool,
     /// Jobs continue no dictionary with a lower id.
     min_dictionary: u64,
 }
@@ -104,23 +110,32 @@ enum Pass {
     DecompressingRewrite = 2,
 }
 
+/// A flag beside the number of the pass.
+const INCLUDES_BASE: u64 = 4;
+
 impl Progress {
-    pub(crate) const NONE: Progress =
-        Progress { from: Revision { main: 0, sub: 0 }, pass: Pass::NewHistory, min_dictionary: 0 };
+    pub(crate) const NONE: Progress = Progress {
+        from: Revision { main: 0, sub: 0 },
+        pass: Pass::NewHistory,
+        includes_base: false,
+        min_dictionary: 0,
+    };
 
     pub(crate) fn encode(self) -> [u64; 4] {
-        [self.from.main as u64, self.from.sub as u64, self.pass as u64, self.min_dictionary]
+        let pass = self.pass as u64 | if self.includes_base { INCLUDES_BASE } else { 0 };
+        [self.from.main as u64, self.from.sub as u64, pass, self.min_dictionary]
     }
 
     /// `None` if a word is out of range.
     pub(crate) fn decode([main, sub, pass, min_dictionary]: [u64; 4]) -> Option<Progress> {
         let from = Revision::new(main.try_into().ok()?, sub.try_into().ok()?);
-        let pass = match pass {
+        let includes_base = pass & INCLUDES_BASE != 0;
+        let pass = match pass & !INCLUDES_BASE {
             0 => Pass::NewHistory,
             1 => Pass::CompressingRewrite,
             2 => Pass::DecompressingRewrite,
             _ => return None,
         };
-        (min_dictionary < u64::MAX).then_some(Progress { from, pass, min_dictionary })
+        (min_dictionary < u64::MAX).then_some(Progress { from, pass, includes_base, min_dictionary })
     }
 }

@@ -11,9 +11,11 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::encoder::Encoder;
+use super::segments::{SegmentDone, SegmentJob};
 use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
 use crate::btree::DiskState;
 use crate::error::Error;
+use crate::mvcc::base::Recoded;
 use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Revision, Store};
@@ -53,8 +55,9 @@ pub(crate) enum OldDictionaries {
 /// The part of a rewrite that [`Store::replace_old_dictionaries`] has started.
 #[derive(Clone, Copy, Default)]
 struct Replacement {
-    /// Where it has last resumed after a lack of space.
+    /// Where it has last resumed after a lack of space, and whether it has passed a segment since then.
     resumed_at: Option<Revision>,
+    has_passed_segment: bool,
     repeated_passes: u32,
 }
 
@@ -68,6 +71,8 @@ pub(crate) struct Compressor {
     next: Revision,
     /// The keys of the extents that the rewrite has yet to visit.
     rewrite: Option<Range<Revision>>,
+    /// After the extents, the rewrite visits the keys of the base from this one on.
+    base_from: Option<Vec<u8>>,
     /// Where a full disk has ended the rewrite. It resumes at the next start.
     suspended: Option<Revision>,
     /// Jobs continue no dictionary with a lower id.
@@ -97,6 +102,8 @@ struct Running {
     /// The keys of the extents that were changed since the job began.
     changed: Vec<Revision>,
     extents: RangeInclusive<Revision>,
+    /// The key of the segment that takes their place.
+    segment: Option<Vec<u8>>,
 }
 
 /// What has become of the groups of a job.
@@ -149,6 +156,13 @@ impl Compressor {
         }
     }
 
+    /// Call it when the store gets a base, to which the sweep moves values that a rewrite has yet to visit.
+    pub(crate) fn include_base(&mut self) {
+        if self.rewrite.is_some() || self.suspended.is_some() {
+            self.base_from = Some(Vec::new());
+        }
+    }
+
     pub(crate) fn may_use_reserve(&self) -> bool {
         self.replacement.is_some()
     }
@@ -166,7 +180,7 @@ impl Store {
     pub fn set_compression(&mut self, mut settings: Option<Compression>) {
         let deferred =
             settings.take_if(|settings| settings.waits_for_large_store && !self.needs_compression());
-        let Progress { from, pass, min_dictionary } = self.state.progress;
+        let Progress { from, pass, includes_base, min_dictionary } = self.state.progress;
         let end = self.end_of_closed_extents();
         let is_untouched = self.state.progress == Progress::NONE && !self.state.compressed;
         let rewrite_from = match (pass, &settings) {
@@ -176,15 +190,20 @@ impl Store {
             (Pass::DecompressingRewrite, Some(_)) => Some(Revision::default()),
             (_, None) => None,
             (_, Some(new)) if is_untouched => {
-                (self.state.history_bytes >= new.min_batch_bytes as u64).then_some(from)
+                let base_bytes = self.state.base.map_or(0, |base| base.data_bytes);
+                (self.state.history_bytes + base_bytes >= new.min_batch_bytes as u64).then_some(from)
             }
             // A long backlog must not delay the new history, which is still in memory.
             (_, Some(_)) => self.has_whole_batch(from).then_some(from),
         };
 
+        let includes_base = includes_base || is_untouched || pass == Pass::DecompressingRewrite;
+        // The id of a dictionary that a step has seen may get another content.
+        self.sweep.discard_running_steps();
         self.compressor = Compressor {
             settings,
             deferred,
+            base_from: (self.has_base() && includes_base && rewrite_from.is_some()).then(Vec::new),
             next: if rewrite_from.is_some() { end } else { from.min(end) },
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
@@ -235,7 +254,9 @@ impl Store {
         let next = self.end_of_closed_extents();
         let settings = self.compressor.settings.take();
         let rewrite = Some(Revision::default()..next);
-        self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
+        let base_from = self.has_base().then(Vec::new);
+        self.compressor =
+            Compressor { settings, next, rewrite, base_from, min_dictionary, ..Compressor::default() };
         self.save_progress();
         Ok(())
     }
@@ -243,13 +264,13 @@ impl Store {
     /// Call it when the rewrite of [`Store::rewrite_values`] has stopped, after a checkpoint. If older dictionaries
     /// remain, the rewrite resumes in the reserve of a full disk, or passes again over the extents that it has missed.
     pub(crate) fn replace_old_dictionaries(&mut self) -> Result<OldDictionaries, Error> {
-        let Replacement { resumed_at, repeated_passes } =
+        let Replacement { resumed_at, has_passed_segment, repeated_passes } =
             self.compressor.replacement.take().unwrap_or_default();
         if !self.contents().has_dictionary_before(self.compressor.min_dictionary)? {
             return Ok(OldDictionaries::Deleted);
         }
         let suspended = self.compressor.suspended;
-        let is_stuck = suspended.is_some() && suspended == resumed_at;
+        let is_stuck = suspended.is_some() && suspended == resumed_at && !has_passed_segment;
         if is_stuck || repeated_passes == MAX_REPEATED_PASSES {
             return Ok(OldDictionaries::Kept);
         }
@@ -257,7 +278,11 @@ impl Store {
         self.close_tail()?;
         // A suspended pass resumes. Otherwise another one starts at the first extent.
         let repeated_passes = if suspended.is_some() { repeated_passes } else { repeated_passes + 1 };
-        self.compressor.replacement = Some(Replacement { resumed_at: suspended, repeated_passes });
+        self.compressor.replacement =
+            Some(Replacement { resumed_at: suspended, has_passed_segment: false, repeated_passes });
+        if suspended.is_none() {
+            self.compressor.base_from = self.has_base().then(Vec::new);
+        }
         self.compressor.rewrite = Some(suspended.unwrap_or_default()..self.end_of_closed_extents());
         self.compressor.suspended = None;
         // The encoder has seen the values of the job that found no space, and would take them for repeats.
@@ -289,9 +314,13 @@ impl Store {
 
     /// `None` if the stored position stays as it is.
     fn progress_to_save(&self) -> Option<Progress> {
-        let Compressor { settings, next, rewrite, suspended, min_dictionary, probes, .. } = &self.compressor;
-        let at = |from, pass| Some(Progress { from, pass, min_dictionary: *min_dictionary });
-        let rewrite_from = rewrite.as_ref().map(|range| range.start).or(*suspended);
+        let Compressor { settings, next, rewrite, base_from, suspended, min_dictionary, probes, .. } =
+            &self.compressor;
+        // A restart begins again with the first segment, and changes none that is rewritten.
+        let includes_base = base_from.is_some() && (probes.is_none() || settings.is_none());
+        let at = |from, pass| Some(Progress { from, pass, includes_base, min_dictionary: *min_dictionary });
+        let rewrite_from =
+            rewrite.as_ref().map(|range| range.start).or(*suspended).or(includes_base.then_some(*next));
         let has_compressed = self.state.compressed;
 
         if settings.is_none() {
@@ -349,7 +378,14 @@ impl Store {
 
     /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
     pub fn is_rewriting_values(&self) -> bool {
-        self.compressor.rewrite.is_some()
+        let Compressor { rewrite, base_from, suspended, .. } = &self.compressor;
+        rewrite.is_some() || (base_from.is_some() && suspended.is_none())
+    }
+
+    /// The key of the segment that a job is rewriting. On a full disk that job may be lost, so it does not count.
+    pub(in crate::mvcc) fn segment_in_compression(&self) -> Option<&[u8]> {
+        let segment = self.compressor.running.as_ref()?.segment.as_deref();
+        segment.filter(|_| self.is_rewriting_values() && self.tree.disk_state().can_grow())
     }
 
     /// The bytes that compression saves in the records that [`Store::data_bytes`] counts. Cheap.
@@ -422,14 +458,19 @@ impl Store {
         self.compressor.is_behind = false;
         // While nothing compresses, a job only probes a sample. So it keeps up with an early write of any size.
         let probed_bytes = if self.compressor.was_useless { bytes.max(1) } else { max_bytes };
-        let (extents, is_rewrite) = match self.new_extents(probed_bytes) {
-            Some(extents) => (extents, false),
-            None => (self.extents_to_rewrite(max_bytes)?, true),
+        let new_extents = self.new_extents(probed_bytes);
+        let is_rewrite = new_extents.is_none();
+        let (extents, segment) = match new_extents.or_else(|| self.extents_to_rewrite(max_bytes)) {
+            Some(extents) => (extents, None),
+            None => (Vec::new(), Some(self.segment_to_rewrite()?)),
         };
         self.compressor.awaits_checkpoint = !self.tree.disk_state().can_grow();
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
-        let range = *extents.first()?..=*extents.last()?;
-        self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
+        let [first, last] =
+            [extents.first(), extents.last()].map(|key| key.copied().unwrap_or(Revision::END));
+        let (segment, start) = segment.unzip();
+        self.compressor.running =
+            Some(Running { number, is_rewrite, changed: Vec::new(), extents: first..=last, segment: start });
 
         let encoder = self.compressor.encoder.take();
         let Compressor { settings, min_dictionary, replacement, .. } = &self.compressor;
@@ -439,6 +480,7 @@ impl Store {
             max_bytes: max_bytes.max(settings.as_ref().map_or(0, |settings| settings.min_batch_bytes)),
             settings: settings.clone(),
             extents,
+            segment,
             only_short_from: self.compressor.only_short_from.unwrap_or(Revision::END),
             min_dictionary: (*min_dictionary).max(1),
             is_rewrite,
@@ -469,18 +511,60 @@ impl Store {
         Some(extents)
     }
 
+    /// The job for the next segment of a rewrite that has passed the extents, and that segment's key.
+    fn segment_to_rewrite(&mut self) -> Option<(SegmentJob, Vec<u8>)> {
+        let from = self.compressor.base_from.clone().filter(|_| self.compressor.suspended.is_none())?;
+        if !self.tree.disk_state().can_grow() && !self.compressor.may_use_reserve() {
+            self.compressor.suspended = Some(self.compressor.next);
+            return None;
+        }
+        // An error means a bad page, which ends the next step of maintenance.
+        let (step, start) =
+            self.begin_recoding(&from).inspect_err(|_| self.compressor.base_from = None).ok()?;
+        Some((SegmentJob { step, from }, start))
+    }
+
+    /// Replaces the runs of a segment, whose values may name the dictionary of this id and `content`.
+    fn adopt_segment(&mut self, done: SegmentDone, dictionary: u64, content: &[u8]) -> Result<(), Error> {
+        let SegmentDone { swept, next, uses_dictionary } = done;
+        let recoded = self.end_recoding(swept, |store| {
+            let stored_len = store.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
+            if uses_dictionary && stored_len != Some(content.len()) {
+                store.put_dictionary(dictionary, content)?;
+            }
+            Ok(())
+        })?;
+
+        let compressor = &mut self.compressor;
+        match recoded {
+            Recoded::Stale => {}
+            Recoded::LacksRoom => compressor.suspended = Some(compressor.next),
+            Recoded::Installed | Recoded::Unchanged => {
+                compressor.probes = compressor.probes.filter(|_| !uses_dictionary).map(|jobs| jobs + 1);
+                // A rewrite that nobody requested does not read all of a base that has nothing to compress.
+                compressor.base_from =
+                    next.filter(|_| compressor.probes.is_none_or(|jobs| jobs < MAX_PROBES));
+                compressor.replacement.iter_mut().for_each(|part| part.has_passed_segment = true);
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces extents with the results of the job. Ignores any job but the last one.
     pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
-        let JobDone { number, last, groups, dictionary, encoder } = done;
+        let JobDone { number, last, groups, segment, dictionary, encoder } = done;
         let Some(job) = self.compressor.running.take_if(|running| running.number == number) else {
             return Ok(());
         };
-        self.compressor.note_result(&job, &groups);
-
         let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
-        let adoption = self.adopt_groups(&job, groups, dictionary, content)?;
+        if let Some(segment) = segment {
+            self.adopt_segment(segment, dictionary, content)?;
+        } else {
+            self.compressor.note_result(&job, &groups);
+            let adoption = self.adopt_groups(&job, groups, dictionary, content)?;
+            self.plan_next_job(&job, last, &adoption);
+        }
         self.compressor.encoder = encoder;
-        self.plan_next_job(&job, last, &adoption);
 
         // A rewrite ends when its range has no extent left.
         if job.is_rewrite

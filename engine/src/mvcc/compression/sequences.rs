@@ -72,8 +72,11 @@ pub(super) struct Writer<'w> {
 }
 
 impl<'w> Writer<'w> {
+    /// If the value begins `text`, its sequences decode after any other bytes too.
     pub(super) fn new(text: &'w [u8], start: usize, out: &'w mut Vec<u8>) -> Writer<'w> {
-        Writer { text, out, done: start, alignment: 0 }
+        // No offset is near this one, so the first copy from the dictionary has an absolute one.
+        let alignment = if start == 0 { usize::MAX / 4 } else { 0 };
+        Writer { text, out, done: start, alignment }
     }
 
     pub(super) fn done(&self) -> usize {

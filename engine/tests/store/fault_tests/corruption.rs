@@ -10,7 +10,9 @@ use harness::fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices};
+use super::script::Step::{
+    self, AddBase, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices, Sweep,
+};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{Runner, fingerprint, options};
 use crate::campaign::{by_size, memory_file, on_all_cores, plant, scaled};
@@ -18,7 +20,7 @@ use crate::crash_loop::ImageLoader;
 
 const PAGE: usize = 4096;
 /// The files to corrupt: many small pages, history, large values, a partial compaction, many free pages, nearly empty,
-/// long keys, compressed values.
+/// long keys, compressed values, and a sorted base with lent pages and with deltas.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(120, Small), Checkpoint, Batch(120, Small), Checkpoint],
     &[Batch(60, Mixed), Checkpoint, Batch(60, Mixed), Checkpoint, Batch(9, Mixed), Checkpoint],
@@ -37,6 +39,18 @@ const SAMPLES: &[&[Step]] = &[
     &[Batch(1, Small), Checkpoint, Batch(1, Small), Checkpoint],
     &[Batch(9, LongKeys), Checkpoint, Batch(9, LongKeys), Checkpoint],
     &[Batch(6, Large), Extents(0), Checkpoint, Batch(6, Large), Extents(0), Checkpoint],
+    &[
+        AddBase,
+        Batch(10, Large),
+        Checkpoint,
+        Compact(100),
+        Sweep,
+        Checkpoint,
+        Batch(3, Mixed),
+        Compact(100),
+        Sweep,
+        Checkpoint,
+    ],
 ];
 /// The approximate number of corruptions, and the minimum number that must hit pages in use.
 const TRIED: u64 = 600_000;
@@ -49,6 +63,8 @@ struct Sample {
     before: Vec<u8>,
     /// By page: whether the newest state refers to it. Meta pages count as used.
     used: Vec<bool>,
+    /// Reads skip the replaced entries of a base, and the bytes around a run. Only the scrub must find those.
+    has_base: bool,
     newest_meta: usize,
     newest: u32,
     older: u32,
@@ -82,6 +98,7 @@ fn sample(script: &[Step], seed: u64) -> Sample {
         }
     }
     runner.assert_compressed_by(script);
+    assert!(seed > 1 || runner.store.has_base() == (runner.lent_writes > 0));
     let bytes = disk.image().files[0].to_vec();
     let [.., older, newest] = checksums[..] else { panic!("two checkpoints or more") };
     let mut loader = ImageLoader::new();
@@ -95,18 +112,27 @@ fn sample(script: &[Step], seed: u64) -> Sample {
     let used: Vec<bool> = (0..bytes.len() / PAGE).map(used).collect();
     let unused = used.iter().filter(|used| !**used).count() as u64;
     assert_eq!(report.free_pages, unused + report.pages - used.len() as u64, "a page is used or free");
-    Sample { bytes, before, used, newest_meta: (report.generation % 2) as usize, newest, older }
+    Sample {
+        bytes,
+        before,
+        used,
+        has_base: runner.store.has_base(),
+        newest_meta: (report.generation % 2) as usize,
+        newest,
+        older,
+    }
 }
 
 impl Sample {
-    /// Opens and reads a file whose pages `hit` are corrupt. Every fourth call also runs `check`.
+    /// Opens and reads a file whose pages `hit` are corrupt. Every fourth call also runs `check`, and with a
+    /// base each does.
     fn verify(&self, file: &Arc<dyn File>, hit: &[usize], tally: &mut Tally) -> Result<(), String> {
         let outcome = match read(file) {
             Ok(checksum) => Outcome::Read(checksum),
             Err(e) => Outcome::Rejected(e),
         };
         let used = hit.iter().any(|page| self.used.get(*page).is_some_and(|used| *used));
-        if (tally.detected + tally.unused).is_multiple_of(4) {
+        if self.has_base || (tally.detected + tally.unused).is_multiple_of(4) {
             let check = engine::check(&**file);
             let noticed = match &check {
                 Ok(report) => !report.findings.is_empty() || report.other_meta.is_some(),
@@ -127,7 +153,7 @@ impl Sample {
                 let right = match used {
                     false => checksum == self.newest,
                     true if hit.contains(&self.newest_meta) => checksum == self.older,
-                    true => metas_only && checksum == self.newest,
+                    true => (metas_only || (self.has_base && fails_scrub(file))) && checksum == self.newest,
                 };
                 if !right {
                     return Err("read without an error, and wrong".into());
@@ -245,6 +271,11 @@ impl Sample {
     }
 }
 
+fn fails_scrub(file: &Arc<dyn File>) -> bool {
+    let view = Store::open(Arc::clone(file), options()).unwrap().reader().view();
+    matches!(view.scrub_slice(&mut Default::default(), usize::MAX), Err(Error::Damaged { .. }))
+}
+
 /// Opens and reads everything. Nothing is cached from one call to the next.
 fn read(file: &Arc<dyn File>) -> Result<u32, Error> {
     let store = Store::open(Arc::clone(file), options())?;
@@ -279,4 +310,38 @@ fn corruption_is_detected_before_use() {
     let tally = campaign(tried).unwrap();
     println!("{} corruptions detected, {} in unused pages", tally.detected, tally.unused);
     assert!(tally.detected >= MIN_DETECTED * tried / TRIED, "{tally:?}");
+}
+
+#[test]
+fn a_flipped_bit_in_a_run_is_an_error_with_its_place() {
+    let disk = Disk::default();
+    let mut store = Store::open(Arc::new(disk.database()), options()).unwrap();
+    store.add_base().unwrap();
+    let mut write = store.begin();
+    (0..40).for_each(|key| _ = write.put(&[key], &[0xa7; 1500], 0).unwrap());
+    write.finish().unwrap();
+    let mut write = store.begin();
+    write.put(b"last", b"", 0).unwrap();
+    write.finish().unwrap();
+    store.compact(store.revision()).unwrap();
+    store.lend_pages(1 << 20).unwrap();
+    while !store.compact_slice(100).unwrap().done {}
+    store.checkpoint_now().unwrap();
+    drop(store);
+
+    let bytes = disk.image().files[0].to_vec();
+    let mut loader = ImageLoader::new();
+    let mut pages = 0;
+    for at in (PAGE / 4..bytes.len()).step_by(PAGE).filter(|at| bytes[at - 64..at + 64].contains(&0xa7)) {
+        let mut bytes = bytes.clone();
+        bytes[at] ^= 4;
+        let file: Arc<dyn File> = loader.load(&bytes);
+        let error = read(&file).unwrap_err();
+        let page = (at / PAGE) as u64;
+        assert!(matches!(error, Error::Damaged { page: found, .. } if found == page), "page {page}: {error}");
+        assert!(error.to_string().contains(&format!("(byte {}) of", page * PAGE as u64)), "{error}");
+        assert!(fails_scrub(&file) && !engine::check(&*file).unwrap().findings.is_empty(), "page {page}");
+        pages += 1;
+    }
+    assert!(pages >= 14, "{pages}");
 }

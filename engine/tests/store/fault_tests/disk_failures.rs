@@ -11,8 +11,10 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::power_cuts::{open, recover};
+use super::script::Step::{AddBase, Batch, BeginSweeps, Checkpoint, Compact, Lend};
+use super::script::Values::Large;
 use super::script::{Runner, Step, fingerprint};
-use super::scripts::SCRIPTS;
+use super::scripts::{BASE_SCRIPTS, SCRIPTS};
 use crate::campaign::{by_size, on_all_cores, plant};
 use crate::crash_loop::ImageLoader;
 
@@ -88,7 +90,7 @@ fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) ->
         Some((Error::NoSpace { .. }, None)) if recoverable => {}
         Some((Error::Io { .. }, None)) => {}
         Some((Error::Io { .. }, Some(runner))) => {
-            let early = script.iter().any(|step| matches!(step, Step::Extents(_)));
+            let early = script.iter().any(|step| matches!(step, Step::Extents(_) | Step::AddBase));
             poisoned(&disk, runner, &failed, early)?;
         }
         Some((error, _)) => return Err(format!("the failure became: {error}")),
@@ -114,7 +116,7 @@ fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) ->
 }
 
 /// Checks that writing has stopped and reading continues, even after the kernel drops the unsynced writes. Only extents
-/// that were written `early` may then be reported as corrupt.
+/// and runs that were written `early` may then be reported as corrupt.
 fn poisoned(disk: &Disk, mut runner: Runner, failed: &Op, early: bool) -> Result<(), String> {
     let view = runner.store.reader().view();
     let before = fingerprint(&view).map_err(|e| format!("after the failure: {e}"))?;
@@ -183,4 +185,35 @@ fn a_failure_at_every_operation_of_every_script() {
     let all = campaign().unwrap();
     println!("{all} failures");
     assert!(all >= by_size(60, 1000, 3000), "{all}");
+}
+
+#[test]
+fn a_failure_at_every_operation_of_a_store_with_a_base() {
+    plant(EngineFault::DenseLabels);
+    let all = run(BASE_SCRIPTS, &[Fault::Eio, Fault::Enospc, Fault::Short], by_size(6, 3, 1)).unwrap();
+    println!("{all} failures");
+    assert!(all >= by_size(30, 60, 180), "{all}");
+}
+
+/// The log no longer has the data of a run, so the store must stop before it relies on one that was not written.
+#[test]
+fn a_lost_write_of_a_run_is_found_before_the_run_is_installed() {
+    for lost in 0.. {
+        let disk = Disk::default();
+        let mut runner = Runner::new(disk.clone(), open(&disk).unwrap(), 1);
+        let script = [AddBase, Batch(16, Large), Compact(100), Checkpoint, Lend(512), BeginSweeps];
+        script.into_iter().for_each(|step| runner.step(step).unwrap());
+        let before = fingerprint(&runner.store.reader().view()).unwrap();
+
+        disk.fail_at(lost, Fault::Ignored);
+        let result = runner.step(Step::RunSweeps).and_then(|()| runner.step(Step::EndSweeps));
+        if disk.operations() <= lost {
+            assert!(lost > 0 && result.is_ok(), "no run was written");
+            break;
+        }
+        assert!(matches!(result, Err(Error::Damaged { .. })), "write {lost}: {result:?}");
+        assert!(runner.store.begin_checkpoint().is_none());
+        drop(runner);
+        assert_eq!(fingerprint(&open(&disk).unwrap().reader().view()).unwrap(), before);
+    }
 }

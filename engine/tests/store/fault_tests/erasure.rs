@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::mutants::ErasureFault;
-use engine::{Goal, KeyRange, Store, SystemBucket};
+use engine::{BaseShape, Goal, KeyRange, Store, SystemBucket};
 use harness::fake_disk::{Disk, Image, Sampling, crash_points};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::full_disk::Driver;
-use super::script::options;
+use super::script::{Layout, WIDE, options};
 use crate::campaign::{by_size, on_all_cores};
 use crate::crash_loop::ImageLoader;
 
@@ -20,6 +20,7 @@ use crate::crash_loop::ImageLoader;
 const MARK: &[u8] = b"gonegonegone";
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 const GROUPS: usize = 40;
+const LAYOUTS: [Layout; 2] = [Layout::HistoryOnly, Layout::SortedBase];
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -80,11 +81,13 @@ impl Subject {
         let disk = Disk::recording(image);
         let mut store = Store::open(Arc::new(disk.database()), options()).unwrap();
         store.set_compression(Some(super::compression()));
+        store.set_base_shape(if seed % 4 == 1 { BaseShape::TINY } else { WIDE });
+        store.set_blind_puts(seed.is_multiple_of(2));
         Subject { disk, store, driver: Driver::new(), random: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Returns a store whose marks are all deleted, but not compacted, and its keys and values.
-    fn with_marks(seed: u64) -> (Subject, Model) {
+    /// Returns a store whose marks are all deleted, but not compacted, and its keys and values. A base has the marks.
+    fn with_marks(seed: u64, layout: Layout) -> (Subject, Model) {
         let mut subject = Subject::open(Image::default(), seed);
         let mut model = Model::new();
         let mut marked = Vec::new();
@@ -129,6 +132,17 @@ impl Subject {
                 subject.settle();
             }
         }
+        if layout == Layout::SortedBase {
+            // The record of this value stays in its extent, and the last put replaces the other one.
+            marked.push(b"large".to_vec());
+            subject.put(b"large", 1, &[MARK, &random_bytes(seed, 40_000)].concat(), 0);
+            subject.put(b"last", 1, MARK, 0);
+            model.insert(b"swept".to_vec(), subject.put(b"swept", 0, b"", 0));
+            subject.store.add_base().unwrap();
+            subject.store.compact(subject.store.revision()).unwrap();
+            subject.store.publish();
+            subject.driver.sweep(&mut subject.store);
+        }
         for key in marked {
             let mut write = subject.store.begin();
             write.delete(&key).unwrap();
@@ -166,6 +180,7 @@ impl Subject {
     }
 
     fn settle(&mut self) {
+        self.store.publish();
         self.driver.write_all(&mut self.store);
     }
 
@@ -199,10 +214,13 @@ impl Subject {
     }
 }
 
-fn erase_beside_writes(seed: u64) -> Result<(), String> {
-    let (mut subject, mut model) = Subject::with_marks(seed);
+fn erase_beside_writes(seed: u64, layout: Layout) -> Result<(), String> {
+    let (mut subject, mut model) = Subject::with_marks(seed, layout);
     subject.request();
     subject.run_while(|subject| {
+        if layout == Layout::SortedBase {
+            subject.store.lend_pages(256 << 10).unwrap();
+        }
         let key = model.keys().nth(subject.random.random_range(0..model.len())).unwrap().clone();
         match subject.random.random_range(0..8) {
             0 | 1 => _ = model.insert(key.clone(), subject.put(&key, 2, b"", 0)),
@@ -221,6 +239,8 @@ fn erase_beside_writes(seed: u64) -> Result<(), String> {
         }
         subject.is_defragmenting()
     });
+    // The pages of a step that was running are erased later.
+    subject.run_while(|subject| subject.driver.schedules.is_erasing());
     subject.check(&model)
 }
 
@@ -229,10 +249,56 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
     use ErasureFault::{
         KeepsDictionaries, KeepsDroppedRecords, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes,
     };
+    let erase_beside_writes = |seed| erase_beside_writes(seed, Layout::HistoryOnly);
     on_all_cores(harness::test_size::seeds(0..by_size(2, 2, 400)), erase_beside_writes).unwrap();
     for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
         assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");
+    }
+}
+
+#[test]
+fn no_mark_remains_in_a_base() {
+    let seeds = harness::test_size::seeds(0..by_size(2, 4, 100));
+    on_all_cores(seeds, |seed| erase_beside_writes(seed, Layout::SortedBase)).unwrap();
+    ErasureFault::KeepsDictionaries.plant();
+    assert!(erase_beside_writes(0, Layout::SortedBase).is_err());
+}
+
+/// Each rewrite is interrupted once it has reached the base.
+#[test]
+fn a_rewrite_reaches_the_values_in_runs_also_after_a_restart() {
+    let (mut subject, model) = Subject::with_marks(0, Layout::SortedBase);
+    subject.store.compact(subject.store.revision()).unwrap();
+    subject.store.publish();
+    subject.driver.sweep(&mut subject.store);
+    let count_compressed = |store: &Store| {
+        let view = store.reader().view();
+        let is_compressed =
+            |key: &&Vec<u8>| view.get(key, 0).unwrap().unwrap().stored_record().unwrap().plain().is_none();
+        model.keys().filter(is_compressed).count()
+    };
+
+    for settings in [Some(super::compression()), None, Some(super::compression())] {
+        subject.store.set_compression(settings.clone());
+        subject.store.rewrite_values().unwrap();
+        subject.store.publish();
+        let before = count_compressed(&subject.store);
+        while count_compressed(&subject.store) == before {
+            let written = subject.store.begin_extents(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
+            subject.store.end_extents(written).unwrap();
+            subject.store.publish();
+        }
+        subject.store.checkpoint_now().unwrap();
+
+        subject = Subject::open(subject.disk.image(), 0);
+        subject.store.set_compression(settings.clone());
+        assert!(subject.store.is_rewriting_values());
+        subject.settle();
+        assert_eq!(subject.store.contents().has_compressed_values(), settings.is_some());
+        assert!(settings.is_none() || count_compressed(&subject.store) > 50);
+        assert!(contents_of(&subject.store) == model);
+        assert_eq!(subject.store.contents().audit().unwrap(), [""; 0]);
     }
 }
 
@@ -245,7 +311,11 @@ fn the_search_looks_into_zstd_frames() {
 
 #[test]
 fn a_power_cut_during_an_erasure_loses_nothing() {
-    let (mut subject, model) = Subject::with_marks(1);
+    LAYOUTS.into_iter().for_each(cut_power_during_erasure);
+}
+
+fn cut_power_during_erasure(layout: Layout) {
+    let (mut subject, model) = Subject::with_marks(1, layout);
     let start = subject.disk.image();
     let mut loader = ImageLoader::new();
     subject.request();
@@ -268,7 +338,7 @@ fn a_power_cut_during_an_erasure_loses_nothing() {
 
 #[test]
 fn the_pages_of_a_view_are_erased_after_it_is_dropped() {
-    let (mut subject, model) = Subject::with_marks(2);
+    let (mut subject, model) = Subject::with_marks(2, Layout::HistoryOnly);
     let view = subject.store.reader().view();
     let hash = view.hash_all().unwrap();
     subject.request();
@@ -283,7 +353,7 @@ fn the_pages_of_a_view_are_erased_after_it_is_dropped() {
 
 #[test]
 fn a_request_during_a_run_erases_what_was_compacted_since_its_start() {
-    let (mut subject, model) = Subject::with_marks(3);
+    let (mut subject, model) = Subject::with_marks(3, Layout::HistoryOnly);
     let generation = subject.store.open_info().generation;
     subject.driver.schedules.defragmenter.request(Goal::Erase);
     subject.run_while(|subject| subject.store.open_info().generation < generation + 2);
@@ -295,7 +365,11 @@ fn a_request_during_a_run_erases_what_was_compacted_since_its_start() {
 
 #[test]
 fn a_file_that_cannot_grow_is_erased() {
-    let (mut subject, mut model) = Subject::with_marks(4);
+    LAYOUTS.into_iter().for_each(erase_on_full_disk);
+}
+
+fn erase_on_full_disk(layout: Layout) {
+    let (mut subject, mut model) = Subject::with_marks(4, layout);
     subject.settle();
     subject.disk.configure(|behavior| behavior.full = true);
     for number in 0_u32.. {
@@ -313,7 +387,7 @@ fn a_file_that_cannot_grow_is_erased() {
 
 #[test]
 fn zeros_without_space_are_reported() {
-    let (mut subject, model) = Subject::with_marks(5);
+    let (mut subject, model) = Subject::with_marks(5, Layout::HistoryOnly);
     subject.request();
     subject.run_while(|subject| !subject.driver.schedules.is_erasing());
     subject.disk.configure(|behavior| {
@@ -326,7 +400,11 @@ fn zeros_without_space_are_reported() {
 
 #[test]
 fn a_tool_erases_and_compresses_no_plain_value() {
-    let (mut subject, mut model) = Subject::with_marks(6);
+    LAYOUTS.into_iter().for_each(erase_with_tool);
+}
+
+fn erase_with_tool(layout: Layout) {
+    let (mut subject, mut model) = Subject::with_marks(6, layout);
     let secrets: Vec<_> = (0..40).map(|number| format!("/registry/secrets/{number}").into_bytes()).collect();
     model.extend(secrets.iter().map(|key| (key.clone(), subject.put(key, 2, b"", 0))));
     subject.store.compact(subject.store.revision()).unwrap();
@@ -338,5 +416,26 @@ fn a_tool_erases_and_compresses_no_plain_value() {
     let view = subject.store.reader().view();
     let is_plain =
         |key: &Vec<u8>| view.get(key, 0).unwrap().unwrap().stored_record().unwrap().plain().is_some();
-    assert!(secrets.iter().all(is_plain) && subject.store.saved_bytes() > 0);
+    assert!(secrets.iter().all(is_plain) && view.contents().has_compressed_values());
+}
+
+/// A fold gives the put its exact numbers, which are longer than those with which it was compressed.
+#[test]
+fn a_compressed_blind_put_stays_readable() {
+    let mut subject = Subject::open(Image::default(), 0);
+    subject.store.add_base().unwrap();
+    let mut model = Model::new();
+    for _ in 0..3 {
+        for number in 0..100 {
+            let key = format!("a key that its value repeats: {number}").into_bytes();
+            model.insert(key.clone(), subject.put(&key, 2, &key, 0));
+        }
+        subject.store.checkpoint_now().unwrap();
+        let written = subject.store.begin_extents(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
+        subject.store.end_extents(written).unwrap();
+        subject.store.compact(subject.store.revision()).unwrap();
+        while !subject.store.compact_slice(100).unwrap().done {}
+        subject.store.publish();
+        assert!(subject.store.contents().has_compressed_values() && contents_of(&subject.store) == model);
+    }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use engine::{
     BackgroundWrite, BackgroundWriteDone, CheckpointPolicy, Compression, Error, ExpiryCause, Goal, Options,
-    READ_AHEAD_BYTES, ReadAhead, Schedules, Slices, Store,
+    READ_AHEAD_BYTES, ReadAhead, Schedules, Slices, Store, Swept,
 };
 use harness::fake_disk::FailingFile;
 use rand::{Rng, SeedableRng};
@@ -17,6 +17,7 @@ pub(super) struct Driver {
     pub(super) schedules: Schedules,
     written: Option<Result<BackgroundWriteDone, Error>>,
     read: Option<ReadAhead>,
+    swept: Vec<Swept>,
     wants_checkpoint: bool,
     now: Instant,
 }
@@ -32,6 +33,7 @@ impl Driver {
             schedules: Schedules::new(policy, now),
             written: None,
             read: None,
+            swept: Vec::new(),
             wants_checkpoint: false,
             now,
         }
@@ -46,7 +48,11 @@ impl Driver {
         if let Some(written) = self.written.take() {
             schedules.complete_write(store, written, *now).unwrap();
         }
+        self.swept.drain(..).for_each(|swept| schedules.complete_sweep(store, swept).unwrap());
         let slices = schedules.run_slices(store, *now, false, &mut || *now).unwrap();
+        while let Some(step) = schedules.begin_sweep(store, 3).unwrap() {
+            self.swept.push(step.run());
+        }
         let read = schedules.begin_read(store);
         let write = schedules.begin_write(store, *now, std::mem::take(&mut self.wants_checkpoint)).unwrap();
         self.read = read.map(|read| read.read(&store.reader().view(), read_bytes).unwrap());
@@ -75,6 +81,23 @@ impl Driver {
             }
         }
         panic!("the writes do not end");
+    }
+
+    /// Runs steps until the sweep of a base and the checkpoints have had no work for a while.
+    pub(super) fn sweep(&mut self, store: &mut Store) {
+        let mut quiet_steps = 0;
+        for _ in 0..20_000 {
+            self.now += Duration::from_millis(100);
+            self.step_and_run(store);
+            assert!(!matches!(self.written, Some(Err(_))), "a checkpoint does not fit");
+            let is_quiet =
+                self.swept.is_empty() && !store.compaction_pending() && !store.is_reclaiming_base();
+            quiet_steps = if is_quiet { quiet_steps + 1 } else { 0 };
+            if quiet_steps == 30 {
+                return self.write_all(store);
+            }
+        }
+        panic!("the sweep does not end: {:?}, {:?}", store.sizes(), store.checkpoint_backlog());
     }
 
     /// Simulates the slowest possible disk: compaction repacks as much as it may before each write completes. Returns
@@ -351,6 +374,139 @@ fn a_rewrite_that_fills_the_disk_skips_no_value() {
         }
         driver.write_all(&mut store);
         assert_eq!(store.saved_bytes() > 0, is_full);
+    }
+}
+
+/// Puts `keys` values of 1,000 bytes in a scattered order. Then the file cannot grow, and more puts fill it.
+fn fill_disk(dir: &tempfile::TempDir, keys: u64, has_base: bool) -> (Arc<FailingFile>, Store, Driver) {
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    let mut driver = Driver::new();
+    for number in 0..keys {
+        put(&mut store, number * 7919 % keys, 1000);
+        if number % 1000 == 0 {
+            driver.write_all(&mut store);
+        }
+    }
+    if has_base {
+        store.add_base().unwrap();
+        store.compact(store.revision()).unwrap();
+        store.publish();
+        driver.sweep(&mut store);
+    }
+    driver.write_all(&mut store);
+    file.max_bytes.store(store.sizes().file_bytes, Ordering::Relaxed);
+    for key in keys.. {
+        if store.room_on_full_disk() == Some(0) {
+            break;
+        }
+        put(&mut store, key, 1000);
+        if key % 50 == 0 {
+            driver.step_and_run(&mut store);
+        }
+    }
+    driver.write_all(&mut store);
+    (file, store, driver)
+}
+
+fn assert_intact(file: &FailingFile, store: &Store, keys: u64) {
+    assert_eq!(store.contents().count(&engine::KeyRange::all(), 0).unwrap(), keys);
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+    assert_eq!(engine::check(file).unwrap().findings, []);
+}
+
+/// The history is several times the reserve, so it cannot exist twice.
+#[test]
+fn an_old_file_converts_on_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, mut store, mut driver) = fill_disk(&dir, 12_000, false);
+    let keys = store.contents().count(&engine::KeyRange::all(), 0).unwrap();
+    store.add_base().unwrap();
+    store.compact(store.revision()).unwrap();
+    store.publish();
+    driver.sweep(&mut store);
+    assert_intact(&file, &store, keys);
+}
+
+/// So few deletions make no fold due by themselves.
+#[test]
+fn deletions_free_the_space_of_a_base_on_a_full_disk() {
+    const KEYS: u64 = 12_000;
+    let dir = tempfile::tempdir().unwrap();
+    let (file, mut store, mut driver) = fill_disk(&dir, KEYS, true);
+    let keys = store.contents().count(&engine::KeyRange::all(), 0).unwrap();
+    let before = store.sizes().in_use_bytes;
+    for key in (0..KEYS).step_by(6) {
+        let mut write = store.begin();
+        write.delete(&key.to_be_bytes()).unwrap();
+        write.finish().unwrap();
+    }
+    store.compact(store.revision()).unwrap();
+    store.publish();
+    driver.sweep(&mut store);
+
+    let sizes = store.sizes();
+    assert!(store.room_on_full_disk() != Some(0) && sizes.in_use_bytes < before, "{sizes:?} after {before}");
+    assert_intact(&file, &store, keys - KEYS / 6);
+}
+
+/// A store of this many MiB, of which the sweep has moved nothing yet.
+fn with_unswept_history(mib: u64) -> (Store, Driver) {
+    let mut store = Store::open(Arc::new(crate::campaign::memory_file()), Options::default()).unwrap();
+    store.add_base().unwrap();
+    (0..mib * 64).for_each(|key| put(&mut store, key, 16 << 10));
+    store.compact(store.revision()).unwrap();
+    store.checkpoint_now().unwrap();
+    (store, Driver::new())
+}
+
+#[test]
+fn closing_sweeps_only_a_small_store_and_takes_the_lent_pages_back() {
+    for mib in [2, 20] {
+        let (mut store, _) = with_unswept_history(mib);
+        store.lend_pages(64 << 20).unwrap();
+        store.shrink_file().unwrap();
+        assert_eq!(store.compaction_pending(), mib > 16);
+        assert!(store.sizes().file_bytes < (2 * mib + 4) << 20, "{:?}", store.sizes());
+    }
+}
+
+#[test]
+fn a_requested_defragmentation_moves_runs_and_takes_the_lent_pages_back() {
+    let (mut store, mut driver) = with_unswept_history(12);
+    driver.sweep(&mut store);
+    store.lend_pages(64 << 20).unwrap();
+    driver.schedules.defragmenter.request(Goal::Shrink);
+    for _ in 0..5000 {
+        put(&mut store, 0, 10);
+        driver.step_and_run(&mut store);
+        if !driver.schedules.defragmenter.is_running() {
+            break;
+        }
+    }
+    assert!(store.sizes().file_bytes < 18 << 20, "{:?}", store.sizes());
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+#[test]
+fn a_compaction_frees_what_was_counted_in_a_base() {
+    let (mut store, mut driver) = with_unswept_history(4);
+    driver.sweep(&mut store);
+    for is_blind in [false, true] {
+        store.set_blind_puts(is_blind);
+        // The first put of a key replaces an entry, and the second one a record.
+        for key in (u64::from(is_blind)..256).step_by(16).flat_map(|key| [key, key]) {
+            put(&mut store, key, 1000);
+        }
+        put(&mut store, 1000, 0);
+        let freed = store.contents().freed_by_compaction(u64::MAX).unwrap();
+        let before = store.data_bytes();
+        store.compact(freed.revision).unwrap();
+        store.reclaim_base();
+        store.publish();
+        driver.sweep(&mut store);
+        let dropped = before - store.data_bytes();
+        assert!((freed.bytes..freed.bytes + 1000).contains(&dropped), "{dropped} for {freed:?}");
     }
 }
 

@@ -14,7 +14,9 @@ use harness::fake_disk::{Disk, Image};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Repack, Slice, Slices};
+use super::script::Step::{
+    self, AddBase, Batch, Checkpoint, Compact, DeleteRange, Extents, Repack, Slice, Slices, Sweep,
+};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{Runner, fingerprint, options};
 use crate::campaign::{on_all_cores, scaled};
@@ -22,8 +24,8 @@ use crate::campaign::{on_all_cores, scaled};
 const PAGE: usize = 4096;
 const NAME: &str = "db";
 
-/// The files: a short last extent, dropped records, large values, long keys, many free pages before the used ones, and
-/// compressed values.
+/// The files: a short last extent, dropped records, large values, long keys, many free pages before the used ones,
+/// compressed values, and a sorted base.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(8, Small)],
     &[Batch(120, Small), Checkpoint, Batch(30, Small)],
@@ -32,6 +34,17 @@ const SAMPLES: &[&[Step]] = &[
     &[Batch(12, LongKeys), Checkpoint, Batch(20, Small)],
     &[Batch(30, Large), Checkpoint, Batch(200, Small), Checkpoint, Compact(100), Slices, Checkpoint],
     &[Batch(9, Large), Extents(0), Batch(9, Mixed)],
+    &[
+        AddBase,
+        Batch(10, Large),
+        Checkpoint,
+        Compact(100),
+        Sweep,
+        Batch(4, Mixed),
+        Compact(100),
+        Sweep,
+        Batch(20, Mixed),
+    ],
 ];
 
 /// What the writer does after the flip. Each script starts with another path that copies or interprets stored bytes.

@@ -3,12 +3,13 @@
 
 use base::mutants::EngineFault;
 
+use super::script::Layout::{HistoryOnly, SortedBase};
 use super::{corruption, disk_failures, live_corruption, power_cuts, restart};
 use crate::campaign::{Campaign, assert_all_found};
 use crate::model::canaries;
 
-const POWER_CUTS: Campaign = || power_cuts::campaign(0..60).map(drop);
-const RESTARTS: Campaign = || restart::campaign(0..30).map(drop);
+const POWER_CUTS: Campaign = || power_cuts::campaign(0..60, HistoryOnly).map(drop);
+const RESTARTS: Campaign = || restart::campaign(0..30, HistoryOnly).map(drop);
 const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
 const EVERY_EIO: Campaign = || disk_failures::eio_campaign().map(drop);
 const CORRUPTION: Campaign = || corruption::campaign(harness::test_size::sized(2000, 20_000)).map(drop);
@@ -22,9 +23,14 @@ fn every_planted_fault_is_found() {
         (EngineFault::ReuseBeforeDurable, "power cuts", POWER_CUTS),
         (EngineFault::NoMetaSync, "power cuts", POWER_CUTS),
         (EngineFault::FreeMapOmitsPages, "power cuts", POWER_CUTS),
+        (EngineFault::FreeMapOmitsPages, "power cuts with a base", || {
+            power_cuts::campaign(0..60, SortedBase).map(drop)
+        }),
         (EngineFault::OpensUnsynced, "restarts, then power cuts", RESTARTS),
         (EngineFault::OpensFromCache, "restarts, then power cuts", RESTARTS),
-        (EngineFault::DictionaryFreedEarly, "power cuts", || power_cuts::campaign(4..60).map(drop)),
+        (EngineFault::DictionaryFreedEarly, "power cuts", || {
+            power_cuts::campaign(4..60, HistoryOnly).map(drop)
+        }),
         (EngineFault::DictionaryNotDurable, "power cuts", POWER_CUTS),
         (EngineFault::NotPoisoned, "disk failures", DISK_FAILURES),
         (EngineFault::TrustsAfterFailure, "disk failures", EVERY_EIO),

@@ -12,7 +12,7 @@ use harness::test_size;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::{Runner, Step, fingerprint, options, random_script};
+use super::script::{Layout, Runner, Step, fingerprint, options, random_script};
 use crate::campaign::{on_all_cores, plant, scaled};
 use crate::crash_loop::{ImageLoader, Recorded, Subject, Tried, crash, sum};
 
@@ -33,11 +33,13 @@ fn record(
     start: Image,
     opened: u64,
     steps: usize,
+    layout: Layout,
 ) -> Result<Recorded<States>, Error> {
     let disk = Disk::recording(start.clone());
     disk.note(Note::Durable(opened));
     let mut runner = Runner::new(disk.clone(), open(&disk)?, random.random());
-    for step in random_script(random, steps) {
+    let layout = if runner.store.has_base() { Layout::SortedBase } else { layout };
+    for step in random_script(random, steps, layout) {
         runner.step(step)?;
         if step == Step::Reopen {
             let states = std::mem::take(&mut runner.states);
@@ -122,14 +124,14 @@ impl Subject for StoreSubject {
         state: u64,
         _: &States,
     ) -> Result<Recorded<States>, String> {
-        record(random, image, state, 6).map_err(|e| e.to_string())
+        record(random, image, state, 6, Layout::HistoryOnly).map_err(|e| e.to_string())
     }
 }
 
-pub(crate) fn campaign(seeds: Range<u64>) -> Result<Tried, String> {
+pub(crate) fn campaign(seeds: Range<u64>, layout: Layout) -> Result<Tried, String> {
     let tried = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
-        let first = record(random, Image::default(), 0, 24).map_err(|e| e.to_string())?;
+        let first = record(random, Image::default(), 0, 24, layout).map_err(|e| e.to_string())?;
         let mut tried = Tried::default();
         crash::<StoreSubject>(random, &mut ImageLoader::new(), &first, 0, &mut tried)?;
         Ok(tried)
@@ -140,11 +142,23 @@ pub(crate) fn campaign(seeds: Range<u64>) -> Result<Tried, String> {
 #[test]
 fn every_state_of_a_store_opens_to_a_checkpoint() {
     plant(EngineFault::DenseLabels);
-    let tried = campaign(test_size::seeds(0..scaled(RUNS))).unwrap();
+    let tried = campaign(test_size::seeds(0..scaled(RUNS)), Layout::HistoryOnly).unwrap();
     let all: u64 = tried.iter().sum();
     println!("{all} states of the store's file, by crashes in a row: {tried:?}");
     if test_size::has_usual_seeds() {
         assert!(all >= scaled(MIN_STATES), "{all}");
         assert!((tried[1] + tried[2]) * 10 >= all && tried[2] * 100 >= all, "{tried:?}");
     }
+}
+
+/// `check` finds a page that is neither used nor free, so no lent page is leaked.
+#[test]
+fn every_state_of_a_store_with_a_base_opens_to_a_checkpoint() {
+    plant(EngineFault::DenseLabels);
+    let tried = campaign(test_size::seeds(0..scaled(RUNS / 2)), Layout::SortedBase).unwrap();
+    println!("states of a file with a base, by crashes in a row: {tried:?}");
+    assert!(
+        !test_size::has_usual_seeds() || tried.iter().sum::<u64>() >= scaled(MIN_STATES / 2),
+        "{tried:?}"
+    );
 }

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::power_cuts::recover;
-use super::script::{Runner, Step, options, random_script};
+use super::script::{Layout, Runner, Step, options, random_script};
 use crate::campaign::{on_all_cores, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
@@ -59,11 +59,11 @@ fn restart_and_cut(
 }
 
 /// Returns the number of process deaths and of states tried.
-pub(crate) fn campaign(seeds: std::ops::Range<u64>) -> Result<[usize; 2], String> {
+pub(crate) fn campaign(seeds: std::ops::Range<u64>, layout: Layout) -> Result<[usize; 2], String> {
     let all = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let without_reopening = |random: &mut ChaCha8Rng, steps| {
-            let mut script = random_script(random, steps);
+            let mut script = random_script(random, steps, layout);
             script.retain(|step| *step != Step::Reopen);
             script
         };
@@ -95,9 +95,11 @@ pub(crate) fn campaign(seeds: std::ops::Range<u64>) -> Result<[usize; 2], String
 #[test]
 fn the_state_that_a_restart_opens_is_durable() {
     plant(EngineFault::DenseLabels);
-    let [ended, tried] = campaign(test_size::seeds(0..scaled(RUNS))).unwrap();
-    println!("{ended} processes ended at a sync, {tried} states after the next one");
-    if test_size::has_usual_seeds() {
-        assert!(ended >= scaled(RUNS) as usize * 4 && tried >= ended * 5, "{ended}, {tried}");
+    for (layout, runs) in [(Layout::HistoryOnly, scaled(RUNS)), (Layout::SortedBase, scaled(RUNS / 2))] {
+        let [ended, tried] = campaign(test_size::seeds(0..runs), layout).unwrap();
+        println!("{layout:?}: {ended} processes ended at a sync, {tried} states after the next one");
+        if test_size::has_usual_seeds() {
+            assert!(ended >= runs as usize * 4 && tried >= ended * 5, "{ended}, {tried}");
+        }
     }
 }

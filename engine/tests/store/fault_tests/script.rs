@@ -1,12 +1,29 @@
 //! Scripts that drive a store with batches of log entries and maintenance. There is no log, so a crash loses the
 //! changes after the last checkpoint.
 
-use engine::{Applied, CompactError, Defragment, Error, KeyRange, Options, Store, View};
+use engine::{
+    Applied, BaseShape, CompactError, Defragment, Error, KeyRange, Options, Store, SweepStep, Swept, View,
+};
 use harness::fake_disk::{Disk, Note};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const KEYS: u64 = 40;
+/// Its runs are long enough for lent pages.
+pub(crate) const WIDE: BaseShape = BaseShape {
+    segment_bytes: 48 << 10,
+    segment_entries: 64,
+    max_deltas: 4,
+    window_bytes: 128 << 10,
+    ..BaseShape::TINY
+};
+
+/// Whether the store of a random script has a sorted base, from its start or from some step on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    HistoryOnly,
+    SortedBase,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
@@ -36,6 +53,8 @@ impl Entry {
         match self {
             Entry::Write(seed, values) => {
                 let random = &mut ChaCha8Rng::seed_from_u64(seed);
+                // Only a segment without leases has blind puts.
+                let has_few_leases = store.has_base();
                 let mut write = store.begin();
                 for _ in 0..random.random_range(1..5) {
                     let number = random.random_range(0..KEYS);
@@ -44,6 +63,7 @@ impl Entry {
                         write.delete(&key)?;
                     } else {
                         let lease = [0, 0, 5, 6][random.random_range(0..4)];
+                        let lease = if has_few_leases && number % 4 != 1 { 0 } else { lease };
                         write.put(&key, &value(random, values), lease)?;
                     }
                 }
@@ -119,6 +139,17 @@ pub(crate) enum Step {
     Release,
     ReleaseMemory,
     Reopen,
+    AddBase,
+    /// Lends this many KiB to the sweep, or takes the pages back.
+    Lend(u64),
+    /// Begins up to two steps of the sweep.
+    BeginSweeps,
+    /// Lets the steps that have begun write their runs.
+    RunSweeps,
+    /// Installs the steps that have run.
+    EndSweeps,
+    /// Finishes the sweep with background steps and lent pages.
+    Sweep,
 }
 
 pub(crate) struct Runner {
@@ -128,6 +159,10 @@ pub(crate) struct Runner {
     /// The fingerprints of the states that a checkpoint may hold, by state number.
     pub(crate) states: std::collections::BTreeMap<u64, u32>,
     held: Vec<(View, u32)>,
+    sweeps: Vec<SweepStep>,
+    swept: Vec<Swept>,
+    /// The steps of the sweep that have written to lent pages.
+    pub(crate) lent_writes: u64,
     state: u64,
     compresses: bool,
 }
@@ -142,6 +177,9 @@ impl Runner {
         // Plain extents are written early in other ways than compressed ones, so a third of the runs has them.
         let compresses = seed % 3 != 1;
         store.set_compression(compresses.then(super::compression));
+        // Neither matters without a base.
+        store.set_base_shape(if seed % 4 == 3 { BaseShape::TINY } else { WIDE });
+        store.set_blind_puts(seed % 5 != 4);
         let state = store.applied().term;
         let mut runner = Runner {
             disk,
@@ -149,6 +187,9 @@ impl Runner {
             random: ChaCha8Rng::seed_from_u64(seed),
             states: Default::default(),
             held: Vec::new(),
+            sweeps: Vec::new(),
+            swept: Vec::new(),
+            lent_writes: 0,
             compresses,
             state,
         };
@@ -158,7 +199,8 @@ impl Runner {
 
     /// Only [`Step::Extents`] compresses. Checks that it did, if the script has that step.
     pub(crate) fn assert_compressed_by(&self, script: &[Step]) {
-        assert_eq!(self.store.saved_bytes() > 0, self.compresses && script.contains(&Step::Extents(0)));
+        let has_compressed = self.store.contents().has_compressed_values();
+        assert_eq!(has_compressed, self.compresses && script.contains(&Step::Extents(0)));
     }
 
     pub(crate) fn step(&mut self, step: Step) -> Result<(), Error> {
@@ -214,7 +256,48 @@ impl Runner {
             }
             // Only the caller knows how to reopen.
             Step::Reopen => Ok(()),
+            Step::AddBase => {
+                self.store.add_base()?;
+                self.publish();
+                Ok(())
+            }
+            Step::Lend(kib) => self.store.lend_pages(kib << 10),
+            Step::BeginSweeps => {
+                for _ in 0..2 {
+                    self.sweeps.extend(self.store.begin_sweep()?);
+                }
+                Ok(())
+            }
+            Step::RunSweeps => self.run_sweeps(),
+            Step::EndSweeps => {
+                for swept in std::mem::take(&mut self.swept) {
+                    self.store.end_sweep(swept)?;
+                    self.publish();
+                }
+                Ok(())
+            }
+            Step::Sweep => {
+                let steps =
+                    [Step::Lend(512), Step::BeginSweeps, Step::RunSweeps, Step::EndSweeps, Step::Slice(4)];
+                while self.store.compaction_pending() {
+                    steps.into_iter().try_for_each(|step| self.step(step))?;
+                }
+                Ok(())
+            }
         }
+    }
+
+    fn run_sweeps(&mut self) -> Result<(), Error> {
+        while let Some(step) = self.sweeps.pop() {
+            let (operations, had_failed) = (self.disk.operations(), self.disk.failed().is_some());
+            self.swept.push(step.run());
+            self.lent_writes += u64::from(self.disk.operations() > operations);
+            // Only the result of the step has its error.
+            if !had_failed && self.disk.failed().is_some() {
+                self.step(Step::EndSweeps)?;
+            }
+        }
+        Ok(())
     }
 
     fn batch(&mut self, entries: &[Entry]) -> Result<(), Error> {
@@ -297,7 +380,8 @@ impl Runner {
     }
 
     fn concurrent(&mut self, batches: u64) -> Result<(), Error> {
-        (0..batches).try_for_each(|_| self.step(Step::Batch(2, Values::Mixed)))
+        let steps = [Step::Batch(2, Values::Mixed), Step::EndSweeps, Step::RunSweeps, Step::BeginSweeps];
+        (0..batches).flat_map(|_| steps).try_for_each(|step| self.step(step))
     }
 
     fn remember(&mut self) {
@@ -333,7 +417,29 @@ pub(crate) fn fingerprint(view: &View) -> Result<u32, Error> {
     Ok(sum)
 }
 
-pub(crate) fn random_script(random: &mut ChaCha8Rng, steps: usize) -> Vec<Step> {
+pub(crate) fn random_script(random: &mut ChaCha8Rng, steps: usize, layout: Layout) -> Vec<Step> {
+    use Step::{AddBase, Batch, BeginSweeps, Compact, EndSweeps, Lend, RunSweeps, Sweep};
+    let mut script = random_steps(random, steps);
+    if layout == Layout::HistoryOnly {
+        return script;
+    }
+    let late = script.split_off(if random.random() { 0 } else { random.random_range(0..steps / 2) });
+    script.push(AddBase);
+    for step in late {
+        script.push(step);
+        match random.random_range(0..12) {
+            0 | 1 => script.extend([Batch(6, Values::Large), Compact(90), Lend(256), BeginSweeps]),
+            2 | 3 => script.extend([BeginSweeps, RunSweeps]),
+            4 | 5 => script.push(EndSweeps),
+            6 => script.extend([Compact(100), Sweep]),
+            7 => script.push(Lend(0)),
+            _ => {}
+        }
+    }
+    script
+}
+
+fn random_steps(random: &mut ChaCha8Rng, steps: usize) -> Vec<Step> {
     let values = |random: &mut ChaCha8Rng| match random.random_range(0..12) {
         0 => Values::Large,
         1 => Values::LongKeys,

@@ -1,8 +1,8 @@
 //! The scripts in which every disk operation fails once. The order of steps matters, so many differ only in that.
 
 use super::script::Step::{
-    self, Batch, Checkpoint, CheckpointUnderLoad, Compact, Defragment, DeleteRange, Extents, Hold, Release,
-    ReleaseMemory, Reopen, Repack, Slice, Slices,
+    self, AddBase, Batch, BeginSweeps, Checkpoint, CheckpointUnderLoad, Compact, Defragment, DeleteRange,
+    EndSweeps, Extents, Hold, Lend, Release, ReleaseMemory, Reopen, Repack, RunSweeps, Slice, Slices, Sweep,
 };
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 
@@ -586,6 +586,95 @@ pub(crate) const SCRIPTS: &[Script] = &[
             Batch(9, Large),
             Checkpoint,
             Release,
+        ],
+    ),
+];
+
+/// Scripts of a store with a sorted base.
+pub(crate) const BASE_SCRIPTS: &[Script] = &[
+    (
+        "sweep twice",
+        &[
+            AddBase,
+            Batch(12, Large),
+            Compact(100),
+            Sweep,
+            Checkpoint,
+            Batch(9, Mixed),
+            Compact(100),
+            Sweep,
+            Checkpoint,
+        ],
+    ),
+    (
+        "sweep on the writer's thread",
+        &[AddBase, Batch(12, Large), Lend(256), Compact(100), Slices, Checkpoint, Reopen],
+    ),
+    (
+        "a checkpoint between a step and its end",
+        &[
+            AddBase,
+            Batch(12, Large),
+            Compact(100),
+            Lend(256),
+            BeginSweeps,
+            RunSweeps,
+            Checkpoint,
+            EndSweeps,
+            Checkpoint,
+            Reopen,
+        ],
+    ),
+    (
+        "lose a step",
+        &[
+            AddBase,
+            Batch(12, Large),
+            Compact(100),
+            Lend(256),
+            BeginSweeps,
+            RunSweeps,
+            Checkpoint,
+            Reopen,
+            Sweep,
+            Checkpoint,
+        ],
+    ),
+    (
+        "sweep during checkpoints",
+        &[AddBase, Batch(16, Large), Compact(100), Lend(512), CheckpointUnderLoad(3), CheckpointUnderLoad(3)],
+    ),
+    (
+        "a late base",
+        &[
+            Batch(12, Large),
+            Extents(0),
+            Compact(60),
+            Slice(9),
+            Checkpoint,
+            AddBase,
+            Sweep,
+            Checkpoint,
+            Reopen,
+        ],
+    ),
+    (
+        "fold under a held view, and defragment",
+        &[
+            AddBase,
+            Batch(12, Large),
+            Compact(100),
+            Sweep,
+            Checkpoint,
+            Hold,
+            DeleteRange,
+            Batch(3, LongKeys),
+            Compact(100),
+            Sweep,
+            Checkpoint,
+            Release,
+            Lend(0),
+            Defragment(20),
         ],
     ),
 ];

@@ -265,6 +265,7 @@ impl FilePages {
     pub(super) fn adopt_lent(&mut self, range: PageRange) {
         self.lent_pages -= u64::from(range.pages);
         self.pending_free.take(range);
+        self.unerased.on_overwritten(range);
     }
 
     pub(in crate::btree) fn lent_pages(&self) -> u64 {

@@ -1,0 +1,206 @@
+//! Passes over all segments in key order, which move no records: to erase, and to change the compression of values.
+//!
+//! A step of such a pass gives some entries a replacement in the place of young entries, and folds the segment.
+//!
+//! | where bytes of a deleted key or value remain | how the erasure removes them |
+//! |---|---|
+//! | an entry under a delta, the record that it keeps, and its fence | the fold |
+//! | an entry that a record *at* the compact revision hides, which the sweep does not move yet | it loses its value |
+//! | the key of a segment | it becomes the start of the segment's first key |
+
+use bytes::Bytes;
+
+use super::cursor::BaseCursor;
+use super::segment::{NewSegment, Segment};
+use super::step::{Output, Plan, StepBuffers};
+use super::young::Young;
+use super::{Numbers, SweepPurpose, SweepStep, Swept};
+use crate::btree::{Direction, Weight};
+use crate::error::Error;
+use crate::mvcc::layout::long_keys::common_bytes;
+use crate::mvcc::layout::record::{self, KeyValue};
+use crate::mvcc::read::contents::decode_head;
+use crate::mvcc::{Contents, End, Head, KeyRange, Store, StoredRecord};
+use crate::schema;
+
+/// Appends the new form of an event, with the numbers of the head. Returns false if the old form stays.
+pub(in crate::mvcc) type Recode<'r> =
+    &'r mut dyn FnMut(StoredRecord<'_>, &Head, &mut Vec<u8>) -> Result<bool, Error>;
+
+impl<'v> Contents<'v> {
+    /// The entries from `start` to before `end`.
+    fn entries_in(start: &[u8], end: Option<&[u8]>) -> BaseCursor<'v> {
+        let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
+        BaseCursor::new(KeyRange { start: Bytes::copy_from_slice(start), end }, Direction::Forward)
+    }
+
+    /// The lowest key of a segment in either layer. That of a head may be a tree key.
+    fn first_key_in(&self, segment: &Segment<'_>) -> Result<Option<Vec<u8>>, Error> {
+        let entry = Contents::entries_in(segment.start, segment.end).peek(self)?;
+        let mut heads = self.cursor(schema::KEYS);
+        let head = heads.seek(segment.start)?.then(|| heads.key()).filter(|key| segment.contains(key));
+        Ok(entry.map(|entry| entry.key).into_iter().chain(head).min().map(<[u8]>::to_vec))
+    }
+}
+
+impl Plan {
+    /// Replaces the entries that no revision from the compact one on can read with some that have no value. Their
+    /// numbers stay for blind puts, and their weights for counts.
+    pub(super) fn blank_hidden_entries(
+        &self,
+        contents: &Contents<'_>,
+        young: &mut Young,
+    ) -> Result<(), Error> {
+        let (start, end) = self.span();
+        let compact = contents.compact_revision();
+        let mut event = Vec::new();
+        let mut heads = contents.cursor(schema::KEYS);
+        let mut found = heads.seek(start)?;
+        while found && end.is_none_or(|end| heads.key() < end) {
+            let key = contents.full_key(heads.key(), heads.value()?)?;
+            let stored = decode_head(key, heads.value()?)?;
+            let at_compaction = if stored.head.modified <= compact {
+                Some(stored.revision())
+            } else {
+                contents.record_at(&stored, compact)?.map(|record| record.revision)
+            };
+            if let Some(revision) = at_compaction
+                && let Some(entry) = contents.base_entry(key, Numbers::Exact)?
+            {
+                let head = entry.head()?;
+                let has_value = entry.kept_bytes().is_some()
+                    || KeyValue::parse(entry.as_record().event).is_some_and(|event| !event.value.is_empty())
+                    || entry.as_record().plain().is_none();
+                if head.revision() < revision && has_value {
+                    event.clear();
+                    record::put_event(key, &head, b"", &mut event);
+                    young.push(&entry.replacement(&event))?;
+                }
+            }
+            found = heads.next()?;
+        }
+        Ok(())
+    }
+
+    /// Recodes the entries from the key `from` on, up to about a segment of new bytes. Also returns the key at which
+    /// the pass continues.
+    fn recode(
+        &mut self,
+        contents: &Contents<'_>,
+        buffers: &mut StepBuffers,
+        from: &[u8],
+        recode: Recode<'_>,
+    ) -> Result<(Output, Option<Vec<u8>>), Error> {
+        let young = &mut buffers.young;
+        young.clear();
+        let mut next = self.span().1.map(<[u8]>::to_vec);
+        let mut entries = Contents::entries_in(from, next.as_deref());
+        let mut event = Vec::new();
+        while let Some(entry) = entries.peek(contents)? {
+            entries.advance();
+            if young.entries.len() >= 3 * self.shape.segment_bytes {
+                next = Some(entry.key.to_vec());
+                break;
+            }
+            event.clear();
+            let has_value = !entry.is_tombstone() && entry.kept_bytes().is_none();
+            if has_value && recode(entry.as_record(), &entry.head()?, &mut event)? {
+                young.push(&entry.replacement(&event))?;
+            }
+        }
+        // An entry under a delta may name an old dictionary too.
+        self.must_fold = !young.entries.is_empty() || contents.has_compressed_values();
+        Ok((self.merge_young(contents, buffers, None)?, next))
+    }
+}
+
+impl SweepStep {
+    /// Runs a step of [`Store::begin_recoding`]. Also returns the key at which the next one begins.
+    pub(in crate::mvcc) fn run_recoding(
+        self,
+        from: &[u8],
+        recode: Recode<'_>,
+        pace: &mut dyn FnMut(u64),
+    ) -> Result<(Swept, Option<Vec<u8>>), Error> {
+        let SweepStep { mut plan, view, spare_buffers } = self;
+        let mut buffers = spare_buffers.take();
+        let (output, next) = plan.recode(&view.contents().verifying(), &mut buffers, from, recode)?;
+        spare_buffers.keep(buffers);
+        pace(Plan::decode(&plan.segments[0]).stored_bytes());
+        Ok((Swept { plan, result: Ok(output) }, next))
+    }
+}
+
+impl Store {
+    /// The step for the segment of `key`, and that segment's own key. All changes must be published.
+    pub(in crate::mvcc) fn begin_recoding(&mut self, key: &[u8]) -> Result<(SweepStep, Vec<u8>), Error> {
+        let segment = self.contents().segment_of(key)?;
+        let start = segment.start.to_vec();
+        let plan = self.new_plan(vec![segment.bytes.to_vec()], segment.swept, SweepPurpose::Recode);
+        // An older step could bring values in their old form to a segment that the pass has left.
+        if key.is_empty() || self.sweep.running.contains(&start) {
+            self.sweep.discard_running_steps();
+        }
+        let spare_buffers = self.sweep.spare_buffers.clone();
+        Ok((SweepStep { plan, view: self.reader.view(), spare_buffers }, start))
+    }
+
+    /// Starts the pass that erases. The sweep must have passed the revision whose compaction it is for.
+    pub(crate) fn begin_erasing_base(&mut self) {
+        self.sweep.erased_to = self.has_base().then(Vec::new);
+    }
+
+    pub(crate) fn is_erasing_base(&self) -> bool {
+        self.sweep.erased_to.is_some()
+    }
+
+    /// Ends that pass, and returns whether it had reached the last segment.
+    pub(crate) fn end_erasing_base(&mut self) -> bool {
+        self.sweep.erased_to.take().is_none()
+    }
+
+    /// Call it when a step of that pass is installed.
+    pub(super) fn continue_erasing_base(&mut self, plan: &Plan) -> Result<(), Error> {
+        let (start, end) = plan.span();
+        // The pass may have begun again meanwhile.
+        let segment = Plan::decode(&plan.segments[0]);
+        if self.sweep.erased_to.as_ref().is_some_and(|key| segment.contains(key)) {
+            self.sweep.erased_to = end.map(<[u8]>::to_vec);
+        }
+        self.rename_segment(start)
+    }
+
+    /// Raises the key of a segment to the start of its first key, or removes a segment without keys. So no key moves.
+    fn rename_segment(&mut self, start: &[u8]) -> Result<(), Error> {
+        let contents = self.contents();
+        let Some(before) = contents.segment_before(Some(start))? else { return Ok(()) };
+        let segment = contents.segment_of(start)?;
+        let new_start = match contents.first_key_in(&segment)? {
+            Some(first) if first.starts_with(start) => return Ok(()),
+            Some(first) => Some(first[..=common_bytes(start, &first)].to_vec()),
+            None => None,
+        };
+        let end = new_start.clone().or_else(|| segment.end.map(<[u8]>::to_vec));
+        let longer = NewSegment { end, ..NewSegment::of(&before) };
+        let renamed = new_start.map(|start| NewSegment { start, ..NewSegment::of(&segment) });
+
+        for old in [before.bytes.to_vec(), segment.bytes.to_vec()] {
+            self.sweep.forget_segment(&Plan::decode(&old));
+        }
+        self.tree.delete(schema::SEGMENTS, start)?;
+        for segment in std::iter::once(longer).chain(renamed) {
+            let encoded = segment.encode();
+            self.tree.put(schema::SEGMENTS, &segment.start, &encoded, Weight::Live)?;
+            self.sweep.note_segment(&Plan::decode(&encoded));
+        }
+        Ok(())
+    }
+}
+
+impl NewSegment {
+    fn of(segment: &Segment<'_>) -> NewSegment {
+        let Segment { swept, arrived, start, end, .. } = *segment;
+        let runs = segment.runs().collect();
+        NewSegment { swept, arrived, start: start.to_vec(), end: end.map(<[u8]>::to_vec), runs }
+    }
+}
