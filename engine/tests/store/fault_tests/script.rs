@@ -292,8 +292,9 @@ impl Runner {
             let (operations, had_failed) = (self.disk.operations(), self.disk.failed().is_some());
             self.swept.push(step.run());
             self.lent_writes += u64::from(self.disk.operations() > operations);
-            // Only the result of the step has its error.
+            // Only the result of this step has the error, so it ends first.
             if !had_failed && self.disk.failed().is_some() {
+                self.swept.reverse();
                 self.step(Step::EndSweeps)?;
             }
         }
