@@ -242,7 +242,7 @@ fn a_batch_of_scattered_keys_stays_within_the_memory_limit() {
     assert!(measured.peak_bytes() < MEMORY_BYTES / 2, "{}", measured.peak_bytes());
 
     let events = watcher.recv().unwrap();
-    assert_eq!((events.len(), events[0].key()), (batch.len(), &b"events/07999"[..]));
+    assert_eq!((events.len(), events[0].key()), (batch.len(), &b"events"[..]));
 }
 
 /// Runs the writes `0..count` as one group, in that order, and returns their results.
