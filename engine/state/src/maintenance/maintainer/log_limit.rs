@@ -104,7 +104,7 @@ impl LogLimit {
 
 impl Mark {
     fn of(store: &Store, total_bytes: u64) -> Result<Mark, engine::Error> {
-        let keys = store.contents().count(&KeyRange::all(), 0)?;
+        let keys = store.contents().count_at_most(&KeyRange::all())?;
         Ok(Mark { index: store.applied().index, total_bytes, keys })
     }
 }
