@@ -115,7 +115,8 @@ pub(super) fn wait(
 fn wait_for_deadlines_of_library(member: &Member, links: &PeerLinks) -> Result<()> {
     let started = Instant::now();
     let lessor = &member.handles.lessor;
-    let has_expired = || lessor.time_to_next_expiry() == Some(Duration::ZERO) || lessor.revocations_in_flight() > 0;
+    let has_expired =
+        || lessor.time_to_next_expiry() == Some(Duration::ZERO) || lessor.revocations_in_flight() > 0;
     while has_clock_of_library(member) || has_expired() {
         links.check()?;
         if started.elapsed() >= DEADLINES_TIMEOUT {

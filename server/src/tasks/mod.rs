@@ -334,10 +334,13 @@ pub(crate) fn has_clock_of_library(member: &Member) -> bool {
 }
 
 /// The time on the library's lease clock, which has continued since the library closed the store.
+///
+/// `None` for the clock of an earlier release. A peer of 0.6.0 converts those deadlines at the stored reading, and all
+/// members must store the same remaining TTLs.
 fn time_of_library(member: &Member) -> Option<u64> {
     // Apply reads the same page, and handles an error.
     let reading = ClockReading::stored(member.reader().view().contents()).ok()??;
-    Some(LeaseClock::resume(Some(&reading), SystemClocks::real()).now_micros())
+    reading.continues.then(|| LeaseClock::resume(Some(&reading), SystemClocks::real()).now_micros())
 }
 
 /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,
