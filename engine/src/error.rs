@@ -59,7 +59,7 @@ pub enum Error {
         file: String,
         /// The number of bytes that did not fit.
         wanted_bytes: u64,
-        /// ENOSPC or EDQUOT.
+        /// ENOSPC, EDQUOT or EFBIG.
         source: io::Error,
     },
     /// The changes to a store that may not be written have outgrown their memory.

@@ -265,9 +265,16 @@ fn a_killed_restore_is_never_taken_for_a_member() {
         "ulimit -c 0; ulimit -f 100; exec \"$0\" snapshot restore saved --skip-hash-check --data-dir a";
     let mut restore = Command::for_test("sh");
     restore.args(["-c", script, env!("CARGO_BIN_EXE_gravenutl")]).current_dir(dir.path());
-    assert_eq!(restore.output().unwrap().status.code(), None, "SIGXFSZ kills it");
+    let status = restore.output().unwrap().status;
+    assert!(status.code().is_some_and(|code| code != 0), "it fails without SIGXFSZ: {status}");
+
+    // What a restore leaves if it is killed just before its end.
+    let line = "snapshot restore saved --skip-hash-check --data-dir a";
+    assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
+    fs::write(dir.path().join("a/member/UNFINISHED"), "").unwrap();
     let (out, _, code) = run(&[Path::new("check"), &dir.path().join("a")]);
     assert!(code == 1 && out.contains("has not finished"), "{out}");
+    assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()), "it can be repeated");
 }
 
 #[test]
