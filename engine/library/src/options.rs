@@ -110,8 +110,7 @@ impl Options {
     /// [`Options::memory_bytes`] to 16 MiB, and a reader needs at most about twice that. The frequent checkpoints make
     /// heavy writes slower, above all random ones in a large store.
     ///
-    /// A reader hides a key after the deadline that its revision has, so it must refresh to see a renewal. For that,
-    /// the writer stores each [`Store::keep_alive`](crate::Store::keep_alive), which then costs as much as a put.
+    /// A reader hides a key after the deadline that its revision has, so it must refresh to see a renewal.
     ///
     /// It needs Linux. On other systems, opening fails with [`Error::InvalidArgument`]. It fails with [`Error::Unusable`]
     /// unless the file system is one of the usual local ones, such as ext4, XFS, btrfs, ZFS or tmpfs.

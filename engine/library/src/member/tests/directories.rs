@@ -111,14 +111,12 @@ fn a_new_directory_has_the_default_member_of_the_server() {
 }
 
 #[test]
-fn a_directory_is_locked_until_the_member_is_dropped() {
+fn a_directory_is_locked_until_the_member_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
     put(&member, "key", b"value").unwrap();
-    assert!(matches!(try_open(dir.path(), options()), Err(Error::Locked { .. })));
-    member.close().unwrap();
     assert!(matches!(rejected(dir.path(), options()), Error::Locked { path, .. } if path == dir.path()));
-    drop(member);
+    member.close().unwrap();
     let member = open(dir.path());
     assert_eq!(
         (get(&member, "key").unwrap(), member.recovery().entries),
