@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::operation::{NO_END, Operation, Operations};
+use crate::read_ring::{self, Read};
 use crate::type_record::TypeRecords;
-use crate::view::recent_reads::{self, Read};
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, reserved};
 
 /// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
@@ -178,7 +178,7 @@ impl Batch {
         // Otherwise the write will be rejected by these counts, so the operation need not take memory.
         if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
             self.list.push(operation);
-            recent_reads::take_older(&mut self.reads);
+            read_ring::take_older(&mut self.reads);
         }
         self
     }

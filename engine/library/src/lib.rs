@@ -37,6 +37,7 @@ mod limits;
 mod member;
 mod operation;
 mod options;
+mod read_ring;
 mod reserved;
 #[cfg(feature = "server")]
 mod server;

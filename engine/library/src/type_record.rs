@@ -9,19 +9,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use engine::Contents;
 
-use crate::member::{MemberState, oldest_revision};
-use crate::{Error, KeyRange, Result, Revision, View, reserved};
+use crate::{Error, Result, Revision, reserved};
 
 const SEPARATOR: char = '\n';
 
 /// The record that a table with certain types has.
 #[derive(Debug)]
 pub(crate) struct TypeRecord {
-    table: Box<str>,
+    pub(crate) table: Box<str>,
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
     /// The table's prefix and the value, so that the records of one table are neighbors in [`TypeRecords`].
@@ -29,7 +28,7 @@ pub(crate) struct TypeRecord {
     /// The table had no record when it was opened, and entries of other types.
     pub(crate) misfit: Option<Error>,
     /// The revision of the last successful check. It is negative unless the store had exactly this record.
-    checked_revision: AtomicI64,
+    pub(crate) checked_revision: AtomicI64,
     /// The committer's epoch in which the store has exactly this record, or 0.
     pub(crate) epoch: AtomicU64,
 }
@@ -76,54 +75,6 @@ impl TypeRecord {
     ) -> Result<Option<Vec<u8>>, engine::Error> {
         let Some(item) = contents.get_for_value(&self.key, at)? else { return Ok(None) };
         Ok(Some(item.read_key_value(&mut Vec::new())?.value.to_vec()))
-    }
-
-    /// [`TypeRecord::is_stored`] for a view of the table's own store.
-    #[inline]
-    pub(crate) fn check(&self, view: &View) -> Result<bool> {
-        self.check_at(view.member(), view.stored(), view.revision())
-    }
-
-    /// Like [`TypeRecord::check`].
-    #[inline]
-    pub(crate) fn check_at(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
-        let checked = self.checked_revision.load(Ordering::Relaxed);
-        if checked.abs() == at {
-            return Ok(checked > 0);
-        }
-        let is_stored = self.look_up(member, view, at)?;
-        self.checked_revision.store(if is_stored { at } else { -at }, Ordering::Relaxed);
-        Ok(is_stored)
-    }
-
-    /// Like [`TypeRecord::check_at`], but remembers nothing.
-    #[inline(never)]
-    pub(crate) fn look_up(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
-        member.check_process()?;
-        let failed = |error| member.read_failed(error);
-        if let Some(stored) = self.read(view.contents(), at).map_err(failed)? {
-            return self.is_stored(Some(&stored));
-        }
-        // Entries from before a table's first record have the types of that record.
-        let newest = member.reader().view();
-        if let Some(later) = newest.get(&self.key, 0).map_err(failed)? {
-            let first = later.head.create.max(oldest_revision(&newest));
-            self.is_stored(self.read(newest.contents(), first).map_err(failed)?.as_deref())?;
-        }
-        Ok(false)
-    }
-
-    pub(crate) fn has_entries(&self, view: &View) -> Result<bool> {
-        let first = view.keys(KeyRange::prefix(format!("{}/", self.table))).next();
-        Ok(first.transpose()?.is_some())
-    }
-
-    /// Call it before a put adds this record. A record of wrong types would lock out the right ones.
-    pub(crate) fn check_entries(&self, view: &View) -> Result<()> {
-        match &self.misfit {
-            Some(misfit) if self.has_entries(view)? => Err(misfit.clone()),
-            _ => Ok(()),
-        }
     }
 }
 

@@ -8,10 +8,7 @@ use engine::{Store, SystemBucket};
 use prost::Message as _;
 
 use crate::kv::{Operation, Proposal};
-
-/// The start of their keys. In a snapshot they follow `finishedCompactRev`, and precede `scheduledCompactRev`.
-pub(crate) const PREFIX: &[u8] = b"library/";
-const MAX_KEY_BYTES: usize = 64;
+use crate::snapshot::is_library_key;
 
 /// A request that sets one record.
 #[derive(Clone, Debug, Default)]
@@ -35,12 +32,8 @@ impl LibraryRecord {
     }
 
     fn of_request(body: Bytes) -> Option<LibraryRecord> {
-        LibraryRecord::decode(body).ok().filter(|record| is_key(&record.key))
+        LibraryRecord::decode(body).ok().filter(|record| is_library_key(&record.key))
     }
-}
-
-pub(crate) fn is_key(key: &[u8]) -> bool {
-    key.starts_with(PREFIX) && key.len() <= MAX_KEY_BYTES
 }
 
 /// Stores the record of a lease checkpoint, if it has one.

@@ -22,8 +22,9 @@ use state::data_dir::Ownership;
 use crate::file_modes::FileModes;
 use crate::member::{Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
+use crate::read_ring::Returned;
 use crate::type_record::{TableCheck, TypeRecord};
-use crate::view::recent_reads::{self, Notes, Returned};
+use crate::view::recent_reads::{self, Notes};
 use crate::view::{check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,

@@ -6,8 +6,8 @@ use std::iter::FusedIterator;
 use engine::KeyValues;
 
 use super::owned_iter::Side;
-use super::recent_reads::{Returned, Ticket};
 use crate::key_range::nan_error;
+use crate::read_ring::{Returned, Ticket};
 use crate::{Entry, Error, KeyRange, Result, View, reserved};
 
 /// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.

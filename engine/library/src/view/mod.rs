@@ -12,9 +12,10 @@ use engine::{Contents, Item, KeyValueRef};
 use state::lost_revisions::LostRevisions;
 
 use crate::member::{Expired, Hold, MemberState, oldest_revision};
+use crate::read_ring::{Returned, Ticket};
 use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
 use owned_iter::Side;
-use recent_reads::{Notes, Returned, Ticket};
+use recent_reads::Notes;
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///

@@ -8,8 +8,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use engine::End;
 
-use super::recent_reads::{KEYS_PER_READ, Returned};
 use crate::key_range::{nan_error, successor};
+use crate::read_ring::{KEYS_PER_READ, Returned};
 use crate::{Entry, Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry

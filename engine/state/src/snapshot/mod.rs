@@ -37,6 +37,15 @@ pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
 pub use save::{SnapshotMeta, SnapshotWriter};
 pub use secrets::is_secret_record;
 
+/// The start of the keys of the library's records. In the bucket `meta` they follow `finishedCompactRev`, and precede
+/// `scheduledCompactRev`.
+const LIBRARY_PREFIX: &[u8] = b"library/";
+const MAX_LIBRARY_KEY_BYTES: usize = 64;
+
+pub(crate) fn is_library_key(key: &[u8]) -> bool {
+    key.starts_with(LIBRARY_PREFIX) && key.len() <= MAX_LIBRARY_KEY_BYTES
+}
+
 /// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
 

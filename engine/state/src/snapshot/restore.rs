@@ -67,7 +67,7 @@ pub(crate) fn restore_rest<S: Source>(
         authpb::Role::decode(role).is_ok_and(|role| role.name == name)
     })?;
     each_record(snapshot, "meta", |key, value| {
-        if crate::library_records::is_key(key) {
+        if super::is_library_key(key) {
             store.system_put(SystemBucket::Meta, key, value)?;
         }
         Ok(crate::feeds::restore(store, key)?)

@@ -323,16 +323,12 @@ fn emit_meta(
 }
 
 fn emit_library_records(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
-    view.contents().system_entries_with_prefix(
-        SystemBucket::Meta,
-        crate::library_records::PREFIX,
-        |key, value| {
-            if crate::library_records::is_key(key) {
-                pass.record(key, value)?;
-            }
-            Ok(())
-        },
-    )
+    view.contents().system_entries_with_prefix(SystemBucket::Meta, super::LIBRARY_PREFIX, |key, value| {
+        if super::is_library_key(key) {
+            pass.record(key, value)?;
+        }
+        Ok(())
+    })
 }
 
 /// Call it after all other records.

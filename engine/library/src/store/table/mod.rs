@@ -13,6 +13,7 @@
 //! (`crate::type_record`), and each read and write checks that record (`records.rs`).
 
 mod batch;
+mod checks;
 mod inspect;
 #[cfg(feature = "serde")]
 mod json;
