@@ -227,7 +227,10 @@ impl Store {
 
     /// Whether the base is too large to stay in the page cache.
     pub fn base_exceeds_memory(&self) -> bool {
-        self.has_base() && self.tree.in_use_bytes() > self.tree.pager().process_memory() / CACHED_DIVISOR
+        let pager = self.tree.pager();
+        // In a file that exceeds the memory, the kernel does not read ahead, so the cache would fill a page at a time.
+        self.has_base()
+            && (pager.exceeds_memory() || self.tree.in_use_bytes() > pager.process_memory() / CACHED_DIVISOR)
     }
 
     pub(in crate::mvcc) fn base_mut(&mut self) -> &mut BaseState {
