@@ -38,6 +38,13 @@ pub struct ChangeRef<'v> {
     with_links: Record<'v>,
 }
 
+impl ChangeRef<'_> {
+    /// Whether this is a [blind put](crate::Store::set_blind_puts), whose previous value may cost a read of the device.
+    pub fn is_blind(&self) -> bool {
+        self.with_links.is_blind()
+    }
+}
+
 /// The changes from a main revision on, ascending.
 pub struct Changes<'v> {
     contents: Contents<'v>,

@@ -107,8 +107,8 @@ impl RemovedValues {
         while misses < MAX_MISSES
             && let Some(change) = changes.try_next()?
         {
-            let replaced =
-                if change.kind == ChangeKind::Put { changes.previous_value_len(&change)? } else { None };
+            let is_cheap_put = change.kind == ChangeKind::Put && !change.is_blind();
+            let replaced = if is_cheap_put { changes.previous_value_len(&change)? } else { None };
             let bytes = replaced.unwrap_or(0).saturating_sub(change.record.plain_len()?) as u64;
             if bytes < MIN_REPLACED_BYTES {
                 misses += 1;
