@@ -115,7 +115,7 @@ fn a_directory_is_locked_until_the_member_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let member = open(dir.path());
     put(&member, "key", b"value").unwrap();
-    assert!(matches!(rejected(dir.path(), options()), Error::Locked { path, .. } if path == dir.path()));
+    assert!(matches!(try_open(dir.path(), options()), Err(Error::Locked { path, .. }) if path == dir.path()));
     member.close().unwrap();
     let member = open(dir.path());
     assert_eq!(
