@@ -42,16 +42,17 @@ fn scattered(number: u64) -> u64 {
     (mixed ^ mixed >> 31).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32
 }
 
-#[test]
-fn a_cache_of_10_mb_takes_100_mb_open_and_30_mb_closed() {
-    for next_key in [|number| number, scattered] {
-        let (open, closed) = overwrite(1000, sized(30_000, 200_000), next_key);
-        assert!(open <= 100_000_000 && closed <= 30_000_000, "{open} open, {closed} closed");
-    }
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run long"]
+    fn a_cache_of_10_mb_takes_100_mb_open_and_30_mb_closed() {
+        for next_key in [|number| number, scattered] {
+            let (open, closed) = overwrite(1000, sized(30_000, 200_000), next_key);
+            assert!(open <= 100_000_000 && closed <= 30_000_000, "{open} open, {closed} closed");
+        }
+    }
 
     #[test]
     #[ignore = "long: run by .ci/run long"]
