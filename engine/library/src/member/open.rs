@@ -320,7 +320,7 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
     store.set_grow_bytes(SMALL_GROWTH_BYTES);
     store.set_cores(options.core_count());
     store.set_process_memory((options.read_memory)());
-    if cfg!(feature = "sorted-base") && !is_read_only {
+    if !is_read_only {
         store.add_base().map_err(|error| paths.of_engine(error))?;
         store.allow_blind_puts();
     }
