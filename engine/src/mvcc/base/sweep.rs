@@ -264,6 +264,12 @@ impl Store {
         if bytes.load(Ordering::Relaxed) == 0 { 0 } else { bytes.swap(0, Ordering::Relaxed) }
     }
 
+    /// How far the sweep is behind: the stored bytes of the compacted history that some segment has not passed yet. It
+    /// is as of the last step of maintenance. Cheap.
+    pub fn unswept_bytes(&self) -> u64 {
+        if self.compaction_pending() { self.sweep.compacted_bytes() - self.sweep.swept_bytes() } else { 0 }
+    }
+
     /// Updates the sizes in [`Sweep`]. It reads one page per hundred extents that a compaction has added.
     pub(crate) fn measure_unswept(&mut self) -> Result<(), Error> {
         let Some(base) = self.state.base.filter(|base| !base.is_swept() || self.sweep.marks.len() > 1) else {
