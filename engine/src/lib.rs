@@ -133,9 +133,9 @@ pub use error::Error;
 pub use file::{File, OsFile};
 pub use lock_queue::LockQueue;
 pub use maintenance::{
-    BackgroundWriter, Backpressure, CheckpointPolicy, CompactionLag, DefragmentFinished, DefragmentStarted,
-    Defragmenter, Goal, MemoryPressure, Pacer, READ_AHEAD_BYTES, Schedule, Schedules, SliceKind, Slices,
-    Sweepers, TimedSlice, VERIFICATION_LIFETIME, WriteOutcome, WriterEvent,
+    BackgroundWriter, Backpressure, CheckpointPolicy, DefragmentFinished, DefragmentStarted, Defragmenter,
+    Goal, MemoryPressure, Pacer, READ_AHEAD_BYTES, Schedule, Schedules, SliceKind, Slices, Sweepers,
+    TimedSlice, VERIFICATION_LIFETIME, WriteOutcome, WriterEvent,
 };
 pub use memory::process_memory;
 pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};

@@ -38,7 +38,7 @@ pub(crate) use checkpoint::meta::{
 };
 pub use checkpoint::page_writer::WriteSettings;
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
-pub(crate) use page::{FileRun, Page, RunRef, Value};
+pub(crate) use page::{Page, RunRef, Value};
 pub(crate) use pager::Pager;
 pub(crate) use pager::paged::{PageChecksum, VALUE_OFFSET, page_checksums};
 pub use pinned_file::PinnedFile;
@@ -47,7 +47,7 @@ pub(crate) use search::cached_positions::{CachedPositions, MissingLeaves};
 pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
-pub(crate) use search::read::{BucketView, Floor, PREFETCHED_LEAVES, ReadTxn};
+pub(crate) use search::read::{BucketView, Floor, ReadTxn};
 pub(crate) use search::run_table::ValidRuns;
 pub use space::defragment::Defragment;
 pub(crate) use space::disk_state::DiskState;

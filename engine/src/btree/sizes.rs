@@ -1,10 +1,8 @@
 //! How much memory and file a tree uses, and the calls with which maintenance makes that less.
 
-use super::{BucketView, Tree, Trust};
-use crate::error::Error;
+use super::Tree;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::SlotRange;
-use crate::schema::Bucket;
 
 /// A view with priority may pin any part of the file while the free space is this many times the reserve.
 const MIN_FREE_RESERVES: u64 = 2;
@@ -96,27 +94,6 @@ impl Tree {
     /// The pages that the file needs for all that is allocated in it, and for the dirty pages.
     pub(super) fn allocated_and_dirty_pages(&self) -> u64 {
         self.pages.file.allocated() + self.pages_to_write()
-    }
-}
-
-/// The buckets.
-impl Tree {
-    /// An estimate of the bytes of a bucket's leaves, from the fan-out along a few paths. It reads only branches.
-    pub(crate) fn estimate_leaf_bytes(&self, bucket: Bucket) -> Result<u64, Error> {
-        const PATHS: usize = 8;
-        let view = BucketView { trust: Trust::Unexpired, ..self.bucket(bucket) };
-        let Some(root) = view.root_page()? else { return Ok(0) };
-        let mut sum = 0_u64;
-        for path in 0..PATHS {
-            let mut branch = root;
-            let mut leaves = if root.is_leaf() { 1 } else { root.len() as u64 };
-            while branch.level() > 1 {
-                branch = view.child(branch, branch.len() * (2 * path + 1) / (2 * PATHS))?;
-                leaves = leaves.saturating_mul(branch.len() as u64);
-            }
-            sum = sum.saturating_add(leaves);
-        }
-        Ok((sum / PATHS as u64).saturating_mul(PAGE_BYTES as u64))
     }
 }
 

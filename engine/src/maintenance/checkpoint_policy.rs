@@ -82,23 +82,11 @@ impl CheckpointPolicy {
         bytes.clamp(MIN_DEFAULT_DIRTY_BYTES, MAX_DEFAULT_DIRTY_BYTES) as usize
     }
 
-    /// Like [`CheckpointPolicy::dirty_bytes_for`], but high enough that an index of `index_bytes` stays in memory, if it
-    /// takes at most an eighth of that. Otherwise random writes would write a leaf for every few keys. A higher limit
-    /// gains little for an index that does not fit.
-    pub fn dirty_bytes_for_index(memory_bytes: u64, index_bytes: u64) -> usize {
-        let default = CheckpointPolicy::dirty_bytes_for(memory_bytes);
-        let max_index_bytes = memory_bytes / DIRTY_INDEX_DIVISOR;
-        if index_bytes > max_index_bytes {
-            return default;
-        }
-        // Half as much again is for the other changes. Checkpoints are urgent at twice the result.
-        let wanted = (index_bytes + index_bytes / 2).min(max_index_bytes) / 2;
-        default.max(usize::try_from(wanted).unwrap_or(default))
-    }
-
-    /// The highest result of [`CheckpointPolicy::dirty_bytes_for_index`] for this memory.
+    /// Like [`CheckpointPolicy::dirty_bytes_for`], but high enough that an index of an eighth of the memory stays there.
+    /// Otherwise random writes would write a leaf for every few keys. The sweep keeps the index within that share.
     pub fn max_dirty_bytes_for_index(memory_bytes: u64) -> usize {
-        CheckpointPolicy::dirty_bytes_for_index(memory_bytes, memory_bytes / DIRTY_INDEX_DIVISOR)
+        // Checkpoints are urgent at twice the result.
+        CheckpointPolicy::dirty_bytes_for(memory_bytes).max((memory_bytes / DIRTY_INDEX_DIVISOR / 2) as usize)
     }
 
     /// The memory pressure at `dirty_bytes` bytes of changes.
@@ -200,8 +188,8 @@ mod tests {
 
     #[test]
     fn an_index_of_up_to_an_eighth_of_the_memory_raises_the_dirty_bytes() {
-        let mebibytes = |index: u64| CheckpointPolicy::dirty_bytes_for_index(4 << 30, index << 20) >> 20;
-        assert_eq!([0, 80, 200, 400, 512, 513].map(mebibytes), [64, 64, 150, 256, 256, 64]);
+        let mebibytes = |memory: u64| CheckpointPolicy::max_dirty_bytes_for_index(memory << 20) >> 20;
+        assert_eq!([128, 480, 4096].map(mebibytes), [16, 30, 256]);
     }
 
     #[test]

@@ -15,11 +15,6 @@ use std::time::{Duration, Instant};
 use super::checkpoint_policy::{CheckpointPolicy, MAX_REPLAY_RECORDS, MemoryPressure};
 use crate::mvcc::CheckpointBacklog;
 
-/// If the file exceeds the memory, a checkpoint starts when a replay would have [`CheckpointPolicy::dirty_bytes`] of
-/// records, within these bounds.
-const MIN_COLD_REPLAY_BYTES: usize = 64 << 20;
-const MAX_COLD_REPLAY_BYTES: usize = 256 << 20;
-
 /// The spacing as a multiple of the last checkpoint's duration, up to [`CheckpointPolicy::interval`]. With random
 /// writes over a million keys, every checkpoint rewrites all their leaves.
 const SPACING_FACTOR: u32 = 8;
@@ -104,11 +99,8 @@ pub struct Schedule {
     is_running: bool,
     /// An early write ran out of space, so a checkpoint is due while it still fits.
     extents_out_of_space: bool,
-    /// A replay would read from the device for nearly every entry, so it is kept shorter.
-    pub(super) exceeds_memory: bool,
     /// The part of the file that the working state needs.
     pub(super) in_use_bytes: u64,
-    pub(super) has_base: bool,
     pub(super) records_to_replay: u64,
     /// The part of [`CheckpointBacklog::whole_bytes`] that has new records.
     pub(super) new_extent_bytes: usize,
@@ -125,9 +117,7 @@ impl Schedule {
             retry: None,
             is_running: false,
             extents_out_of_space: false,
-            exceeds_memory: false,
             in_use_bytes: 0,
-            has_base: false,
             records_to_replay: 0,
             new_extent_bytes: 0,
         }
@@ -191,23 +181,18 @@ impl Schedule {
     /// Whether a limit on space, memory or the replay overrides the spacing.
     fn cannot_wait(&self, backlog: CheckpointBacklog) -> bool {
         let policy = &self.policy;
-        let max_cold_replay_bytes =
-            policy.dirty_bytes.clamp(MIN_COLD_REPLAY_BYTES, MAX_COLD_REPLAY_BYTES) as u64;
-        let has_long_replay = backlog.record_bytes >= policy.max_record_bytes()
-            || self.records_to_replay >= MAX_REPLAY_RECORDS
-            || (self.exceeds_memory && backlog.record_bytes >= max_cold_replay_bytes);
+        let has_long_replay =
+            backlog.record_bytes >= policy.max_record_bytes() || self.records_to_replay >= MAX_REPLAY_RECORDS;
         self.extents_out_of_space
             || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
             || has_long_replay
             || backlog.replaced_bytes >= self.max_replaced_bytes()
     }
 
-    /// Replaced pages are free only after a checkpoint, and the file grows in their place. A late compaction replaces
-    /// several times as many as usual, so without a limit each longer delay would lengthen the file for good.
+    /// Replaced pages are free only after a checkpoint, and the file grows in their place. The sweep replaces pages all
+    /// the time, so without a limit each longer delay would lengthen the file for good.
     fn max_replaced_bytes(&self) -> u64 {
-        // The sweep replaces pages all the time, and the file has to hold them too.
-        let divisor = if self.has_base { 8 } else { 2 };
-        (self.in_use_bytes / divisor).max(self.policy.urgent() as u64)
+        (self.in_use_bytes / 8).max(self.policy.urgent() as u64)
     }
 
     /// Whether an early write of extents should start.
@@ -408,20 +393,15 @@ mod tests {
             schedule.is_due(now, with(1), Urgency::No)
         };
         assert_eq!([999_999, 1_000_000].map(is_due_at), [false, true]);
-        let cold = Schedule { exceeds_memory: true, ..schedule };
-        assert_eq!(
-            [max / 3 - 1, max / 3].map(|bytes| cold.is_due(now, with(bytes), Urgency::No)),
-            [false, true]
-        );
     }
 
     #[test]
     fn an_index_that_fits_waits_for_the_spacing_unless_the_replay_is_long() {
         let now = Instant::now();
-        let is_due = |memory_gib: u64, record_mib: u64, exceeds_memory| {
+        let is_due = |memory_gib: u64, record_mib: u64| {
             let dirty_bytes = CheckpointPolicy::dirty_bytes_for(memory_gib << 30);
             let policy = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() };
-            let schedule = Schedule { exceeds_memory, ..Schedule::new(policy, now) };
+            let schedule = Schedule::new(policy, now);
             let changes = CheckpointBacklog {
                 record_bytes: record_mib << 20,
                 replaced_bytes: 1 << 30,
@@ -429,10 +409,9 @@ mod tests {
             };
             schedule.is_due(now, changes, Urgency::No)
         };
-        assert!(is_due(16, 1, false), "the index does not fit");
+        assert!(is_due(16, 1), "the index does not fit");
         for memory_gib in [24, 1024] {
-            assert_eq!([767, 768].map(|record_mib| is_due(memory_gib, record_mib, false)), [false, true]);
-            assert_eq!([255, 256].map(|record_mib| is_due(memory_gib, record_mib, true)), [false, true]);
+            assert_eq!([767, 768].map(|record_mib| is_due(memory_gib, record_mib)), [false, true]);
         }
     }
 
@@ -518,7 +497,7 @@ mod tests {
     fn replaced_bytes_are_limited_whatever_the_spacing() {
         const MIB: u64 = 1 << 20;
         let now = Instant::now();
-        for (in_use, limit) in [(0, 192), (384, 192), (10_000, 5_000)] {
+        for (in_use, limit) in [(0, 192), (1536, 192), (10_000, 1_250)] {
             let schedule =
                 Schedule { in_use_bytes: in_use * MIB, ..Schedule::new(CheckpointPolicy::default(), now) };
             let with = |replaced_bytes| CheckpointBacklog { replaced_bytes, ..backlog(1, 1) };

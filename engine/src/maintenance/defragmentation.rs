@@ -94,14 +94,13 @@ impl Defragmentation {
             return true;
         }
         let is_blocked = match self.stage {
-            Stage::Begin | Stage::Rewritten | Stage::Cleaned => false,
+            Stage::Begin | Stage::Repack(_) | Stage::Rewritten | Stage::Cleaned => false,
             Stage::Compaction(revision) => {
                 !store.has_dropped_records_up_to(revision) && !store.is_sweep_stuck(SweepPurpose::Rotation)
             }
             Stage::Fold => store.is_erasing_base() && !store.is_sweep_stuck(SweepPurpose::Erase),
-            Stage::Repack(_) => store.repack_awaits_read_ahead(),
             Stage::Rewrite => store.is_rewriting_values(),
-            Stage::Clean | Stage::Move => store.defragment_awaits_read_ahead(),
+            Stage::Clean | Stage::Move => store.tree.defragment_awaits_read_ahead(),
             Stage::Moved => store.tree.is_writing(),
             Stage::Zero => store.tree.is_writing() || store.tree.has_unerased_free_pages(),
         };
@@ -123,7 +122,6 @@ impl Defragmentation {
 
     pub(crate) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
         match self.stage {
-            Stage::Repack(_) => store.repack_read_ahead(self.dead_percent()),
             Stage::Clean | Stage::Move => store.defragment_read_ahead(),
             _ => None,
         }

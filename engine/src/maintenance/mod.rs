@@ -4,7 +4,6 @@ mod auto_defragment;
 mod backpressure;
 mod checkpoint_policy;
 mod checkpoint_schedule;
-mod compaction_lag;
 mod defragmentation;
 mod defragmenter;
 mod disk_space;
@@ -18,7 +17,6 @@ mod writer;
 pub use backpressure::Backpressure;
 pub use checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 pub use checkpoint_schedule::Schedule;
-pub use compaction_lag::CompactionLag;
 #[cfg(test)]
 pub(crate) use defragmentation::Defragmentation;
 pub use defragmentation::READ_AHEAD_BYTES;

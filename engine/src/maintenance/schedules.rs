@@ -26,13 +26,12 @@ pub use run_slices::{Slices, TimedSlice};
 use super::backpressure::Backpressure;
 use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 use super::checkpoint_schedule::Schedule;
-use super::compaction_lag::CompactionLag;
 use super::defragmenter::Defragmenter;
 use super::disk_space::GrowthSchedule;
 use super::pacer::{CHECKPOINT_RATE, Inflow};
 use super::slices::{IDLE_AFTER, SliceScheduler};
 use super::sweep_schedule::SweepSchedule;
-use crate::mvcc::{Slice, Store};
+use crate::mvcc::Store;
 
 /// The time between two calls of [`Store::expire_verifications`]: the longest that a read relies on an earlier
 /// verification of a page. Reads that touch 1 GiB in this time spend about 2 % of one core on checksums.
@@ -47,8 +46,6 @@ pub struct Schedules {
     pub checkpoints: Schedule,
     /// Takes the requests for a defragmentation.
     pub defragmenter: Defragmenter,
-    /// When writes wait for a compaction.
-    pub lag: CompactionLag,
     /// When writes wait for their extents.
     pub backpressure: Backpressure,
     /// While this is set, maintenance prefers its own speed to the latency of requests.
@@ -61,6 +58,7 @@ pub struct Schedules {
     inflow: Inflow,
     /// As measured before the last slices.
     pressure: MemoryPressure,
+    waits_only_for_sweep: bool,
     rate: u64,
     /// When the verifications of pages last expired.
     expired_at: Instant,
@@ -76,8 +74,6 @@ pub struct Schedules {
     has_memory_to_release: bool,
     /// The compression jobs that have run since a checkpoint became due.
     postponed: u32,
-    /// The sum of the slices of [`Schedules::compact_while_waiting`] that no step has reported.
-    compacted: Option<(Slice, TimedSlice)>,
     /// The time until a checkpoint is due, as of the last step. `None` also during a write or a swap.
     checkpoint_in: Option<Duration>,
     progress: Progress,
@@ -112,7 +108,6 @@ impl Schedules {
         Schedules {
             checkpoints: Schedule::new(policy, now),
             defragmenter: Defragmenter::default(),
-            lag: CompactionLag::new(now),
             backpressure: Backpressure::new(now),
             is_full_speed: false,
             is_compaction_awaited: false,
@@ -121,6 +116,7 @@ impl Schedules {
             growth: GrowthSchedule::new(now),
             inflow: Inflow::default(),
             pressure: MemoryPressure::Normal,
+            waits_only_for_sweep: false,
             rate: CHECKPOINT_RATE,
             expired_at: now,
             needs_expiry: true,
@@ -129,7 +125,6 @@ impl Schedules {
             is_swapping: false,
             has_memory_to_release: false,
             postponed: 0,
-            compacted: None,
             checkpoint_in: None,
             progress: Progress::None,
             next_step: NextStep::After(Duration::ZERO),
@@ -138,9 +133,20 @@ impl Schedules {
     }
 
     /// The memory pressure from the dirty pages, and from pages that views pin beyond their own limit. It is at least
-    /// [`MemoryPressure::Full`] while the early writes of extents, or a compaction, are too far behind the writes.
+    /// [`MemoryPressure::Full`] while the early writes of extents, or the sweep, are too far behind the writes.
     pub fn pressure(&self) -> MemoryPressure {
         self.pressure
+    }
+
+    /// Whether the sweep alone has made [`Schedules::pressure`] full.
+    pub fn waits_only_for_sweep(&self) -> bool {
+        self.waits_only_for_sweep
+    }
+
+    /// Whether writes that add data must wait for the next step of the sweep.
+    pub fn is_sweep_behind(&self, store: &Store) -> bool {
+        // A snapshot without a base may have replaced the store.
+        store.has_base() && self.sweep.is_behind(store)
     }
 
     /// The rate of background writes in bytes per second: [`CheckpointPolicy::rate`], or more if new records need that.
@@ -150,7 +156,7 @@ impl Schedules {
 
     /// Whether background writes should leave the device to the log for half of the time.
     pub fn should_share_device(&self, store: &Store) -> bool {
-        self.inflow.is_light() && !self.lag.is_overdue(store) && store.tree.disk_state().can_grow()
+        self.inflow.is_light() && !self.is_sweep_behind(store) && store.tree.disk_state().can_grow()
     }
 
     /// Whether the last requested defragmentation has left pages of views, which later steps erase.
@@ -190,15 +196,9 @@ impl Schedules {
     /// Gives the store the settings that maintenance needs, and the schedule the store's current limits.
     fn configure(&mut self, store: &mut Store) {
         store.require_read_ahead();
-        let exceeds_memory = store.contents().exceeds_memory();
-        // If the file exceeds the memory, a slice could read each leaf from the device while a new request waits.
-        store.set_slices_may_wait(self.is_full_speed && !exceeds_memory);
         store.tree.keep_reserve();
         store.start_deferred_compression();
         self.checkpoints.limit_to(store.max_dirty_bytes());
-        // With a base, a replay needs only the young layer, which is cached.
-        self.checkpoints.exceeds_memory = exceeds_memory && !store.has_base();
-        self.checkpoints.has_base = store.has_base();
         self.checkpoints.in_use_bytes = store.tree.in_use_bytes();
     }
 
@@ -225,7 +225,6 @@ impl Schedules {
             self.checkpoints.policy().full(),
             now,
         );
-        self.lag.observe(store, now);
         self.update_pressure(store);
         self.update_rate(store, now);
     }
@@ -235,9 +234,8 @@ impl Schedules {
         if self.backpressure.pause().is_some() || self.backpressure.is_at_limit() {
             pressure = pressure.max(MemoryPressure::Full);
         }
-        self.lag.stops_writes =
-            pressure < MemoryPressure::Full && (self.lag.is_behind(store) || self.sweep.is_behind(store));
-        self.pressure = if self.lag.stops_writes { MemoryPressure::Full } else { pressure };
+        self.waits_only_for_sweep = pressure < MemoryPressure::Full && self.is_sweep_behind(store);
+        self.pressure = if self.waits_only_for_sweep { MemoryPressure::Full } else { pressure };
     }
 
     /// No checkpoint frees the pages that views pin, so rejecting writes would not help. Their readers are ended

@@ -5,9 +5,6 @@
 //! maintenance gets a quarter of the thread, and neither it nor the requests starve. The kinds of slices run
 //! round-robin, and each kind adapts its size to the measured time.
 //!
-//! A thread that waits for the log's write may run slices of compaction meanwhile. Their time counts toward its quarter,
-//! so the steps run fewer or none.
-//!
 //! The sizes are bounded, because one unit can cost a hundred times as much as another: records in one extent or in a
 //! thousand, a page that is skipped or one that is copied. Even with the most expensive units, the largest slice takes
 //! only a few milliseconds. Only a full slice can raise the size, because one that ran out of work does not show how
@@ -23,12 +20,6 @@ const BUSY_BUDGET: Duration = Duration::from_micros(250);
 
 /// Under load, the pause after a step as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 3;
-
-/// The time budget of a slice during a write of the log, whose callers wait for the end of the slice.
-const WAITING_BUDGET: Duration = Duration::from_micros(100);
-
-/// Slices during writes of the log may use the share of this much time in advance, because long waits come in bursts.
-const MAX_ADVANCE: Duration = Duration::from_millis(50);
 
 /// A member is idle if it has applied nothing for this long.
 pub(super) const IDLE_AFTER: Duration = Duration::from_millis(2);
@@ -76,10 +67,6 @@ pub(super) struct SliceScheduler {
     /// When a step last saw the applied index change.
     busy_at: Instant,
     applied: u64,
-    /// The size of a slice of compaction during a write of the log.
-    waiting_size: usize,
-    /// Compaction has used its share up to this time.
-    compacted_until: Instant,
 }
 
 impl SliceScheduler {
@@ -90,8 +77,6 @@ impl SliceScheduler {
             pause_until: now,
             busy_at: now,
             applied: 0,
-            waiting_size: bounds(SliceKind::Compact).min,
-            compacted_until: now,
         }
     }
 
@@ -107,8 +92,8 @@ impl SliceScheduler {
         now.saturating_duration_since(self.busy_at) >= IDLE_AFTER
     }
 
-    /// The time budget of this step; `None` during a pause. `pressed` means that memory is short or compaction is
-    /// overdue, which skips the pause.
+    /// The time budget of this step; `None` during a pause. `pressed` means that memory is short, which skips the
+    /// pause.
     pub(super) fn budget(&self, now: Instant, pressed: bool) -> Option<Duration> {
         if pressed || self.is_idle(now) {
             return Some(IDLE_BUDGET);
@@ -126,9 +111,18 @@ impl SliceScheduler {
         self.sizes[kind as usize]
     }
 
-    /// Adapts the size after a slice that took `time`. A slice `was_full` if it left work for the next one.
+    /// At least halves the size after a slice that exceeded its budget. Doubles it after a slice that would fit twice, if
+    /// that `was_full`: it left work for the next one.
     pub(super) fn took(&mut self, kind: SliceKind, time: Duration, budget: Duration, was_full: bool) {
-        adapt(&mut self.sizes[kind as usize], kind, time, budget, was_full);
+        let SizeBounds { min, max, .. } = bounds(kind);
+        let size = &mut self.sizes[kind as usize];
+        if time > budget {
+            let fitting = *size as u128 * budget.as_nanos() / time.as_nanos();
+            let fitting = usize::try_from(fitting).unwrap_or(min);
+            *size = fitting.min(*size / 2).max(min);
+        } else if was_full && time < budget / 2 {
+            *size = (*size * 2).min(max);
+        }
         self.first = (kind as usize + 1) % KINDS.len();
     }
 
@@ -136,60 +130,11 @@ impl SliceScheduler {
     pub(super) fn ended(&mut self, now: Instant, worked: Duration) {
         self.pause_until = now + worked * PAUSE_FACTOR;
     }
-
-    /// The size of a slice of compaction during a write of the log; `None` if compaction is too far ahead of its share.
-    pub(super) fn size_while_waiting(&self, now: Instant) -> Option<usize> {
-        (self.compacted_until < now + MAX_ADVANCE).then_some(self.waiting_size)
-    }
-
-    /// Like [`SliceScheduler::took`], for a slice of that size.
-    pub(super) fn took_while_waiting(&mut self, began: Instant, time: Duration, was_full: bool) {
-        adapt(&mut self.waiting_size, SliceKind::Compact, time, WAITING_BUDGET, was_full);
-        // The slice uses up the share of its own time and of the pause that would follow it in a step.
-        let time_with_pause = time * (PAUSE_FACTOR + 1);
-        self.compacted_until = self.compacted_until.max(began) + time_with_pause;
-    }
-
-    /// Whether a step under load should leave out compaction, because it has had its share during writes of the log.
-    pub(super) fn is_compaction_ahead(&self, now: Instant) -> bool {
-        now < self.compacted_until && !self.is_idle(now)
-    }
-}
-
-/// At least halves `size` after a slice that exceeded its budget. Doubles it after a full slice that would fit twice.
-fn adapt(size: &mut usize, kind: SliceKind, time: Duration, budget: Duration, was_full: bool) {
-    let SizeBounds { min, max, .. } = bounds(kind);
-    if time > budget {
-        let fitting = *size as u128 * budget.as_nanos() / time.as_nanos();
-        let fitting = usize::try_from(fitting).unwrap_or(min);
-        *size = fitting.min(*size / 2).max(min);
-    } else if was_full && time < budget / 2 {
-        *size = (*size * 2).min(max);
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn compaction_during_waits_keeps_to_its_share() {
-        let begun = Instant::now();
-        let mut slices = SliceScheduler::new(begun);
-        let mut worked = Duration::ZERO;
-        let mut now = begun;
-        for applied in 1..=10_000 {
-            if slices.size_while_waiting(now).is_some() {
-                slices.took_while_waiting(now, WAITING_BUDGET, true);
-                worked += WAITING_BUDGET;
-            }
-            now += WAITING_BUDGET;
-            slices.observe_applied(applied, now);
-            assert!(slices.is_compaction_ahead(now));
-        }
-        assert!((0.25..0.27).contains(&worked.div_duration_f64(now - begun)), "{worked:?}");
-        assert!(!slices.is_compaction_ahead(now + IDLE_AFTER));
-    }
 
     /// Simulates steps for `time`, with a batch every `batches` and unlimited work at a microsecond per unit. Returns
     /// the share of the time spent on maintenance, and the longest step.

@@ -118,7 +118,7 @@ impl Store {
         let bytes = record.len();
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
         let needs_single_page = record.is_tombstone() && self.tree.is_short_of_runs();
-        let length = if needs_single_page { Length::Shortest } else { self.usual_extent_length() };
+        let length = if needs_single_page { Length::Shortest } else { Length::Normal };
         // A record that the base will keep gets an extent of its own.
         let is_kept = self.has_base() && bytes >= KEPT_RECORD_BYTES;
         if is_kept || !self.appender.accepts(revision, bytes, length) || self.appender.has_kept_record {
@@ -130,12 +130,6 @@ impl Store {
         let location = self.appender.append(&mut self.tree, revision, record, bytes)?;
         self.count_appended_record(bytes);
         Ok(location)
-    }
-
-    #[inline]
-    pub(super) fn usual_extent_length(&self) -> Length {
-        // With a base, the extents are young and stay cached.
-        if self.has_base() { Length::Normal } else { Length::for_file(self.tree.pager()) }
     }
 
     /// The checksum of the record that was just appended, if the sweep will copy it.

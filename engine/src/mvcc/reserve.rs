@@ -175,7 +175,7 @@ impl Store {
 
     /// For the extents that a compaction adds.
     pub(super) fn extent_length(&self) -> Length {
-        if self.tree.is_short_of_runs() { Length::Short } else { self.usual_extent_length() }
+        if self.tree.is_short_of_runs() { Length::Short } else { Length::Normal }
     }
 }
 

@@ -8,7 +8,6 @@ use base::threads::CoreCount;
 use super::append::{Appended, Appender};
 use super::base::Sweep;
 use super::checkpoint::WritePosition;
-use super::compaction::read_ahead::Compactor;
 use super::compression::{Compressor, Retained};
 use super::exclusive_write::ExclusiveWrite;
 use super::inconsistencies::{inconsistent, malformed_extent};
@@ -80,7 +79,8 @@ pub struct Store {
     /// The position of the last completed checkpoint.
     pub(super) durable: WritePosition,
     pub(super) opened_revision: i64,
-    pub(super) compactor: Compactor,
+    /// The revision at which [`Store::repack_slice`] resumes.
+    pub(super) repack_at: Revision,
     pub(crate) sweep: Sweep,
     pub(super) compressor: Compressor,
     pub(super) cores: CoreCount,
@@ -136,7 +136,7 @@ impl Store {
             published: state,
             durable: WritePosition::new(state.applied, Appended::default()),
             opened_revision: state.revision,
-            compactor: Compactor::default(),
+            repack_at: Revision::default(),
             sweep: Sweep::default(),
             compressor: Compressor::default(),
             cores: CoreCount::detected(),
@@ -166,7 +166,7 @@ impl Store {
     pub fn install(&mut self, other: Store) {
         other.assert_no_partial_write();
         let replaced = std::mem::replace(self, other);
-        self.ignore_read_ahead_of(&replaced);
+        self.tree.defragment_ignore_read_ahead_of(&replaced.tree);
         self.cores = replaced.cores;
         self.sweep.shape = replaced.sweep.shape;
         self.inherit_compression(replaced.compressor);
@@ -263,7 +263,6 @@ impl Store {
     /// Like [`Store::release_memory`], for a store without changes.
     pub(crate) fn release_idle_memory(&mut self) -> bool {
         self.sweep.release_memory();
-        self.compactor.release_idle_memory(self.tree.in_use_bytes());
         self.tree.release_idle_memory()
     }
 
@@ -281,11 +280,6 @@ impl Store {
     /// Follows a change of the process's memory: see [`OsFile::with_cache_checks`](crate::OsFile::with_cache_checks).
     pub fn set_process_memory(&self, bytes: u64) {
         self.tree.set_process_memory(bytes);
-    }
-
-    /// An estimate of the bytes of the index of the keys, which random writes soon make dirty as a whole.
-    pub fn estimate_index_bytes(&self) -> Result<u64, Error> {
-        self.tree.estimate_leaf_bytes(schema::KEYS)
     }
 
     /// Whether the views of readers pin their whole share of the reserved address space.

@@ -304,7 +304,10 @@ fn ascending_keys_leave_room_for_longer_heads() {
             write.finish().unwrap();
         }
         store.checkpoint_now().unwrap();
-        store.estimate_index_bytes().unwrap() / PAGE_BYTES as u64
+        store.expire_verifications();
+        let view = store.reader().view();
+        let mut heads = view.range(&crate::KeyRange::all(), 0).heads_only();
+        crate::count_pages(|| while heads.try_next().unwrap().is_some() {}).index
     };
     let loaded = leaves_after_puts();
     let updated = leaves_after_puts();

@@ -6,7 +6,6 @@ mod costs;
 #[path = "../../tests/store/crash_loop.rs"]
 pub(crate) mod crash_loop;
 mod exclusive;
-mod prepared_compaction;
 mod range_costs;
 mod read_ahead;
 mod read_back;

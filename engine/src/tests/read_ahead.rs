@@ -1,9 +1,9 @@
-//! With read-ahead, maintenance slices only visit pages that were read before, so they do not wait for the device.
+//! With read-ahead, the slices of a defragmentation only visit pages that were read before, so they do not wait for the device.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
-use engine::{CompactError, Defragment, File, Options, ReadAhead, Store};
+use engine::{BaseShape, Defragment, File, Options, ReadAhead, Store};
 
 use super::memory_file;
 
@@ -36,8 +36,8 @@ fn checkpoint(store: &mut Store) {
     }
 }
 
-/// Checkpoints a history of a few megabytes, most of which is obsolete.
-fn history(file: &Arc<dyn File>) -> i64 {
+/// Checkpoints a history of a few megabytes, and frees most of it.
+fn history(file: &Arc<dyn File>) {
     let mut store = Store::open(Arc::clone(file), OPTIONS).unwrap();
     for round in 0..6u64 {
         for number in 0..600 {
@@ -52,14 +52,16 @@ fn history(file: &Arc<dyn File>) -> i64 {
         store.publish();
         checkpoint(&mut store);
     }
-    store.revision()
+    store.add_base().unwrap();
+    store.set_base_shape(BaseShape::TINY);
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(50).unwrap().done {}
+    store.checkpoint_now().unwrap();
 }
 
-/// Runs each kind of slice on a newly opened file, in which no page is verified yet.
+/// Runs slices on a newly opened file, in which no page is verified yet.
 struct Run {
-    file: Arc<dyn File>,
     store: Store,
-    read_ahead: bool,
     /// Pages that the slices were the first to verify.
     verified: u64,
     slices: u64,
@@ -67,23 +69,11 @@ struct Run {
 
 impl Run {
     fn open(file: Arc<dyn File>, read_ahead: bool) -> Run {
-        let store = Store::open(Arc::clone(&file), OPTIONS).unwrap();
-        let mut run = Run { file, store, read_ahead, verified: 0, slices: 0 };
-        run.begin();
-        run
-    }
-
-    fn begin(&mut self) {
-        if self.read_ahead {
-            self.store.require_read_ahead();
+        let mut store = Store::open(file, OPTIONS).unwrap();
+        if read_ahead {
+            store.require_read_ahead();
         }
-    }
-
-    fn reopen(&mut self) {
-        self.store.publish();
-        checkpoint(&mut self.store);
-        self.store = Store::open(Arc::clone(&self.file), OPTIONS).unwrap();
-        self.begin();
+        Run { store, verified: 0, slices: 0 }
     }
 
     fn slice<T>(&mut self, slice: impl FnOnce(&mut Store) -> T) -> T {
@@ -101,30 +91,6 @@ impl Run {
         let reader = self.store.reader();
         let read = std::thread::spawn(move || ahead.read(&reader.view(), 40_000).unwrap());
         self.store.finish_read_ahead(read.join().unwrap());
-    }
-
-    fn compact(&mut self, revision: i64) -> Result<(), CompactError> {
-        self.store.compact(revision)?;
-        self.store.publish();
-        assert_eq!(self.store.compaction_awaits_read_ahead(), self.read_ahead);
-        loop {
-            let ahead = self.store.compaction_read_ahead();
-            self.read(ahead);
-            if self.slice(|store| store.compact_slice(50).unwrap()).done {
-                return Ok(());
-            }
-        }
-    }
-
-    fn repack(&mut self) {
-        assert_eq!(self.store.repack_awaits_read_ahead(), self.read_ahead);
-        loop {
-            let ahead = self.store.repack_read_ahead(5);
-            self.read(ahead);
-            if self.slice(|store| store.repack_slice(5, 30_000).unwrap()).done {
-                return;
-            }
-        }
     }
 
     fn defragment(&mut self) {
@@ -145,15 +111,8 @@ impl Run {
 /// Returns the pages verified by slices, the number of slices, and the store's final hash and live bytes.
 fn run(read_ahead: bool) -> (u64, u64, (u32, u64)) {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let revision = history(&file);
+    history(&file);
     let mut run = Run::open(file, read_ahead);
-    run.compact(revision - 900).unwrap();
-    run.compact(revision).unwrap();
-    run.reopen();
-    run.repack();
-    // Freed pages become reusable after two checkpoints.
-    run.reopen();
-    run.reopen();
     run.defragment();
     let view = run.store.reader().view();
     assert_eq!(view.audit().unwrap(), Vec::<String>::new());
@@ -168,8 +127,8 @@ fn slices_visit_only_pages_that_were_read_ahead() {
     let (read_ahead, slices, found) = run(true);
     assert_eq!(found.0, same.0, "the store's contents do not depend on it");
     assert!(found.1.abs_diff(same.1) < same.1 / 10, "nor does its size: {} and {}", found.1, same.1);
-    assert!(cold > 50, "pages verified without read-ahead: {cold}");
-    assert!(slices > 50, "{slices}");
+    assert!(cold > 20, "pages verified without read-ahead: {cold}");
+    assert!(slices > 10, "{slices}");
     // A page merge reads a sibling that was not read ahead.
     assert!(read_ahead * 20 < cold, "{read_ahead} pages verified with read-ahead, {cold} without");
 }
@@ -177,64 +136,24 @@ fn slices_visit_only_pages_that_were_read_ahead() {
 #[test]
 fn a_slice_waits_for_read_ahead() {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let revision = history(&file);
+    history(&file);
     let mut run = Run::open(file, true);
-    run.store.compact(revision).unwrap();
-    run.store.publish();
-    let slice = run.slice(|store| store.compact_slice(1000).unwrap());
-    assert_eq!((slice.removed, slice.done, run.verified), (0, false, 0));
-    // Read-ahead for the previous compaction does not count for this one.
-    let stale = run.store.compaction_read_ahead().unwrap().read(&run.store.reader().view(), 1 << 20).unwrap();
-    let mut write = run.store.begin();
-    write.put(b"new", b"", 0).unwrap();
-    write.finish().unwrap();
-    run.store.publish();
-    run.store.compact(revision + 1).unwrap();
-    run.store.finish_read_ahead(stale);
-    assert!(run.store.compaction_awaits_read_ahead());
-}
-
-mod long {
-    use super::*;
-
-    /// An earlier compaction has dropped a few records of every extent. The changes leave some extents sparse.
-    #[test]
-    #[ignore = "long: run by .ci/run long"]
-    fn a_compaction_and_its_hash_cost_no_more_in_a_larger_store() {
-        let put = |store: &mut Store, numbers: &mut dyn Iterator<Item = u64>| {
-            for number in numbers {
-                let mut write = store.begin();
-                write.put(&key(number), &[7; 2000], 0).unwrap();
-                write.finish().unwrap();
-            }
-            store.publish();
-        };
-        let cost = |keys: u64| {
-            let mut run = Run::open(Arc::new(memory_file()), true);
-            put(&mut run.store, &mut (0..keys).chain((0..keys).step_by(8)));
-            run.compact(run.store.revision()).unwrap();
-            put(&mut run.store, &mut (0..200).filter(|number| number % 8 > 1));
-            run.reopen();
-            let view = run.store.reader().view();
-            let mut slices = 0;
-            let dropped_before = view.contents().dropped_bytes();
-            let pages = verifying(|| {
-                let mut walk = view.contents().hash_begin_changes(view.revision()).unwrap();
-                view.hash_slice(&mut walk, usize::MAX).unwrap();
-                run.store.compact(view.revision()).unwrap();
-                while run.store.compaction_pending() {
-                    if let Some(ahead) = run.store.compaction_read_ahead() {
-                        run.store.finish_read_ahead(ahead.read(&run.store.reader().view(), 40_000).unwrap());
-                    }
-                    slices += u64::from(run.store.compaction_is_repacking());
-                    run.slice(|store| store.compact_slice(1).unwrap());
-                }
-            });
-            assert!(run.store.contents().dropped_bytes() < dropped_before, "the sparse extents are repacked");
-            (pages, slices)
-        };
-        let small = cost(400);
-        let large = cost(4000);
-        assert!(large.0 <= small.0 + 8 && large.1 <= small.1 + 2, "pages and slices: {small:?}, {large:?}");
+    run.store.defragment_begin();
+    while run.store.defragment_read_ahead().is_none() {
+        assert_ne!(run.store.defragment_slice(20).unwrap(), Defragment::Done);
     }
+    assert_eq!(run.slice(|store| store.defragment_slice(1000).unwrap()), Defragment::More);
+    assert_eq!(run.verified, 0);
+
+    // Read-ahead for a replaced store does not count for this one.
+    let stale = run.store.defragment_read_ahead().unwrap().read(&run.store.reader().view(), 1 << 20).unwrap();
+    let other: Arc<dyn File> = Arc::new(memory_file());
+    history(&other);
+    run.store.install(Run::open(other, true).store);
+    run.store.defragment_begin();
+    while run.store.defragment_read_ahead().is_none() {
+        assert_ne!(run.store.defragment_slice(20).unwrap(), Defragment::Done);
+    }
+    run.store.finish_read_ahead(stale);
+    assert!(run.store.tree.defragment_awaits_read_ahead());
 }

@@ -102,12 +102,7 @@ fn shorten(store: &mut Store) {
 /// Compacts during the checkpoint, so that history pages are reclaimed too.
 fn overwrite_older(store: &mut Store) {
     store.compact(store.revision() - 1).unwrap();
-    while !store.compact_slice(5).unwrap().done {
-        if let Some(ahead) = store.compaction_read_ahead() {
-            let read = ahead.read(&store.reader().view(), 4096).unwrap();
-            store.finish_read_ahead(read);
-        }
-    }
+    while !store.compact_slice(5).unwrap().done {}
     store.publish();
 }
 

@@ -49,7 +49,7 @@ pub struct MemoryFollower {
     hidden_limit: Option<u64>,
     /// The limit for changes follows the memory too.
     pub sets_checkpoints: bool,
-    /// That limit also follows the index: see [`engine::CheckpointPolicy::dirty_bytes_for_index`].
+    /// That limit has room for the index: see [`engine::CheckpointPolicy::max_dirty_bytes_for_index`].
     pub keeps_index_dirty: bool,
     /// That limit also follows a small memory: see [`limit_if_small`].
     pub follows_small_memory: bool,

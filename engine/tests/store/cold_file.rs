@@ -93,11 +93,18 @@ fn has_small_pages() -> bool {
 }
 
 #[test]
-fn a_get_reads_a_leaf_and_one_page_of_values_and_a_short_range_little_more() {
+fn a_get_from_the_base_reads_at_most_two_pages_and_a_short_range_little_more() {
     if !has_small_pages() {
         return;
     }
-    let database = Database::new(0..KEYS);
+    let database = Database::new(scattered(0..KEYS));
+    let mut store = database.open(SETUPS[0]);
+    store.add_base().unwrap();
+    put(&mut store, 0..1);
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    store.checkpoint_now().unwrap();
+    drop(store);
     for set_up in SETUPS {
         let view = database.open_uncached(set_up).reader().view();
         let get =
@@ -175,27 +182,4 @@ fn the_leaves_of_a_batch_of_writes_are_read_before_it() {
         load(&mut store, &keys);
         assert_eq!(count_cached(), keys.len());
     }
-}
-
-#[test]
-fn repacked_extents_fill_single_pages() {
-    if !has_small_pages() {
-        return;
-    }
-    let database = Database::new(0..KEYS);
-    let mut store = database.open(SETUPS[0]);
-    let loaded_bytes = store.sizes().in_use_bytes;
-    put(&mut store, scattered(0..KEYS * 6 / 10));
-    store.compact(store.revision()).unwrap();
-    while !store.compact_slice(1000).unwrap().done {}
-    while !store.repack_slice(0, 1 << 20).unwrap().done {}
-    store.checkpoint_now().unwrap();
-    let bytes = store.sizes().in_use_bytes;
-    assert!(bytes < loaded_bytes + loaded_bytes / 8, "{loaded_bytes} bytes became {bytes}");
-    drop(store);
-
-    let view = database.open_uncached(SETUPS[1]).reader().view();
-    let get = |number| assert_eq!(view.get_key_value(&key(number), 0).unwrap().unwrap().value, value(number));
-    let pages = pages_read(|| scattered(KEYS - 100..KEYS).for_each(get));
-    assert!((50..220).contains(&pages), "{pages} pages");
 }

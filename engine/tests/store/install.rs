@@ -112,21 +112,3 @@ fn ignores_background_writes_of_the_old_store() {
         assert_eq!((view.hash_all().unwrap(), view.audit().unwrap()), (hash, Vec::new()));
     }
 }
-
-#[test]
-fn ignores_read_ahead_of_the_old_store() {
-    let dir = tempfile::tempdir().unwrap();
-    let [mut store, other] = ["old", "new"].map(|name| {
-        let mut store = open(&dir.path().join(name));
-        fill(&mut store, "key", 100, b"value");
-        store.compact(store.revision()).unwrap();
-        store
-    });
-    store.require_read_ahead();
-    let ahead = store.compaction_read_ahead().unwrap();
-    store.install(other);
-    store.require_read_ahead();
-    let read = ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES).unwrap();
-    store.finish_read_ahead(read);
-    assert!(store.compaction_awaits_read_ahead());
-}

@@ -15,7 +15,6 @@ mod crash_loop;
 mod fault_tests;
 mod inspect;
 mod install;
-mod large_compaction;
 mod model;
 mod page_cache;
 mod scans;

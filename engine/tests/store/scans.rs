@@ -236,11 +236,9 @@ mod long {
                     .finish_read_ahead(ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES).unwrap());
             }
         };
+        store.add_base().unwrap();
         store.compact(store.revision()).unwrap();
-        while !store.compact_slice(100).unwrap().done {
-            let ahead = store.compaction_read_ahead();
-            read_ahead(&mut store, ahead);
-        }
+        while !store.compact_slice(100).unwrap().done {}
         store.checkpoint_now().unwrap();
         let cached = cached_keys(&store).len();
         assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after compaction");

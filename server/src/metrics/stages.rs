@@ -1,6 +1,6 @@
 //! The time that writes take in their stages: the CPU time of each serial stage, and the log's syncs.
 //!
-//! Replication and overdue compactions count their own time. The other stages are threads with a name of their own,
+//! Replication and urgent maintenance count their own time. The other stages are threads with a name of their own,
 //! whose CPU time the kernel counts. That is read at each scrape and when such a thread ends.
 
 use std::collections::BTreeMap;

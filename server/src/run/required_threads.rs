@@ -30,7 +30,7 @@ pub(super) fn start(config: &Config, hosting: &Hosting) -> Result<(Reserve, Vec<
         (Kind::Writer, 1),
         (Kind::Log, 1),
         (Kind::Background, 1),
-        // For an overdue compaction, and for the audit log.
+        // For urgent maintenance, and for the audit log.
         (Kind::Job, 1 + usize::from(config.audit.is_some())),
         (Kind::Leases, 1),
         (Kind::Cluster, 1 + usize::from(config.traces.is_some())),

@@ -212,8 +212,8 @@ impl Committer {
         self.group.add_entry(at, entry, request.ticket);
     }
 
-    /// Makes all entries durable. While the device writes a large group, this thread applies the group and then
-    /// continues a compaction. That is safe, because readers and checkpoints see only what is published.
+    /// Makes all entries durable. While the device writes a large group, this thread applies the group. That is safe,
+    /// because readers and checkpoints see only what is published.
     fn append_and_sync(&mut self) -> Result<(), Error> {
         let Committer { log, machine, group, shared, .. } = self;
         let applies_early = log.unwritten_bytes() >= MIN_EARLY_APPLY_BYTES as u64
@@ -224,17 +224,9 @@ impl Committer {
             return log.append_and_sync(shared, None);
         }
 
-        let mut has_more_work = Ok(false);
-        let mut work = || {
-            has_more_work = if group.has_unapplied() {
-                group.apply(machine).map(|()| true)
-            } else {
-                machine.compact_while_waiting()
-            };
-            matches!(has_more_work, Ok(true))
-        };
-        log.append_and_sync(shared, Some(&mut work))?;
-        has_more_work.map(drop)
+        let mut applied = Ok(());
+        log.append_and_sync(shared, Some(&mut || applied = group.apply(machine)))?;
+        applied
     }
 
     /// Publishes the applied entries, if the group has any.

@@ -178,7 +178,6 @@ impl Log {
     }
 
     /// Makes the unwritten entries durable with one write, and calls `meanwhile` while the device works, if it is given.
-    /// The call is repeated while it returns true and the device still works.
     ///
     /// A write to reserved space can still find the disk full, such as on a copy-on-write file system. It is then
     /// repeated until there is space, or the member is closed. No checkpoint or deletion can run meanwhile, so only the
@@ -186,7 +185,7 @@ impl Log {
     pub(super) fn append_and_sync(
         &mut self,
         shared: &MemberState,
-        meanwhile: Option<&mut dyn FnMut() -> bool>,
+        meanwhile: Option<&mut dyn FnMut()>,
     ) -> Result<(), Error> {
         let Some(last) = self.unwritten.last() else { return Ok(()) };
         // The frame is atomic, so it may commit its own entries.
@@ -194,7 +193,10 @@ impl Log {
         let batch = wal::Batch { entries: &self.unwritten, hard_state };
 
         let mut written = match meanwhile {
-            Some(meanwhile) => append_while(&mut self.wal, &batch, meanwhile),
+            Some(meanwhile) => self.wal.begin(&batch).and_then(|()| {
+                meanwhile();
+                self.wal.finish()
+            }),
             None => self.wal.append(&batch),
         };
         let failed = |error| shared.paths.of_wal(error);
@@ -299,21 +301,6 @@ impl Log {
             file.remove();
         }
         unless_full(self.wal.close()).map(drop)
-    }
-}
-
-/// Like [`wal::Wal::append`], but calls `meanwhile` until it returns false or the device has finished.
-fn append_while(
-    wal: &mut wal::Wal,
-    batch: &wal::Batch<'_>,
-    meanwhile: &mut dyn FnMut() -> bool,
-) -> Result<(), wal::Error> {
-    wal.begin(batch)?;
-    loop {
-        let has_more_work = meanwhile();
-        if !has_more_work || !wal.is_writing() {
-            return wal.finish();
-        }
     }
 }
 

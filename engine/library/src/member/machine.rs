@@ -170,11 +170,6 @@ impl Machine {
         stepped.map_err(|error| self.shared.paths.of_engine(error))
     }
 
-    /// Returns whether there is more to do.
-    pub(super) fn compact_while_waiting(&mut self) -> Result<bool, Error> {
-        self.state.compact_while_waiting().map_err(|error| self.shared.paths.of_engine(error))
-    }
-
     pub(super) fn holds_checkpoint(&self) -> bool {
         self.state.maintainer().holds_checkpoint()
     }

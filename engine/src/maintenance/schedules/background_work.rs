@@ -48,7 +48,7 @@ impl Schedules {
         if self.is_reading {
             return None;
         }
-        let ahead = store.compaction_read_ahead().or_else(|| self.defragmenter.next_read_ahead(store));
+        let ahead = self.defragmenter.next_read_ahead(store);
         self.is_reading = ahead.is_some();
         ahead
     }
@@ -136,7 +136,7 @@ impl Schedules {
 
         let has_changes = !store.is_checkpointed();
         let backlog = self.backlog_to_schedule(store, has_changes);
-        let makes_room = self.is_full_speed && !store.compaction_is_within_list() && frees_much(backlog);
+        let makes_room = self.is_full_speed && frees_much(backlog);
         let is_urgent = wants_checkpoint || makes_room || disk_space::needs_checkpoint(store);
         let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
         let due_in = self.checkpoints.due_in(now, backlog, urgency);
@@ -150,10 +150,6 @@ impl Schedules {
             {
                 self.is_writing = true;
                 return Some(BackgroundWrite::Extents(growth));
-            }
-            // A compaction at full speed may have deferred this.
-            if store.compaction_is_within_list() {
-                store.publish();
             }
             if !is_urgent && let Some(extents) = self.compress_before_checkpoint(store) {
                 self.postponed += 1;

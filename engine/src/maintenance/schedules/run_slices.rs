@@ -16,9 +16,9 @@ const REMOVED_EXTENTS: usize = 64;
 /// What the slices of one step have done.
 #[derive(Default)]
 pub struct Slices {
-    /// The slices in order; at most one of each kind, after those of a wait for the log.
+    /// The slices in order; at most one of each kind.
     pub timed: Vec<TimedSlice>,
-    /// The sum of the slices of compaction.
+    /// The slice of compaction.
     pub compacted: Option<Slice>,
     /// Set if a defragmentation started.
     pub defragmenting: Option<DefragmentStarted>,
@@ -40,8 +40,8 @@ pub struct TimedSlice {
 }
 
 impl Schedules {
-    /// Measures the load, and works for at most about a millisecond, unless a compaction is overdue. `holds_compaction`
-    /// pauses that, because the obsolete records are still needed.
+    /// Measures the load, and works for at most about a millisecond. `holds_compaction` pauses the compaction,
+    /// because the obsolete records are still needed.
     ///
     /// Fails if any thread has found a corrupt page, so that the owner of the store learns of it even if that thread
     /// only reports the error to a client.
@@ -61,10 +61,6 @@ impl Schedules {
         }
 
         let mut done = Slices { defragmenting: self.defragmenter.poll(store, now), ..Slices::default() };
-        if let Some((slice, timed)) = self.compacted.take() {
-            done.compacted = Some(slice);
-            done.timed.push(timed);
-        }
         store.tree.set_prefers_short_file(self.defragmenter.is_running());
         if store.has_base() {
             self.sweep.observe(store, now)?;
@@ -74,11 +70,9 @@ impl Schedules {
         }
         self.observe_load(store, now);
 
-        let is_overdue = self.lag.is_overdue(store);
-        let has_had_its_share = !is_overdue && self.slices.is_compaction_ahead(now);
         let load = self.checkpoints.policy().load(store.checkpoint_backlog().dirty_bytes);
-        if let Some(budget) = self.slices.budget(now, is_overdue || load >= MemoryPressure::Urgent) {
-            self.run_each_kind(store, now, budget, holds_compaction || has_had_its_share, clock, &mut done)?;
+        if let Some(budget) = self.slices.budget(now, load >= MemoryPressure::Urgent) {
+            self.run_each_kind(store, now, budget, holds_compaction, clock, &mut done)?;
         }
         if self.is_erasing {
             done.again |= store.tree.reclaim_pages();
@@ -134,20 +128,9 @@ impl Schedules {
                 break;
             }
 
-            let mut has_more = self.slice(kind, store, now, done)?;
-            let mut ended = clock();
+            let has_more = self.slice(kind, store, now, done)?;
+            let ended = clock();
             self.slices.took(kind, ended.saturating_duration_since(now), budget, has_more);
-
-            // A batch can add more history than the largest slice removes, so an overdue compaction gets more slices.
-            while kind == SliceKind::Compact
-                && self.lag.is_overdue(store)
-                && ended.saturating_duration_since(begun) < budget.max(self.lag.budget())
-                && self.is_wanted(kind, store, ended)
-            {
-                has_more = self.slice(kind, store, ended, done)?;
-                ended = clock();
-            }
-
             done.again |= has_more;
             done.timed.push(TimedSlice { work: kind, began: now, ended });
             now = ended;
@@ -167,7 +150,7 @@ impl Schedules {
     }
 
     fn may_compact(&self, store: &Store) -> bool {
-        if !store.compaction_pending() || store.has_base() || store.compaction_awaits_read_ahead() {
+        if !store.compaction_pending() || store.has_base() {
             return false;
         }
         if store.compaction_is_repacking() && !self.may_repack(store) {
@@ -184,14 +167,10 @@ impl Schedules {
     }
 
     fn may_repack(&self, store: &Store) -> bool {
+        // On a small disk, copies would take the space without which a backup must end.
         !self.is_swapping
             && self.checkpoints.may_repack(store.checkpoint_backlog())
-            && !self.yields_to_backup(store)
-    }
-
-    /// On a small disk, copies would take the space without which a backup must end. But writes never wait for a backup.
-    fn yields_to_backup(&self, store: &Store) -> bool {
-        store.tree.is_space_kept_for_view() && !self.lag.is_behind(store)
+            && !store.tree.is_space_kept_for_view()
     }
 
     /// Runs one slice. Returns whether more work of this kind is ready.
@@ -206,16 +185,16 @@ impl Schedules {
         match kind {
             SliceKind::Swap => self.swap(store),
             SliceKind::Compact => {
-                let (slice, more) = self.compact(store, size, now)?;
-                let removed = slice.removed + done.compacted.map_or(0, |earlier| earlier.removed);
-                done.compacted = Some(Slice { removed, ..slice });
-                // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
-                // publish lets the end of the scan become durable. But after it, the slices copy each leaf again.
-                let defers_publish = self.is_full_speed && store.compaction_is_within_list();
-                if !defers_publish {
-                    store.publish();
+                let slice = store.compact_slice(size.min(disk_space::max_compaction_records(store)))?;
+                done.compacted = Some(slice);
+                // All obsolete records are dropped, so a checkpoint that found no space may fit now.
+                if slice.done || store.compaction_is_repacking() {
+                    self.checkpoints.retry_now(now);
                 }
-                Ok(more)
+                // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
+                // publish lets the end of the scan become durable.
+                store.publish();
+                Ok(!slice.done)
             }
             SliceKind::Defragment => {
                 let (more, ended) = self.defragmenter.slice(store, size, now)?;
@@ -229,21 +208,6 @@ impl Schedules {
                 Ok(if is_idle { store.release_idle_memory() } else { store.release_memory() })
             }
         }
-    }
-
-    /// Runs one slice of compaction. Also returns whether the next slice is ready.
-    fn compact(&mut self, store: &mut Store, records: usize, now: Instant) -> Result<(Slice, bool), Error> {
-        let records = records.min(disk_space::max_compaction_records(store));
-        let slice = store.compact_slice(records)?;
-        // All obsolete records are dropped, so a checkpoint that found no space may fit now.
-        if slice.done || store.compaction_is_repacking() {
-            self.checkpoints.retry_now(now);
-        }
-        if slice.done {
-            self.lag.reset();
-        }
-        let is_next_ready = !slice.done && !store.compaction_awaits_read_ahead();
-        Ok((slice, is_next_ready))
     }
 
     /// Runs one slice of the swap. Returns whether more remains.
@@ -263,37 +227,6 @@ impl Schedules {
             self.growth.checkpoint_completed();
             self.defragmenter.checkpoint_completed();
         }
-        Ok(more)
-    }
-
-    /// Runs a short slice of compaction while the owner waits for the log, and returns whether another may follow. It
-    /// publishes nothing, so the store may have changes that are not yet durable. The owner publishes before the next
-    /// step, which reports the work.
-    pub fn compact_while_waiting(
-        &mut self,
-        store: &mut Store,
-        clock: &mut dyn FnMut() -> Instant,
-    ) -> Result<bool, Error> {
-        let began = clock();
-        // A slice visits only what was read ahead in a view. So a compaction that is not yet published waits for the
-        // next step.
-        store.require_read_ahead();
-        // On a full disk, only a step checks the reserve after a slice.
-        if !store.tree.disk_state().can_grow() || !self.is_wanted(SliceKind::Compact, store, began) {
-            return Ok(false);
-        }
-        let Some(size) = self.slices.size_while_waiting(began) else { return Ok(false) };
-
-        let (slice, more) = self.compact(store, size, began)?;
-        let time = clock().saturating_duration_since(began);
-        self.slices.took_while_waiting(began, time, more);
-
-        // The next step reports all of these slices as one.
-        let empty = TimedSlice { work: SliceKind::Compact, began, ended: began };
-        let (sum, timed) = self.compacted.get_or_insert((Slice::default(), empty));
-        sum.removed += slice.removed;
-        sum.done = slice.done;
-        timed.ended += time;
         Ok(more)
     }
 }

@@ -7,7 +7,6 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 use crate::btree::Options;
-use crate::maintenance::compaction_lag::MIN_OVERDUE_REVISIONS;
 use crate::mvcc::Applied;
 use crate::tests::memory_file;
 use crate::{BackgroundWriteDone, Error, Goal, READ_AHEAD_BYTES, ReadAhead, SliceKind};
@@ -169,32 +168,20 @@ fn writes_pause_and_then_stop_while_their_extents_are_not_written() {
 }
 
 #[test]
-fn a_compaction_at_full_speed_has_no_rate_limit_and_publishes_less() {
+fn a_compaction_at_full_speed_has_no_rate_limit() {
     let [normal, full_speed] = [false, true].map(|is_full_speed| {
         // The slices seem slow, so they stay small.
         let mut fixture = compacting(Duration::from_millis(2));
         fixture.schedules.is_full_speed = is_full_speed;
-        let epoch = fixture.store.tree.epoch();
         fixture.until("the compaction ends", |_, store| !store.compaction_pending());
         assert_eq!(fixture.schedules.rate() == u64::MAX, is_full_speed);
 
         let view = fixture.store.reader().view();
         assert!(view.is_compacted());
         assert_eq!(view.contents().audit().unwrap(), [""; 0]);
-        (fixture.store.tree.epoch() - epoch, view.contents().hash_all().unwrap())
+        view.contents().hash_all().unwrap()
     });
-    assert!(full_speed.0 < normal.0 / 2 && full_speed.1 == normal.1, "{full_speed:?} {normal:?}");
-}
-
-#[test]
-fn a_checkpoint_can_begin_while_a_compaction_defers_its_publish() {
-    let mut fixture = compacting(Duration::from_millis(2));
-    fixture.schedules.is_full_speed = true;
-    fixture.until("records are dropped", |output, _| output.slices.compacted.is_some());
-    fixture.next.wants_checkpoint = true;
-    fixture.step();
-    assert!(fixture.store.compaction_is_within_list());
-    assert!(matches!(fixture.next.written, Some(Ok(BackgroundWriteDone::Checkpoint(_)))));
+    assert_eq!(full_speed, normal);
 }
 
 #[test]
@@ -384,184 +371,6 @@ fn work_that_cannot_continue_is_polled_with_backoff() {
 }
 
 #[test]
-fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
-    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(100));
-    fixture.compact();
-    let mut removed = 0;
-    let mut is_done = false;
-    for index in 1..10_000 {
-        let Fixture { store, schedules, now, tick, .. } = &mut fixture;
-        let published = store.revision();
-        let may_run = !store.compaction_awaits_read_ahead();
-        store.set_applied(Applied { index, ..store.applied() });
-        let mut write = store.begin();
-        write.put(b"new", &index.to_be_bytes(), 0).unwrap();
-        write.finish().unwrap();
-        let mut clock = || {
-            *now += *tick;
-            *now
-        };
-        while schedules.compact_while_waiting(store, &mut clock).unwrap() {}
-        assert_eq!(store.reader().view().revision(), published);
-        let waited_until = *now;
-        store.publish();
-        let output = fixture.step();
-        let mut slices = output.slices.timed.iter().filter(|slice| slice.work == SliceKind::Compact);
-        assert!(!may_run || slices.all(|slice| slice.began < waited_until), "the step has compacted");
-        removed += output.slices.compacted.map_or(0, |slice| slice.removed);
-        is_done = output.slices.compacted.is_some_and(|slice| slice.done);
-        if is_done {
-            break;
-        }
-    }
-    // The values and their tombstones, except for the one at the compact revision.
-    assert_eq!((is_done, removed), (true, 2 * (KEYS / 4 * 3) as usize - 1));
-    let view = fixture.store.reader().view();
-    assert!((0..KEYS).all(|key| view.get(&key.to_be_bytes(), 0).unwrap().is_some() == (key % 4 == 0)));
-}
-
-#[test]
-fn an_overdue_compaction_runs_in_every_step() {
-    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
-    fixture.compact();
-    fixture.step();
-    assert!(!fixture.schedules.lag.is_overdue(&fixture.store));
-    fixture.store.state.revision += MIN_OVERDUE_REVISIONS;
-    for index in 1..=10 {
-        fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
-        let may_run = !fixture.store.compaction_awaits_read_ahead();
-        assert!(fixture.step().slices.compacted.is_some() || !may_run, "step {index}");
-        assert!(fixture.schedules.lag.is_overdue(&fixture.store));
-    }
-    fixture.until_idle();
-    assert!(!fixture.schedules.lag.is_overdue(&fixture.store));
-}
-
-#[test]
-fn an_overdue_compaction_gets_time_in_proportion_to_the_new_records() {
-    let slices_after = |puts: u64| {
-        // Each slice exceeds half of the usual budget, so their size stays the same.
-        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(600));
-        fixture.schedules.lag.min_growth_bytes = 0;
-        fixture.compact();
-        // The history grows by a third.
-        for _ in 0..20 {
-            fixture.put_all(KEYS..KEYS + 550);
-            fixture.next.holds_compaction = true;
-            fixture.step();
-        }
-        assert!(fixture.schedules.lag.is_overdue(&fixture.store));
-        fixture.put_all(0..puts);
-        let output = fixture.step();
-        let timed = output.slices.timed.iter().find(|slice| slice.work == SliceKind::Compact).unwrap();
-        (timed.ended - timed.began).as_micros() / fixture.tick.as_micros()
-    };
-    assert_eq!([1, 300].map(slices_after), [2, 3]);
-}
-
-/// The worst case of any rate: the compaction runs only while no write is accepted.
-#[test]
-fn writes_that_outrun_compaction_are_stopped_and_resume() {
-    const HOT_KEYS: u64 = 1000;
-    const BATCH: u64 = 100;
-    const BATCHES_PER_COMPACTION: u64 = 5;
-    let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-    fixture.schedules.lag.min_growth_bytes = 512 << 10;
-    fixture.schedules.lag.min_rate = 0;
-    let rng = &mut ChaCha8Rng::seed_from_u64(1);
-    let mut peak = 0;
-    let mut stops = 0;
-    for batch in 1..=300 {
-        fixture.put_all((0..BATCH).map(|_| rng.random_range(0..HOT_KEYS)));
-        if batch % BATCHES_PER_COMPACTION == 0 {
-            fixture.store.compact(fixture.store.revision()).unwrap();
-            fixture.store.publish();
-        }
-        peak = peak.max(fixture.store.extent_bytes());
-        fixture.next.holds_compaction = true;
-        if fixture.step().memory >= MemoryPressure::Full {
-            assert!(fixture.schedules.lag.is_behind(&fixture.store));
-            assert!(fixture.schedules.lag.stops_writes);
-            fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
-            stops += 1;
-        }
-    }
-    // The load has written twenty times these bytes.
-    let needed = (HOT_KEYS + BATCHES_PER_COMPACTION * BATCH) * (VALUE_BYTES + 40);
-    assert!(stops > 0 && peak <= 3 * needed, "{stops} stops, {peak} bytes for {needed}");
-}
-
-#[test]
-fn a_stuck_compaction_stops_no_slow_load_and_a_fast_one_for_half_a_second() {
-    let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-    fixture.schedules.lag.min_growth_bytes = 256 << 10;
-    fixture.put_all(0..100);
-    fixture.store.compact(fixture.store.revision()).unwrap();
-    let mut is_stopped_after = |puts: u64, millis| {
-        fixture.put_all((0..puts).map(|number| number % 100));
-        fixture.now += Duration::from_millis(millis);
-        fixture.next.holds_compaction = true;
-        let is_stopped = fixture.step().memory >= MemoryPressure::Full;
-        // That would make a leader transfer its leadership, and a follower drop entries.
-        assert!(!fixture.schedules.lag.is_at_hard_limit(&fixture.store));
-        is_stopped
-    };
-    // About 3 MiB a second.
-    assert!((0..50).all(|_| !is_stopped_after(120, 20)));
-    assert_eq!(
-        [(15_000, 0), (0, 400), (0, 110)].map(|(puts, millis)| is_stopped_after(puts, millis)),
-        [true, true, false]
-    );
-}
-
-/// The load writes a batch whenever writes are accepted, as much as the limit rises in that time or much more.
-#[test]
-fn history_stops_growing_at_the_hard_limit_however_long_a_compaction_is_stuck() {
-    const GROWTH: u64 = 256 << 10;
-    for batch in [100, 6000] {
-        let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-        fixture.schedules.lag.min_growth_bytes = GROWTH;
-        fixture.schedules.lag.min_rise_bytes = 4 * GROWTH;
-        fixture.put_all(0..100);
-        fixture.store.compact(fixture.store.revision()).unwrap();
-        let hard_limit = fixture.store.extent_bytes() + 5 * GROWTH;
-        for _ in 0..100 {
-            fixture.now += Duration::from_secs(1);
-            fixture.next.holds_compaction = true;
-            let is_stopped = fixture.step().memory >= MemoryPressure::Full;
-            assert_eq!(fixture.schedules.lag.is_at_hard_limit(&fixture.store), is_stopped);
-            if !is_stopped {
-                fixture.put_all((0..batch).map(|number| number % 100));
-            }
-        }
-        let bytes = fixture.store.extent_bytes();
-        assert!((hard_limit..hard_limit + batch * (VALUE_BYTES + 60)).contains(&bytes), "{batch}: {bytes}");
-        fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
-        assert!(!fixture.schedules.lag.is_at_hard_limit(&fixture.store));
-    }
-}
-
-#[test]
-fn neither_a_larger_snapshot_nor_new_keys_count_as_growth() {
-    let [mut fixture, snapshot] = [10, 100].map(|keys| {
-        let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
-        fixture.put_all(0..keys);
-        fixture.store.compact(fixture.store.revision()).unwrap();
-        fixture.store.publish();
-        fixture
-    });
-    fixture.schedules.lag.min_growth_bytes = 0;
-    fixture.schedules.lag.observe(&fixture.store, fixture.now);
-    fixture.store.install(snapshot.store);
-    assert!(!fixture.schedules.lag.is_behind(&fixture.store));
-    fixture.schedules.lag.observe(&fixture.store, fixture.now);
-    fixture.put_all(100..600);
-    assert!(!fixture.schedules.lag.is_behind(&fixture.store));
-    fixture.put_all(0..60);
-    assert!(fixture.schedules.lag.is_behind(&fixture.store));
-}
-
-#[test]
 fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let Fixture { store, schedules, .. } = &mut fixture;
@@ -618,13 +427,11 @@ mod long {
         fixture.schedules.defragmenter.enable_automatic(fixture.now);
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
         let mut marked = 1;
-        // For each minute: the file, the peaks of the data, the memory and the summaries, and the bytes
-        // written for a put.
+        // For each minute: the file, the peaks of the data and the memory, and the bytes written for a put.
         let mut minutes = Vec::new();
         for _ in 0..6 {
             let mut data = 0;
             let mut memory = 0;
-            let mut summaries = 0;
             for tenth in 1..=600 {
                 fixture.put_all((0..PUTS_A_SECOND / 10).map(|_| rng.random_range(0..3 * KEYS)));
                 let store = &mut fixture.store;
@@ -635,12 +442,11 @@ mod long {
                 }
                 data = data.max(store.data_bytes());
                 memory = memory.max(store.memory_bytes());
-                summaries = summaries.max(store.summary_bytes() as u64);
                 fixture.now += Duration::from_millis(100);
                 assert!(fixture.step().slices.defragmenting.is_none(), "the load needs the free pages");
             }
             let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
-            minutes.push([fixture.store.sizes().file_bytes, data, memory, summaries, written]);
+            minutes.push([fixture.store.sizes().file_bytes, data, memory, written]);
         }
         let earlier = minutes[3];
         let last @ [file, data, .., written] = minutes[5];

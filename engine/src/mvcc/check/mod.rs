@@ -185,14 +185,10 @@ impl Contents<'_> {
     /// Checks that every entry of `dropped` matches an extent that still has records, and that the totals agree.
     fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
         let mut bytes = 0;
-        let mut fetched_to = Revision::default();
         let mut cursor = self.cursor(schema::DROPPED);
         let mut found = cursor.first()?;
         while found && findings.len() < MAX_FINDINGS {
             let first = revision_of(cursor.key())?;
-            if first >= fetched_to && self.is_cold() {
-                fetched_to = self.fetch_sparse_extents(first, 0)?;
-            }
             let dropped = decode_dropped(first, cursor.value()?)?;
             bytes += u64::from(dropped.bytes);
             let extent = self.extent_of(first)?;

@@ -37,7 +37,6 @@ impl Store {
     }
 
     fn compact_quickly(&mut self) -> Result<(), Error> {
-        self.compact_without_read_ahead();
         let may_sweep = !self.has_base() || self.tree.in_use_bytes() <= MAX_SHRINK_SWEEP_BYTES;
         for _ in 0..MAX_SHRINK_SLICES {
             if !self.compaction_pending() {

@@ -5,8 +5,6 @@
 //! starts at its first remaining record, so extents never overlap. Its weight shows that the locations in the heads are
 //! no longer valid. Each step is a few ordinary tree changes within one slice, so a crash keeps all of them or none.
 
-use std::sync::Arc;
-
 use base::mutants::fault;
 
 use super::Slice;
@@ -47,7 +45,7 @@ pub(crate) struct Group {
 
 impl Group {
     /// `length` is that of the new extents.
-    pub(in crate::mvcc) fn new(length: Length) -> Group {
+    fn new(length: Length) -> Group {
         let mut group = Group::default();
         group.builder.length = length;
         group
@@ -87,11 +85,6 @@ impl Group {
     /// Adds an extent to those that are removed. The keys must ascend.
     pub(in crate::mvcc) fn remove(&mut self, first: Revision, dropped: Option<Dropped>) {
         self.old.push((first, dropped));
-    }
-
-    /// The keys of the extents that are removed, with the bytes of their dropped records.
-    pub(super) fn old_extents(&self) -> impl Iterator<Item = (Revision, u32)> {
-        self.old.iter().map(|(first, dropped)| (*first, dropped.as_ref().map_or(0, |dropped| dropped.bytes)))
     }
 
     pub(in crate::mvcc) fn removes(&self, first: Revision) -> bool {
@@ -161,54 +154,39 @@ impl Store {
     /// Repacks extents that are more than `min_dead_percent` percent dropped, and their sparse neighbors, until about
     /// `max_bytes` are copied. The next call resumes from there, or starts again after `done`.
     pub fn repack_slice(&mut self, min_dead_percent: u8, max_bytes: usize) -> Result<Slice, Error> {
-        let to = self.compactor.pack.end();
-        let (next, removed) = self.repack_from(self.compactor.repack_at, to, min_dead_percent, max_bytes)?;
+        let (next, removed) = self.repack_from(self.repack_at, min_dead_percent, max_bytes)?;
         let done = next == Revision::END;
-        self.compactor.repack_at = next;
-        if done {
-            self.restart_repacking();
-        }
+        self.repack_at = if done { Revision::default() } else { next };
         Ok(Slice { removed, done })
     }
 
     /// Makes [`Store::repack_slice`] start with the first extent.
     pub(crate) fn restart_repacking(&mut self) {
-        self.compactor.repack_at = Revision::default();
-        self.compactor.pack.restart();
-        self.compactor.prepared.clear_groups();
+        self.repack_at = Revision::default();
     }
 
-    /// Like [`Store::repack_slice`], for the extents that start in `from..to`. Returns the resume position
-    /// ([`Revision::END`] at the end) and the number of dropped records removed.
-    pub(in crate::mvcc) fn repack_from(
+    /// Like [`Store::repack_slice`], for the extents from `next` on. Returns the resume position ([`Revision::END`] at
+    /// the end) and the number of dropped records removed.
+    pub(super) fn repack_from(
         &mut self,
-        from: Revision,
-        to: Revision,
+        mut next: Revision,
         min_dead_percent: u8,
         max_bytes: usize,
     ) -> Result<(Revision, usize), Error> {
-        let mut next = from;
         let mut removed = 0;
         let mut spent = 0;
-        while spent < max_bytes && next < to {
+        while spent < max_bytes {
             let Some((first, sparse)) = self.contents().next_dropped(next, min_dead_percent)? else {
                 return Ok((Revision::END, removed));
             };
-            if first >= to {
-                return Ok((to, removed));
-            }
             spent += LOOKUP_COST_BYTES;
             next = first.successor();
-            if !sparse {
-                continue;
+            if sparse {
+                let group = self.contents().gather(first, self.extent_length())?;
+                next = group.end();
+                spent += group.cost();
+                removed += self.replace(&group)?;
             }
-            let group = match self.take_prepared_group(first)? {
-                Some(group) => group,
-                None => Arc::new(self.contents().gather(first, self.extent_length())?),
-            };
-            next = group.end();
-            spent += group.cost();
-            removed += self.replace(&group)?;
         }
         Ok((next, removed))
     }
@@ -253,7 +231,6 @@ impl Store {
         // The old extents are deleted first, because a new extent may have the key of an old one.
         for (first, dropped) in &group.old {
             self.extent_changed(*first);
-            self.compactor.sparse.remove(*first);
             if let Some(dropped) = dropped {
                 self.state.update_dropped_bytes(*first, dropped.bytes, 0)?;
             }
@@ -275,12 +252,7 @@ impl Store {
 
 impl Contents<'_> {
     /// The next extent with dropped records, and whether more than `percent` percent of it is dropped.
-    pub(in crate::mvcc) fn next_dropped(
-        &self,
-        from: Revision,
-        percent: u8,
-    ) -> Result<Option<(Revision, bool)>, Error> {
-        base::threads::pace(LOOKUP_COST_BYTES);
+    fn next_dropped(&self, from: Revision, percent: u8) -> Result<Option<(Revision, bool)>, Error> {
         let mut cursor = self.cursor(schema::DROPPED);
         if !cursor.seek(&from.to_key())? {
             return Ok(None);
@@ -296,7 +268,7 @@ impl Contents<'_> {
     }
 
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
-    pub(in crate::mvcc) fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
+    fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
         let open = self.open_extent();
         let mut group = Group::new(length);
         let mut saved_bytes = 0;
@@ -316,9 +288,7 @@ impl Contents<'_> {
             let bytes = cursor.value_len();
             let is_sparse =
                 dropped.as_ref().is_some_and(|dropped| dropped.exceeds_percent(NEIGHBOR_DEAD_PERCENT, bytes));
-            // A neighbor without dropped records would leave a remainder of the same size.
-            let fills_page = length == Length::Page && dropped.is_some() && group.builder.is_below_one_page();
-            if is_neighbor && !is_sparse && !fills_page && bytes >= length.min_bytes() {
+            if is_neighbor && !is_sparse && bytes >= length.min_bytes() {
                 break;
             }
 

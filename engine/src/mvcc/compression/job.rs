@@ -15,7 +15,7 @@ use super::value::{CompressedEvent, FieldWriter, saves_enough};
 use crate::error::Error;
 use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::inconsistencies::malformed_record;
-use crate::mvcc::layout::extent::{Dropped, Extent, Length, REPACKED};
+use crate::mvcc::layout::extent::{Dropped, Extent, REPACKED};
 use crate::mvcc::layout::record::{KeyValue, Record, TAG_BYTES, split_at_value};
 use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::Contents;
@@ -164,9 +164,8 @@ impl Job {
         let contents = self.view.contents().verifying();
         let mut last = extents[0];
         let writer = encoder.map(|(encoder, id)| FieldWriter::new(encoder, id));
-        let length = Length::for_file(&self.view.txn().view.pager);
         let compression = self.settings.as_ref().zip(writer);
-        let mut output = Output { compression, length, group: Group::new(length), ..Output::default() };
+        let mut output = Output { compression, ..Output::default() };
         // The cursor returns verified copies.
         let mut cursor = contents.copying_cursor(schema::REVISIONS);
         cursor.seek(&extents[0].to_key())?;
@@ -317,7 +316,6 @@ struct EncodedRecord {
 #[derive(Default)]
 struct Output<'j> {
     compression: Option<(&'j Compression, FieldWriter<'j>)>,
-    length: Length,
     groups: Vec<Group>,
     group: Group,
     plain_bytes: usize,
@@ -398,7 +396,7 @@ impl Output<'_> {
     }
 
     fn end_group(&mut self) {
-        if let Some(group) = std::mem::replace(&mut self.group, Group::new(self.length)).finish() {
+        if let Some(group) = std::mem::take(&mut self.group).finish() {
             self.groups.push(group);
         }
     }

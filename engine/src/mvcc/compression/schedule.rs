@@ -15,6 +15,7 @@ use super::segments::{SegmentDone, SegmentJob};
 use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
 use crate::btree::DiskState;
 use crate::error::Error;
+use crate::limits::EXTENT_MIN_BYTES;
 use crate::mvcc::base::Recoded;
 use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::read::records::revision_of;
@@ -415,8 +416,7 @@ impl Store {
             let len = cursor.value_len();
             found = cursor.next()?;
             // The next write continues a small last extent.
-            let is_growing =
-                !found && range.end == Revision::END && len < self.usual_extent_length().min_bytes();
+            let is_growing = !found && range.end == Revision::END && len < EXTENT_MIN_BYTES;
             if first >= end || is_growing {
                 break;
             }

@@ -19,7 +19,7 @@
 //! another page and at most 1% would stay empty. Records of 8 KiB and more seldom end that well, and a read from the
 //! device loads the whole extent, so for them a 16th may stay empty. An extent never exceeds 64 KiB, unless it is a
 //! single larger record. An extent below 16 KiB that a checkpoint has closed is continued in a copy. Extents are shorter
-//! in a file that exceeds the memory, and for deletions and repacking on a full disk ([`Length`]).
+//! for deletions and repacking on a full disk ([`Length`]).
 //!
 //! Worked example: records of 5, 7 and 6 bytes at revisions 10.3, 10.4 and 12.0. The key is that of 10.3:
 //!
@@ -48,7 +48,7 @@ use std::ops::Range;
 
 use base::mutants::fault;
 
-use crate::btree::{Pager, Weight};
+use crate::btree::Weight;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::mvcc::Revision;
 
@@ -70,8 +70,6 @@ const RUN_HEADER_BYTES: usize = 16;
 const MAX_EMPTY_DIVISOR: usize = 100;
 /// The same, if its records have [`LARGE_RECORD_BYTES`] on average.
 const MAX_EMPTY_DIVISOR_OF_LARGE: usize = 16;
-/// The same, for [`Length::Page`].
-const MAX_EMPTY_DIVISOR_OF_PAGE: usize = 8;
 /// The same, for [`Length::Short`].
 const MAX_EMPTY_DIVISOR_OF_SHORT: usize = 5;
 const LARGE_RECORD_BYTES: usize = 8 << 10;
@@ -402,9 +400,6 @@ fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
 pub(crate) enum Length {
     #[default]
     Normal,
-    /// One page, unless more than an eighth of it would stay empty. A read from the device loads a whole extent. This
-    /// costs writes and reads in memory up to a third more time, so it is only for a file that exceeds the memory.
-    Page,
     /// One page, unless more than a fifth of it would stay empty. The free pages of a file that cannot grow may all be
     /// single ones, because scattered deletions replace single leaves.
     Short,
@@ -413,17 +408,10 @@ pub(crate) enum Length {
 }
 
 impl Length {
-    /// The usual length, on a disk that is not full.
-    #[inline]
-    pub(crate) fn for_file(pager: &Pager) -> Length {
-        if pager.exceeds_memory() { Length::Page } else { Length::Normal }
-    }
-
     /// An extent below this length is continued, or joined with its neighbor.
     pub(crate) fn min_bytes(self) -> usize {
         match self {
             Length::Normal => EXTENT_MIN_BYTES,
-            Length::Page => PAGE_BYTES / 4 * 3,
             Length::Short | Length::Shortest => PAGE_BYTES,
         }
     }
@@ -435,7 +423,6 @@ impl Length {
         }
         let max_empty_divisor = match self {
             Length::Normal => return false,
-            Length::Page => MAX_EMPTY_DIVISOR_OF_PAGE,
             Length::Short => MAX_EMPTY_DIVISOR_OF_SHORT,
             Length::Shortest => 1,
         };
@@ -458,11 +445,6 @@ pub(crate) struct ExtentBuilder {
 impl ExtentBuilder {
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
-    }
-
-    /// Whether the extent is so short that it would waste much of its page, or be stored in its leaf.
-    pub(crate) fn is_below_one_page(&self) -> bool {
-        run_bytes(self.entries.len(), self.records.len()) < Length::Page.min_bytes()
     }
 
     /// Whether the record belongs in this extent: it fits, and its directory entry can be encoded.

@@ -7,7 +7,7 @@
 //! | 12 | 8 | compact revision |
 //! | 20 | 8 + 8 | position of the compaction's scan: main and sub revision |
 //! | 36 | 8 + 8 | applied index, and its term |
-//! | 52 | 8 + 8 | position of the compaction's sweep: main and sub revision |
+//! | 52 | 8 + 8 | position of the compaction's repacking: main and sub revision |
 //! | 68 | 8 | dropped bytes |
 //! | 76 | 8 | history bytes |
 //! | 84 | 8 | saved bytes |
@@ -70,7 +70,7 @@ const COMPACT_AT: usize = 12;
 const SCAN_AT: usize = 20;
 const APPLIED_INDEX_AT: usize = 36;
 const APPLIED_TERM_AT: usize = 44;
-const SWEEP_AT: usize = 52;
+const REPACK_AT: usize = 52;
 const DROPPED_BYTES_AT: usize = 68;
 const HISTORY_BYTES_AT: usize = 76;
 const SAVED_BYTES_AT: usize = 84;
@@ -99,7 +99,7 @@ pub(crate) struct State {
     pub(crate) scan: Revision,
     pub(crate) applied: Applied,
     /// The next extent that compaction may repack; [`Revision::END`] if none remains.
-    pub(crate) sweep: Revision,
+    pub(crate) repack: Revision,
     /// Bytes of dropped records that still occupy their extents.
     pub(crate) dropped_bytes: u64,
     /// Bytes of the records that are not dropped, with their directory entries, before compression.
@@ -125,7 +125,7 @@ impl State {
         compact: NEVER_COMPACTED,
         scan: Revision { main: 0, sub: 0 },
         applied: Applied { index: 0, term: 0 },
-        sweep: Revision::END,
+        repack: Revision::END,
         dropped_bytes: 0,
         history_bytes: 0,
         saved_bytes: 0,
@@ -138,7 +138,7 @@ impl State {
     };
 
     pub(crate) fn compaction_pending(&self) -> bool {
-        self.scan_pending() || self.sweep != Revision::END
+        self.scan_pending() || self.repack != Revision::END
     }
 
     pub(crate) fn scan_pending(&self) -> bool {
@@ -172,7 +172,7 @@ impl State {
         put_revision(&mut meta, SCAN_AT, self.scan);
         put_word(&mut meta, APPLIED_INDEX_AT, self.applied.index);
         put_word(&mut meta, APPLIED_TERM_AT, self.applied.term);
-        put_revision(&mut meta, SWEEP_AT, self.sweep);
+        put_revision(&mut meta, REPACK_AT, self.repack);
         put_word(&mut meta, DROPPED_BYTES_AT, self.dropped_bytes);
         put_word(&mut meta, HISTORY_BYTES_AT, self.history_bytes);
         put_word(&mut meta, SAVED_BYTES_AT, self.saved_bytes);
@@ -253,7 +253,7 @@ impl State {
             compact: word_at(meta, COMPACT_AT) as i64,
             scan: revision_at(meta, SCAN_AT),
             applied: Applied { index: word_at(meta, APPLIED_INDEX_AT), term: word_at(meta, APPLIED_TERM_AT) },
-            sweep: revision_at(meta, SWEEP_AT),
+            repack: revision_at(meta, REPACK_AT),
             dropped_bytes: word_at(meta, DROPPED_BYTES_AT),
             history_bytes: word_at(meta, HISTORY_BYTES_AT),
             saved_bytes: word_at(meta, SAVED_BYTES_AT),
@@ -277,7 +277,7 @@ impl State {
             && (NEVER_COMPACTED..=self.revision).contains(&self.compact)
             && self.scan >= lowest
             && self.recent.from >= lowest
-            && self.sweep >= lowest
+            && self.repack >= lowest
             && self.scan.main <= self.compact.saturating_add(1)
             && self.base.is_none_or(|base| {
                 let starts = self.compact.max(0)..=self.compact.saturating_add(1);
@@ -343,7 +343,7 @@ mod tests {
             compact: 450,
             scan: Revision::new(17, 4),
             applied: Applied { index: 5000, term: 7 },
-            sweep: Revision::new(99, 5),
+            repack: Revision::new(99, 5),
             dropped_bytes: 11,
             history_bytes: 12,
             saved_bytes: 13,
@@ -370,7 +370,7 @@ mod tests {
             compact: 450,
             scan: Revision::new(17, 3),
             applied: Applied { index: 5000, term: 7 },
-            sweep: Revision::new(99, 1),
+            repack: Revision::new(99, 1),
             dropped_bytes: 123_456,
             history_bytes: 654_321,
             ..State::NEW

@@ -379,11 +379,6 @@ impl StateMachine {
         report
     }
 
-    /// Runs a slice of compaction before the batch is published, and returns whether another may follow.
-    pub fn compact_while_waiting(&mut self) -> Result<bool, engine::Error> {
-        self.maintainer.compact_while_waiting(&mut self.store)
-    }
-
     /// Lets a maintenance thread take the page faults that the next changes would cause.
     pub fn populate_memory(&mut self) {
         self.maintainer.populate_memory(&mut self.store);

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use base::threads;
@@ -51,8 +51,8 @@ pub(super) struct Background {
     queues: Vec<Queue>,
     /// A request waits for the jobs, or writes soon will.
     pub(super) is_urgent: bool,
-    /// Writes outrun the compaction, so its jobs do not yield to them.
-    pub(super) is_overdue: bool,
+    /// Writes wait for the sweep, and that may wait for a hash. So the jobs do not yield to requests.
+    pub(super) blocks_writes: bool,
     /// A drop waits until the threads have ended, which may take as long as a hash.
     pub(super) joins_on_drop: bool,
     is_hashing: bool,
@@ -75,11 +75,6 @@ pub(super) enum Completion {
 
 /// After this time without a complete removal, further compactions get no hash.
 const MAX_REMOVAL_DELAY: Duration = Duration::from_secs(30);
-
-/// The read-ahead of a compaction in a file that exceeds the memory. A write of the log may have to wait behind it.
-const COLD_READ_AHEAD_BYTES: usize = 1 << 20;
-/// A read that has stalled causes no longer pause than this.
-const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 static URGENT_CPU_NANOS: AtomicU64 = AtomicU64::new(0);
 
@@ -114,7 +109,7 @@ impl Queue {
         let (jobs, work) = channel();
         let (report, done) = channel();
         let queue = Queue { jobs, done, thread: None };
-        let worker = Worker { work, report, scrubber: None, seen_revision: 0, fallback_write: None };
+        let worker = Worker { work, report, scrubber: None, fallback_write: None };
         (queue, worker)
     }
 
@@ -234,7 +229,7 @@ impl Background {
     fn submit(&mut self, job: Job) {
         let is_urgent = self.is_urgent && !matches!(job, Job::Scrub(_));
         let index = if is_urgent { self.queues.len() - 1 } else { 0 };
-        let yields = !(is_urgent && self.is_overdue);
+        let yields = !(is_urgent && self.blocks_writes);
         let sent = self.queues[index].jobs.send(Submitted { job, yields });
         assert!(sent.is_ok(), "the background thread panicked");
     }
@@ -272,8 +267,6 @@ pub struct Worker {
     work: Receiver<Submitted>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
-    /// The store's revision at the last read-ahead of a compaction.
-    seen_revision: i64,
     /// See [`engine::BackgroundWriter::fallback`].
     pub(super) fallback_write: Option<Box<dyn Fn() + Send>>,
 }
@@ -314,23 +307,13 @@ impl Worker {
             Job::Hash { before, reader, revision, hashes } => {
                 hashes.compute(before, &reader, revision).map(|()| Completion::Hashed)
             }
-            Job::Read { ahead, reader } => self.read(ahead, &reader).map(Completion::Read),
+            Job::Read { ahead, reader } => ahead.read(&reader.view(), READ_AHEAD_BYTES).map(Completion::Read),
             Job::Scrub(scrubber) => {
                 self.scrubber = Some(scrubber);
                 return Worked::Progress;
             }
         };
         self.report(done)
-    }
-
-    fn read(&mut self, ahead: ReadAhead, reader: &Reader) -> Result<ReadAhead, engine::Error> {
-        let (max_bytes, pauses) = self.pace(&ahead, &reader.view());
-        let began = Instant::now();
-        let read = ahead.read(&reader.view(), max_bytes);
-        if pauses {
-            thread::sleep(began.elapsed().min(MAX_PAUSE));
-        }
-        read
     }
 
     /// `waited` is the time for which the worker has just waited for a job.
@@ -352,17 +335,6 @@ impl Worker {
             Ok(()) => Worked::Progress,
             Err(_) => Worked::Ended,
         }
-    }
-
-    /// The size of a read-ahead, and whether a pause of its duration follows. While writes arrive, the compaction of a
-    /// large file leaves them half of the disk's time.
-    fn pace(&mut self, ahead: &ReadAhead, view: &View) -> (usize, bool) {
-        if !ahead.is_for_compaction() || !view.contents().exceeds_memory() {
-            return (READ_AHEAD_BYTES, false);
-        }
-        let has_new_writes = view.revision() != self.seen_revision;
-        self.seen_revision = view.revision();
-        (COLD_READ_AHEAD_BYTES, has_new_writes)
     }
 }
 

@@ -294,11 +294,6 @@ impl Maintainer {
         }
     }
 
-    /// See [`Schedules::compact_while_waiting`].
-    pub fn compact_while_waiting(&mut self, store: &mut Store) -> Result<bool, engine::Error> {
-        Ok(!self.is_hashing() && self.schedules.compact_while_waiting(store, &mut || (self.clock)())?)
-    }
-
     /// The log has begun anew. Returns whether that has replaced a corrupt part.
     pub fn log_restarted(&mut self) -> bool {
         let Some(mut scrubber) = self.log_corruption.take() else { return false };

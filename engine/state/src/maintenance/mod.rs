@@ -14,9 +14,8 @@
 //! The owner tells the maintainer how far the log is durable. A checkpoint is held back until the log has all its entries
 //! (`maintainer/checkpoints.rs`). A report then says which part of the log a finished checkpoint has made obsolete.
 //!
-//! A compaction or defragmentation slice touches only pages that the background thread has already read
-//! (`engine::ReadAhead`), because a read from the device would delay the next request. The exception is a compaction at
-//! full speed, which reads the leaves of a file that fits into the memory itself.
+//! A slice that moves pages touches only those that the background thread has already read (`engine::ReadAhead`), because
+//! a read from the device would delay the next request.
 //!
 //! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,
 //! and a slice is either part of the next checkpoint or lost entirely.

@@ -49,39 +49,3 @@ fn the_limits_follow_the_memory_at_most_once_a_second() {
         );
     }
 }
-
-#[test]
-fn the_limit_for_changes_follows_an_index_that_fits() {
-    const MIB: u64 = 1 << 20;
-    let file = OsFile::new(harness::fake_disk::memory_file());
-    let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
-    let mut write = store.begin();
-    // Two of these keys fill a leaf, so the index has 47 MiB.
-    for number in 0..24_000_u32 {
-        write.put(&[&number.to_be_bytes()[..], &[7; 1600]].concat(), b"", 0).unwrap();
-    }
-    write.finish().unwrap();
-    store.publish();
-    let index_bytes = store.estimate_index_bytes().unwrap();
-    assert!((40 * MIB..60 * MIB).contains(&index_bytes), "{index_bytes}");
-
-    let options = Options {
-        checkpoints: CheckpointPolicy::default(),
-        auto_defragment: false,
-        scrub: None,
-        long_view: LONG_VIEW_THRESHOLD,
-    };
-    let (mut maintainer, _worker) = Maintainer::with_worker(options, Arc::new(Instant::now), || ());
-    let mut limit_in = |memory_bytes: u64, store: &Store| {
-        let mut follower = MemoryFollower::new(move || memory_bytes);
-        follower.sets_checkpoints = true;
-        follower.keeps_index_dirty = true;
-        maintainer.follow_memory(follower);
-        maintainer.adjust_to_memory(store, Instant::now()).unwrap();
-        maintainer.full_bytes as u64 / MIB
-    };
-    assert_eq!(limit_in(480 * MIB, &store), 120);
-    assert_eq!(limit_in(300 * MIB, &store), 75, "the index no longer fits, but is still dirty");
-    store.checkpoint_now().unwrap();
-    assert_eq!(limit_in(300 * MIB, &store), 64);
-}

@@ -214,10 +214,6 @@ fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
         return Ok(false);
     }
     loop {
-        if let Some(ahead) = store.compaction_read_ahead() {
-            let ahead = ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES)?;
-            store.finish_read_ahead(ahead);
-        }
         let records = (store.checkpoint_backlog().room_bytes / SLICE_ROOM_BYTES).clamp(1, MAX_SLICE_RECORDS);
         let is_done = store.compact_slice(records as usize)?.done;
         store.publish();

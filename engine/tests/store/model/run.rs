@@ -177,12 +177,7 @@ impl Run {
     fn read_ahead(&mut self) -> Check {
         let bytes = self.rng.random_range(1..100_000);
         let view = self.store.reader().view();
-        let requested = [
-            self.store.compaction_read_ahead(),
-            self.store.repack_read_ahead(30),
-            self.store.defragment_read_ahead(),
-        ];
-        for ahead in requested.into_iter().flatten() {
+        if let Some(ahead) = self.store.defragment_read_ahead() {
             let read = ahead.read(&view, bytes).map_err(text)?;
             self.store.finish_read_ahead(read);
         }

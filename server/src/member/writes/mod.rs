@@ -13,7 +13,7 @@
 //! |---|---|---|
 //! | `Checkpoint` | changes in memory: four times `--checkpoint-bytes` | `engine/src/maintenance/checkpoint_policy.rs` |
 //! | `Checkpoint` | new extents that wait to be written | `engine/src/maintenance/backpressure.rs` |
-//! | `Compaction` | the growth of the history during a compaction | `engine/src/maintenance/compaction_lag.rs` |
+//! | `Compaction` | the history that the sweep has yet to remove | `engine/src/maintenance/sweep_schedule.rs` |
 //! | `Apply` | [`MAX_UNAPPLIED_ENTRIES`], if they exceed one batch | [`replication::Status::apply_backlog`] |
 //! | `Log` | the number and the bytes of pending proposals | [`replication::Limits`], as raft's queue takes them |
 //!

@@ -89,21 +89,6 @@ pub enum EngineFault {
     DenseLabels,
 }
 
-/// Faults in the use of compaction work that a background thread has prepared.
-///
-/// A check or a step that is left out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompactionFault {
-    /// Prepared drops are used although their extent has changed.
-    StaleDropAdopted,
-    /// Repacked extents are used although the old ones have changed.
-    StaleRepackAdopted,
-    /// The scan skips an extent that has tombstones.
-    SkipsTombstones,
-    /// The summary of an extent is used for another one with the same key.
-    StaleSummaryUsed,
-}
-
 /// Faults of exclusive writes, which spill to the database instead of going through the log.
 ///
 /// A step of an exclusive write that is wrong or left out.

@@ -15,7 +15,7 @@ mod server;
 mod wal;
 mod witness;
 
-pub use engine::{CompactionFault, EngineFault, ExclusiveFault, ShortcutFault};
+pub use engine::{EngineFault, ExclusiveFault, ShortcutFault};
 pub use historical::{MUTANTS, Mutant};
 pub use library::{CommitFault, SharingFault, TransactionFault};
 pub use operations::{BackupFault, FreezeFault, OperatorFault};
@@ -95,7 +95,6 @@ registry! {
     Batch(BatchFault),
     Cancellation(CancellationFault),
     Commit(CommitFault),
-    Compaction(CompactionFault),
     Driver(DriverFault),
     Engine(EngineFault),
     Erasure(ErasureFault),

@@ -1,9 +1,6 @@
 //! Checkpoints, compaction and defragmentation, by call and by themselves.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-
-use harness::fake_disk::{Hooked, Operation};
+use std::sync::atomic::AtomicUsize;
 
 use super::*;
 
@@ -117,57 +114,4 @@ fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
     wait_until("a checkpoint", || durable_index(dir.path()) == Some(applied));
     wait_until("the thread sleeps without a timer", || member.shared.timer.is_asleep());
     assert_eq!(member.maintenance().compacted_revision, revision);
-}
-
-mod timed {
-    use super::*;
-
-    /// The overlap depends on when the kernel runs the background threads.
-    #[test]
-    #[ignore = "timed: run by .ci/run timed"]
-    fn compaction_runs_during_a_write_and_does_not_publish_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let reader = Arc::new(OnceLock::<engine::Reader>::new());
-        // The time and the visible revision, just before the last write became durable.
-        let write_end = Arc::new(Mutex::new((Instant::now(), 0)));
-        let recorded = Arc::clone(&write_end);
-        let visible = Arc::clone(&reader);
-        let mut io = Hooked::new(move |operation| {
-            if matches!(operation, Operation::FinishWrite)
-                && let Some(reader) = visible.get()
-            {
-                let end = (Instant::now(), reader.view().revision());
-                *recorded.lock().unwrap() = end;
-            }
-            Ok(())
-        });
-        io.async_writes = true;
-        let mut options = options();
-        let has_overlapped = Arc::new(AtomicBool::new(false));
-        let observed = Arc::clone(&has_overlapped);
-        let last_write = Arc::clone(&write_end);
-        options.wal_io = Arc::new(io);
-        options.observer = Some(Arc::new(move |step| {
-            let ended = last_write.lock().unwrap().0;
-            let is_earlier = step.slices.iter().any(|slice| slice.began < ended);
-            observed.fetch_or(is_earlier && step.removed_records > 0, Ordering::SeqCst);
-        }));
-        let member = try_open(dir.path(), options).unwrap();
-        reader.get_or_init(|| member.reader().clone());
-        let value = incompressible(8 << 10);
-        // The thread of the tasks may finish a compaction before the next write.
-        wait_until("records are removed during a write", || {
-            // Not last: it would end in the pause between two polls.
-            member.compact(member.reader().view().revision()).unwrap();
-            for _ in 0..500 {
-                // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a
-                // compaction.
-                delete(&member, "key", "").unwrap();
-                let revision = put(&member, "key", &value).unwrap();
-                assert_eq!(write_end.lock().unwrap().1, revision - 1);
-            }
-            has_overlapped.load(Ordering::SeqCst)
-        });
-        assert_eq!(get(&member, "key").unwrap(), value);
-    }
 }

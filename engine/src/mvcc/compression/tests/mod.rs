@@ -595,10 +595,6 @@ fn compress_beside_compactions() {
         fixture.put_all("pod/", |number| similar(kind, number));
         fixture.settle();
     }
-    // Once a schedules has run, slices wait for its read-ahead.
-    let file = Arc::clone(&fixture.file);
-    drop(fixture);
-    let mut fixture = Fixture::open(file, settings());
     fixture.put_all("pod/", |number| similar(2, number));
     fixture.put_all("pod/", |number| similar(2, number + 1));
     let store = &mut fixture.store;

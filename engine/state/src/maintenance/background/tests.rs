@@ -15,33 +15,32 @@ impl Background {
 #[test]
 fn a_job_runs_on_the_thread_whose_priority_it_needs() {
     let file = engine::OsFile::new(fake_disk::memory_file());
-    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-    store.require_read_ahead();
+    let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
     for (is_urgent, name) in [(false, "graven-background"), (true, "graven-job")] {
         let mut background = Background::with_threads().unwrap();
         let (wake, woken) = channel();
-        background.on_done.get_or_init(|| Box::new(move || _ = wake.send(thread::current())));
+        background.on_done.get_or_init(|| Box::new(move || _ = wake.send(std::thread::current())));
         let counted = urgent_cpu_time();
         background.is_urgent = is_urgent;
         background.joins_on_drop = true;
-        background.read_ahead(store.repack_read_ahead(5).unwrap(), store.reader());
+        background.hash(store.reader().view(), store.reader(), 1, Arc::default());
         assert_eq!(woken.recv().unwrap().name(), Some(name));
         assert!(!is_urgent || urgent_cpu_time() > counted);
-        assert!(matches!(background.collect(), Ok(Some(Completion::Read(_)))));
+        assert!(matches!(background.collect(), Ok(Some(Completion::Hashed))));
     }
 }
 
 #[test]
-fn an_urgent_job_yields_to_requests_unless_the_compaction_is_overdue() {
+fn an_urgent_job_yields_to_requests_unless_writes_wait_for_it() {
     let file = engine::OsFile::new(fake_disk::memory_file());
-    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-    store.require_read_ahead();
+    let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
     let (mut background, worker) = Background::without_thread();
     background.is_urgent = true;
-    for is_overdue in [false, true] {
-        background.is_overdue = is_overdue;
-        background.read_ahead(store.repack_read_ahead(5).unwrap(), store.reader());
-        assert_eq!(worker.work.try_recv().unwrap().yields, !is_overdue);
+    for blocks_writes in [false, true] {
+        background.blocks_writes = blocks_writes;
+        background.is_hashing = false;
+        background.hash(store.reader().view(), store.reader(), 1, Arc::default());
+        assert_eq!(worker.work.try_recv().unwrap().yields, !blocks_writes);
     }
 }
 
@@ -95,31 +94,6 @@ fn a_queued_hash_gives_up_its_view_for_a_backup() {
         store.expire_views(max_bytes);
         background.drop_expired_hash();
         assert_eq!((store.held_views().count(), backup.is_expired()), (held_views, false));
-    }
-}
-
-#[test]
-fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
-    for (memory_bytes, beside_writes, alone) in [
-        (1 << 30, (READ_AHEAD_BYTES, false), (READ_AHEAD_BYTES, false)),
-        (4096, (COLD_READ_AHEAD_BYTES, true), (COLD_READ_AHEAD_BYTES, false)),
-    ] {
-        let dir = tempfile::tempdir().unwrap();
-        let file = engine::OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(memory_bytes);
-        let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-        let mut write = store.begin();
-        write.put(b"key", b"value", 0).unwrap();
-        write.finish().unwrap();
-        store.require_read_ahead();
-        store.compact(store.revision()).unwrap();
-        store.publish();
-        let view = store.reader().view();
-        let (_, mut worker) = Background::without_thread();
-        let compaction = store.compaction_read_ahead().unwrap();
-        let repacking = store.repack_read_ahead(5).unwrap();
-        assert_eq!(worker.pace(&repacking, &view), (READ_AHEAD_BYTES, false));
-        assert_eq!(worker.pace(&compaction, &view), beside_writes);
-        assert_eq!(worker.pace(&compaction, &view), alone);
     }
 }
 

@@ -10,49 +10,32 @@ use super::Maintainer;
 use super::log_limit::{LogLevel, LogLimit};
 use crate::memory::{self, MemoryFollower};
 
-/// What the history of a small store may grow by during a compaction, if its files follow its data.
-const SMALL_COMPACTION_LAG_BYTES: u64 = 8 << 20;
-
 impl Maintainer {
     /// From now on, the limits that depend on the memory of the process follow its changes.
     pub fn follow_memory(&mut self, follower: MemoryFollower) {
         self.memory_follower = Some(follower);
     }
 
-    pub(crate) fn adjust_to_memory(&mut self, store: &Store, now: Instant) -> Result<(), engine::Error> {
-        let Some(follower) = &mut self.memory_follower else { return Ok(()) };
-        let Some(bytes) = follower.poll(now, store.checkpoint_backlog().dirty_bytes) else { return Ok(()) };
+    pub(crate) fn adjust_to_memory(&mut self, store: &Store, now: Instant) {
+        let Some(follower) = &mut self.memory_follower else { return };
+        let Some(bytes) = follower.poll(now, store.checkpoint_backlog().dirty_bytes) else { return };
         store.set_process_memory(bytes);
         if !follower.sets_checkpoints {
-            return Ok(());
+            return;
         }
         if follower.follows_small_memory
             && let Some(limit_bytes) = memory::limit_if_small(bytes)
         {
-            self.set_small_limit(limit_bytes);
-            return Ok(());
+            return self.set_small_limit(limit_bytes);
         }
 
-        let mut dirty_bytes = CheckpointPolicy::dirty_bytes_for(bytes);
-        if follower.keeps_index_dirty && store.has_base() {
-            // The sweep keeps the index within its share.
-            dirty_bytes = CheckpointPolicy::max_dirty_bytes_for_index(bytes);
-        } else if follower.keeps_index_dirty {
-            dirty_bytes = CheckpointPolicy::dirty_bytes_for_index(bytes, store.estimate_index_bytes()?);
-            // An index that has just outgrown its share is still dirty, and a lower limit would stop writes at once.
-            if store.checkpoint_backlog().dirty_bytes >= 2 * dirty_bytes {
-                let current = self
-                    .schedules
-                    .checkpoints
-                    .policy()
-                    .dirty_bytes
-                    .min(CheckpointPolicy::max_dirty_bytes_for_index(bytes));
-                dirty_bytes = dirty_bytes.max(current);
-            }
-        }
+        let dirty_bytes = if follower.keeps_index_dirty {
+            CheckpointPolicy::max_dirty_bytes_for_index(bytes)
+        } else {
+            CheckpointPolicy::dirty_bytes_for(bytes)
+        };
         self.schedules.checkpoints.set_dirty_bytes(dirty_bytes);
         self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
-        Ok(())
     }
 
     /// Sets the result of [`memory::limit_if_small`], with the ratios of the usual default.
@@ -83,7 +66,6 @@ impl Maintainer {
     /// From now on, the files stay in proportion to the data: see `log_limit.rs`.
     pub fn limit_files(&mut self, store: &Store) -> Result<(), engine::Error> {
         self.log_limit = Some(LogLimit::new(store)?);
-        self.schedules.lag.set_min_growth_bytes(SMALL_COMPACTION_LAG_BYTES);
         Ok(())
     }
 
@@ -120,18 +102,17 @@ impl Maintainer {
     }
 
     /// Whether the member accepts no entries that add data, because too much dirty data is in memory, or the waiting
-    /// extents or the history are at their hard limits. A leader that stays full transfers its leadership.
+    /// extents are at their hard limit. A leader that stays full transfers its leadership.
     pub fn is_full(&self, store: &Store) -> bool {
         store.checkpoint_backlog().dirty_bytes >= self.max_dirty_bytes(store)
             || self.schedules.backpressure.is_at_limit()
-            || self.schedules.lag.is_at_hard_limit(store)
     }
 
-    /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
-    /// compaction, which another leader would have too.
+    /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for the
+    /// sweep, which another leader would have too.
     pub fn stops_writes(&self, store: &Store) -> bool {
         self.is_full(store)
-            || self.schedules.lag.is_behind(store)
+            || self.schedules.is_sweep_behind(store)
             || self.is_replay_at_limit(store)
             || self.log_level() == LogLevel::AtLimit
     }

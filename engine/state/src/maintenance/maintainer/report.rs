@@ -113,7 +113,7 @@ impl Maintainer {
         if !store.compaction_pending() {
             self.was_compaction_behind = false;
         }
-        if !self.was_compaction_behind && self.schedules.lag.is_behind(store) {
+        if !self.was_compaction_behind && self.schedules.is_sweep_behind(store) {
             self.was_compaction_behind = true;
             tracing::warn!(
                 compact_revision = store.compact_revision(),

@@ -53,7 +53,7 @@ impl Maintainer {
         let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
         let written = if lacks_address_space { self.wait_for_write() } else { self.finished_write() };
         let now = (self.clock)();
-        self.adjust_to_memory(store, now)?;
+        self.adjust_to_memory(store, now);
         self.update_speed(store, now);
         self.background.observe_removal(store.compaction_pending(), || now);
         let wants_checkpoint = wants_checkpoint
@@ -93,7 +93,7 @@ impl Maintainer {
         }
 
         // 4. Apply the backpressure and the limits that follow.
-        self.memory.set(self.schedules.pressure(), self.schedules.lag.stops_writes);
+        self.memory.set(self.schedules.pressure(), self.schedules.waits_only_for_sweep());
         self.expire_views(store);
         if let Some(size) = &mut self.replay_size {
             size.forget_checkpointed(store);
@@ -125,10 +125,11 @@ impl Maintainer {
         if !is_compacting {
             self.is_compaction_awaited = false;
         }
-        let is_overdue = self.schedules.lag.is_overdue(store);
-        self.background.is_overdue = is_overdue;
+        // The sweep waits for a hash.
+        let blocks_writes = self.schedules.is_sweep_behind(store);
+        self.background.blocks_writes = blocks_writes;
         self.background.is_urgent =
-            self.is_compaction_awaited || self.is_erasing || self.is_out_of_space() || is_overdue;
+            self.is_compaction_awaited || self.is_erasing || self.is_out_of_space() || blocks_writes;
     }
 
     /// Work that a caller waits for runs at full speed, until another request needs the store.
