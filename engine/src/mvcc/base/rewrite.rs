@@ -135,12 +135,12 @@ impl Store {
     /// The step for the segment of `key`, and that segment's own key. All changes must be published.
     pub(in crate::mvcc) fn begin_recoding(&mut self, key: &[u8]) -> Result<(SweepStep, Vec<u8>), Error> {
         let segment = self.contents().segment_of(key)?;
-        let start = segment.start.to_vec();
-        let plan = self.new_plan(vec![segment.bytes.to_vec()], segment.swept, SweepPurpose::Recode);
+        let (start, bytes, swept) = (segment.start.to_vec(), segment.bytes.to_vec(), segment.swept);
         // An older step could bring values in their old form to a segment that the pass has left.
         if key.is_empty() || self.sweep.running.contains(&start) {
             self.sweep.discard_running_steps();
         }
+        let plan = self.new_plan(vec![bytes], swept, SweepPurpose::Recode);
         let spare_buffers = self.sweep.spare_buffers.clone();
         Ok((SweepStep { plan, view: self.reader.view(), spare_buffers }, start))
     }
