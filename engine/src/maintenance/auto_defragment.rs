@@ -169,7 +169,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn sizes(file: u64, live: u64) -> Sizes {
-        Sizes { file_bytes: file * MIB, in_use_bytes: file * MIB, live_bytes: live * MIB }
+        Sizes { file_bytes: file * MIB, in_use_bytes: file * MIB, live_bytes: live * MIB, ..Sizes::default() }
     }
 
     #[test]

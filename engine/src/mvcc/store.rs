@@ -45,6 +45,8 @@ pub struct Sizes {
     pub in_use_bytes: u64,
     /// Bytes in use, minus the records that compaction has dropped.
     pub live_bytes: u64,
+    /// See [`Store::unswept_bytes`].
+    pub unswept_bytes: u64,
 }
 
 /// An older view that a reader still holds.
@@ -328,7 +330,8 @@ impl Store {
     pub fn sizes(&self) -> Sizes {
         let file_bytes = self.tree.file_bytes();
         let in_use_bytes = self.tree.in_use_bytes().min(file_bytes);
-        Sizes { file_bytes, in_use_bytes, live_bytes: in_use_bytes.saturating_sub(self.state.dropped_bytes) }
+        let live_bytes = in_use_bytes.saturating_sub(self.state.dropped_bytes);
+        Sizes { file_bytes, in_use_bytes, live_bytes, unswept_bytes: self.unswept_bytes() }
     }
 
     /// Whether the newest view has every change.

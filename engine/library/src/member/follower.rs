@@ -133,8 +133,9 @@ impl Replica {
         let Found { file, log, entries, identity } = retry(|| source.find())?;
 
         let store = Store::open(file.clone(), engine::Options::default());
-        let store = store.map_err(|error| paths.of_engine(error))?;
+        let mut store = store.map_err(|error| paths.of_engine(error))?;
         store.set_process_memory((options.read_memory)());
+        store.measure_unswept().map_err(|error| paths.of_engine(error))?;
         let machine_state = Arc::new(MemberState::new(paths.clone(), data_dir, &store));
         let (machine, _worker) = Machine::new(store, Arc::clone(&machine_state), data_dir, options)?;
         let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };

@@ -1,11 +1,16 @@
 //! What takes the space of a store.
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::{Contents, End, KeyRange};
 
 use super::Store;
+use crate::key_range::successor;
 use crate::member::oldest_revision;
 use crate::{Result, Revision, reserved};
+
+/// The keys outside of all keyspaces that the search for names visits one by one.
+const MAX_VISITED_KEYS: usize = 16 << 10;
 
 /// The sizes of a store, from [`Store::stats`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,12 +18,15 @@ use crate::{Result, Revision, reserved};
 pub struct Stats {
     /// The data of the whole store.
     pub data: DataStats,
-    /// The data of each table and keyspace that has keys or history, by its name.
+    /// The data of each table and keyspace that has keys or history, by its name. In a store with over 16,384 keys
+    /// outside of all keyspaces, it can lack a keyspace whose name begins like those keys or has a control character.
     pub tables: BTreeMap<String, DataStats>,
     /// The length of the database file. Writes since the last checkpoint are only in the log.
     pub database_bytes: u64,
     /// The part of the database file that later writes can reuse, or that [`Store::defragment`] can give back.
     pub free_bytes: u64,
+    /// How far the background work is behind: the history before [`Store::oldest_revision`] that still takes space.
+    pub unswept_bytes: u64,
     /// The length of the log's files, including the space that is reserved for later writes.
     pub log_bytes: u64,
     /// For each [`Feed`](crate::Feed) by its name, the revision after which it continues. `None` if it has ended.
@@ -27,6 +35,9 @@ pub struct Stats {
 
 /// The sizes of some keys. They count the lengths of keys and values, without compression. A key includes the name of
 /// its table, and an expired key counts until it is deleted.
+///
+/// If more than some thousand keys of a table have changed lately, its bytes are estimated from a sample of the changes,
+/// usually within a few percent. In a store beyond the memory, so is the number of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DataStats {
@@ -48,8 +59,8 @@ impl DataStats {
 
 /// # Statistics
 impl Store {
-    /// The sizes of the data, the history, the log and the free space. It reads the index of the keys and the records of
-    /// the history, but no other values. Reads and writes continue meanwhile.
+    /// The sizes of the data, the history, the log and the free space. It reads stored sums and a sample of the
+    /// recent changes, so its time follows the number of tables and not their size. Reads and writes continue meanwhile.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
@@ -64,6 +75,7 @@ impl Store {
         let mut stats = Stats {
             database_bytes: sizes.file_bytes,
             free_bytes: sizes.file_bytes.saturating_sub(sizes.live_bytes),
+            unswept_bytes: sizes.unswept_bytes,
             log_bytes: self.member.log_bytes()?,
             ..Stats::default()
         };
@@ -78,27 +90,74 @@ impl Stats {
             self.feeds.insert(name, (feed.position >= oldest_revision(view)).then_some(feed.position));
         }
 
-        // The keys of a table follow each other.
-        let mut tables: Vec<(Vec<u8>, DataStats)> = Vec::new();
-        let _ = view.contents().estimated_key_sizes(&engine::KeyRange::all(), |key, sizes| {
-            if reserved::contains(key) {
-                return ControlFlow::Continue(());
+        let contents = view.contents();
+        // The total is the sum of the tables, and of the keys between them.
+        let mut rest = KeyRange::all();
+        for prefix in table_prefixes(contents)? {
+            let range = KeyRange::prefix(&prefix);
+            self.add_outside_tables(
+                contents,
+                &KeyRange { start: rest.start, end: End::Before(range.start.clone()) },
+            )?;
+            let sizes = contents.range_sizes(&range)?;
+            if sizes != engine::KeySizes::default() {
+                let name = String::from_utf8_lossy(&prefix[..prefix.len() - 1]).into_owned();
+                self.tables.entry(name).or_default().add(sizes);
+                self.data.add(sizes);
             }
-            self.data.add(sizes);
-            if !tables.last().is_some_and(|(prefix, _)| key.starts_with(prefix)) {
-                let length = key.iter().position(|byte| *byte == b'/');
-                let is_name = |length: &usize| *length > 0 && str::from_utf8(&key[..*length]).is_ok();
-                let Some(length) = length.filter(is_name) else { return ControlFlow::Continue(()) };
-                tables.push((key[..=length].to_vec(), DataStats::default()));
-            }
-            if let Some((_, table)) = tables.last_mut() {
-                table.add(sizes);
-            }
-            ControlFlow::Continue(())
-        })?;
-        for (prefix, table) in tables {
-            self.tables.insert(String::from_utf8_lossy(&prefix[..prefix.len() - 1]).into_owned(), table);
+            let End::Before(end) = range.end else { unreachable!("the prefix ends with a `/`") };
+            rest.start = end;
         }
-        Ok(())
+        self.add_outside_tables(contents, &rest)
     }
+
+    fn add_outside_tables(&mut self, contents: Contents<'_>, range: &KeyRange) -> Result<(), engine::Error> {
+        let parts = reserved::around(range)
+            .map_or_else(|| vec![range.clone()], |parts| parts.map(|part| part.0).into());
+        parts.iter().try_for_each(|part| contents.range_sizes(part).map(|sizes| self.data.add(sizes)))
+    }
+}
+
+/// The names of the tables and keyspaces that may have keys or history, each with its `/`.
+fn table_prefixes(contents: Contents<'_>) -> Result<BTreeSet<Vec<u8>>, engine::Error> {
+    let mut prefixes = BTreeSet::new();
+    let mut recorded = contents.range(&reserved::all(), 0).heads_only();
+    while let Some(item) = recorded.try_next()? {
+        prefixes.extend(reserved::table_of(item.key).map(|table| [table, b"/"].concat()));
+    }
+
+    let mut from = Some(bytes::Bytes::new());
+    let mut visited = 0;
+    // The first key since the last keyspace that has the first byte of the current key.
+    let mut first_outside = Vec::new();
+    while let Some(key) = from.map_or(Ok(None), |from| contents.first_stored_key(&from))? {
+        let after_prefix = |len: usize| match key.get(..len).map(|prefix| KeyRange::prefix(prefix).end) {
+            None => Some(successor(&key)),
+            Some(End::Before(end)) => Some(end),
+            Some(_) => None,
+        };
+        let is_skipping = visited >= MAX_VISITED_KEYS;
+        let stop = key.iter().position(|byte| *byte == b'/' || (is_skipping && byte.is_ascii_control()));
+        from = match stop {
+            Some(stop) if stop > 0 && key[stop] == b'/' && str::from_utf8(&key[..stop]).is_ok() => {
+                prefixes.insert(key[..=stop].to_vec());
+                first_outside.clear();
+                after_prefix(stop + 1)
+            }
+            Some(stop) => {
+                visited += 1;
+                after_prefix(stop + 1)
+            }
+            // Each step passes a larger family of keys, so their number matters little.
+            None if is_skipping && first_outside.first() == key.first() => after_prefix(
+                first_outside.iter().zip(&key).take_while(|(one, other)| one == other).count() + 1,
+            ),
+            None => {
+                visited += 1;
+                first_outside.clone_from(&key);
+                Some(successor(&key))
+            }
+        };
+    }
+    Ok(prefixes)
 }

@@ -3,6 +3,7 @@
 
 mod batches;
 mod beyond_memory;
+mod blind_puts;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod btrfs;
 mod clearing;

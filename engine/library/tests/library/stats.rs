@@ -1,6 +1,6 @@
 //! The sizes that `Store::stats` reports.
 
-use graven::{DataStats, Retention};
+use graven::{Batch, DataStats, Retention};
 
 use crate::setup::{new_store, small};
 
@@ -56,4 +56,45 @@ fn stats_read_no_current_value() {
     let store = small().read_only(true).open(&dir).unwrap();
     assert_eq!(counts(store.stats().unwrap().tables["t"]), (2, 400_015, 0));
     assert!(store.get("t/large").is_err());
+}
+
+/// The sums of the runs suffice, so a wrong checksum in the middle of a table is not found.
+#[test]
+fn stats_do_not_read_the_base() {
+    use std::os::unix::fs::FileExt as _;
+    let (dir, store) = new_store(&small().compression(false).retention(Retention::None));
+    let mut batch = Batch::new();
+    for number in 0..3000 {
+        let byte = if number % 1000 == 500 { b'w' } else { b'v' };
+        batch.put(format!("{}/{number:04}", ["a", "b", "c"][number / 1000]), [byte; 500]);
+    }
+    store.write(&batch).unwrap();
+    store.put("last", "").unwrap();
+    store.defragment().unwrap();
+    drop(store);
+    let path = base::files::database(dir.path());
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    for (at, bytes) in std::fs::read(&path).unwrap().chunks(64).enumerate() {
+        if bytes == [b'w'; 64] {
+            file.write_all_at(b"!", at as u64 * 64).unwrap();
+        }
+    }
+
+    let store = small().read_only(true).open(&dir).unwrap();
+    let stats = store.stats().unwrap();
+    assert_eq!(["a", "b", "c"].map(|name| counts(stats.tables[name])), [(1000, 506_000, 0); 3]);
+    assert_eq!((counts(stats.data), stats.unswept_bytes), ((3001, 3 * 506_000 + 4, 0), 0));
+    assert!(store.get("b/1500").is_err());
+}
+
+#[test]
+fn stats_find_the_tables_among_many_other_keys() {
+    let (_dir, store) = new_store(&small().compression(false));
+    let mut batch = Batch::new();
+    (0..20_000).for_each(|number| _ = batch.put(format!("user{number:05}"), ""));
+    store.write(batch.put("a/1", "").put("users/1", "").put("z/1", "")).unwrap();
+    store.table(graven::TableDefinition::<u64, u64>::new("user19999x")).unwrap().put(1, 1).unwrap();
+    let stats = store.stats().unwrap();
+    assert_eq!(Vec::from_iter(stats.tables.keys()), ["a", "user19999x", "users", "z"]);
+    assert_eq!(stats.data.keys, 20_004);
 }

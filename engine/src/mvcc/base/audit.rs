@@ -19,6 +19,7 @@ pub(in crate::mvcc) struct BaseTotals {
     pub(in crate::mvcc) leased_keys: usize,
     pub(in crate::mvcc) dictionaries: Usage,
     data_bytes: u64,
+    saved_bytes: u64,
     values: u64,
     kept_records: u64,
 }
@@ -39,12 +40,17 @@ impl<'v> Contents<'v> {
         })?;
 
         let count = |bucket| self.bucket(bucket).root.count;
-        let found = [segments, totals.values, totals.kept_records, totals.data_bytes];
-        let stored =
-            [count(schema::SEGMENTS), count(schema::RUNS), count(schema::KEPT_RECORDS), base.data_bytes];
+        let found = [segments, totals.values, totals.kept_records, totals.data_bytes, totals.saved_bytes];
+        let stored = [
+            count(schema::SEGMENTS),
+            count(schema::RUNS),
+            count(schema::KEPT_RECORDS),
+            base.data_bytes,
+            base.saved_bytes,
+        ];
         if found != stored {
             findings.push(format!(
-                "segments, values of runs, kept records and bytes are {found:?}, not {stored:?}"
+                "segments, values of runs, kept records, bytes and saved bytes are {found:?}, not {stored:?}"
             ));
         }
         Ok(totals)
@@ -108,7 +114,8 @@ impl<'v> Contents<'v> {
         for row in 0..run.rows() {
             let mut place = run.start_of(row);
             let mut rest = run.rest_of_page(&bucket, place)?;
-            let mut is_right = run.rank_of(row) == found.weight;
+            let mut is_right =
+                run.rank_of(row) == found.weight && run.live_bytes_before(row) == found.live_bytes;
             while let Some((entry, len)) = run.entry(&bucket, place, rest)? {
                 let revision = entry.head()?.revision();
                 is_right &= entries.last().is_none_or(|before| before.key < entry.key)
@@ -137,7 +144,13 @@ impl<'v> Contents<'v> {
         if found != *info {
             findings.push(format!("a segment stores {info:?}, but the run is {found:?}"));
         }
+        let kept =
+            entries.iter().filter_map(|entry| Some((KeyHash::of(entry.key).0 as u32, entry.kept_bytes()?)));
+        if !kept.eq(run.kept_values()) {
+            findings.push(format!("the index of run {id} lists other kept values than its entries have"));
+        }
         totals.data_bytes += info.data_bytes;
+        totals.saved_bytes += info.saved_bytes();
         totals.values += 1 + run.parts(&bucket)?.len() as u64;
         Ok(entries)
     }

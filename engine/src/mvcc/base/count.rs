@@ -27,7 +27,7 @@ struct Span<'k> {
 impl<'k> Span<'k> {
     /// The range is not [`End::Single`].
     fn of(range: &'k KeyRange) -> Span<'k> {
-        Span { start: &range.start, end: if let End::Before(end) = &range.end { Some(end) } else { None } }
+        Span { start: &range.start, end: range.end_key() }
     }
 
     fn within(self, segment: &Segment<'k>) -> Span<'k> {
@@ -126,6 +126,9 @@ impl<'v> Contents<'v> {
             return Ok(None);
         }
         let segment = self.segment_of(key)?;
+        if is_long(segment.start) || segment.end.is_some_and(is_long) {
+            return Ok(None);
+        }
         let whole = Span::of(range);
         let own = whole.within(&segment);
         let is_empty = |span: Span<'_>| {

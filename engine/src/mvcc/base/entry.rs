@@ -5,7 +5,7 @@
 //! length       varint: the bytes after it
 //! sub          varint: the sub revision of the change
 //! counted      varint, if flagged
-//! kept bytes   varint, if the entry is kept: the length of its record
+//! kept bytes   varint, if the entry is kept: the length of its value, which may be off by a few bytes
 //! event        as in the record (`layout/record.rs`), but without the value if the entry is kept
 //! ```
 //!
@@ -64,7 +64,7 @@ impl<'a> Entry<'a> {
         Entry { key, event, flags, sub: head.sub, counted, kept_bytes: 0, numbers: None }
     }
 
-    /// The same entry, whose event lacks the value that its record of `bytes` bytes has.
+    /// The same entry, whose event lacks the value of about `bytes` bytes that its record has.
     pub(super) fn kept(self, bytes: u32) -> Entry<'a> {
         Entry { flags: self.flags | KEPT, kept_bytes: bytes, ..self }
     }
@@ -163,10 +163,24 @@ impl<'a> Entry<'a> {
         i32::from(!self.is_tombstone()) - i32::from(self.older() == Older::Live)
     }
 
-    /// The length of the record that stays in its extent, if there is one.
+    /// About the length of the value that stays in its extent, if there is one.
     #[inline]
     pub(super) fn kept_bytes(&self) -> Option<u32> {
         (self.flags & KEPT != 0).then_some(self.kept_bytes)
+    }
+
+    /// The length of the key and of the plain value, or 0 for a tombstone.
+    pub(in crate::mvcc) fn live_bytes(&self) -> Result<u64, Error> {
+        Ok(self.measure()?.1)
+    }
+
+    /// The event, and the [`Entry::live_bytes`].
+    #[inline]
+    pub(super) fn measure(&self) -> Result<(KeyValue<'a>, u64), Error> {
+        let event = self.parse()?;
+        let plain_len = if event.is_compressed { self.as_record().compressed_value_len()? } else { None };
+        let bytes = self.key.len() + plain_len.unwrap_or(event.value.len()) + self.kept_bytes as usize;
+        Ok((event, if self.is_tombstone() { 0 } else { bytes as u64 }))
     }
 
     /// About the stored length.

@@ -99,7 +99,7 @@ impl Store {
             self.sweep.forget_segment(&old);
             // The first new segment replaces the first old one.
             if index > 0 {
-                self.tree.delete(schema::SEGMENTS, old.start)?;
+                self.delete_segment(old.start)?;
             }
         }
 
@@ -109,15 +109,14 @@ impl Store {
                 let id = base.next_run;
                 base.next_run += 1;
                 base.data_bytes += run.info.data_bytes;
+                base.saved_bytes += run.info.saved_bytes();
                 self.tree.put(schema::RUNS, &index_key(id).to_be_bytes(), &run.index, Weight::Live)?;
                 for (page, part) in run.parts {
                     self.tree.put_new(schema::RUNS, &part_key(id, page).to_be_bytes(), part)?;
                 }
                 segment.runs.push(RunInfo { id, ..run.info });
             }
-            let encoded = segment.encode();
-            self.tree.put(schema::SEGMENTS, &segment.start, &encoded, Weight::Live)?;
-            self.sweep.note_segment(&Plan::decode(&encoded));
+            self.put_segment(&segment)?;
         }
 
         self.update_references(&output.dictionaries)?;
@@ -135,6 +134,7 @@ impl Store {
         }
         let base = self.base_mut();
         base.data_bytes = base.data_bytes.saturating_sub(run.data_bytes);
+        base.saved_bytes = base.saved_bytes.saturating_sub(run.saved_bytes());
         Ok(())
     }
 
@@ -146,7 +146,8 @@ impl Store {
         swept: Revision,
         changed_keys: &ChangedKeys,
     ) -> Result<(), Error> {
-        let mut from = start.to_vec();
+        let heads = self.contents().heads_between(start, end)?;
+        let (mut from, end) = (heads.start.to_vec(), heads.end_key());
         let (mut first_key, mut key, mut encoded) = (Vec::new(), Vec::new(), Vec::new());
         let (mut removed, mut changed) = (Vec::new(), Vec::new());
         loop {

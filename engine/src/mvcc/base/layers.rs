@@ -10,7 +10,7 @@ use super::segment::{NewSegment, RunInfo, Segment, malformed_segment};
 use crate::btree::Direction;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{display_key, inconsistent};
-use crate::mvcc::{Contents, End, KeyRange};
+use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
 
 /// A key that at least one layer has.
@@ -30,10 +30,7 @@ impl<'v> Contents<'v> {
         range: &KeyRange,
         mut each: impl FnMut(LayeredKey<'_, 'v>) -> Result<ControlFlow<()>, Error>,
     ) -> Result<ControlFlow<()>, Error> {
-        let mut range = range.clone();
-        if range.end == End::Single {
-            range.end = End::Before([&range.start[..], &[0]].concat().into());
-        }
+        let range = range.half_open();
         let tree_range = self.tree_range_of(&range)?;
         let mut entries = BaseCursor::new(range, Direction::Forward);
         let mut heads = self.cursor(schema::KEYS);
@@ -78,7 +75,7 @@ pub(in crate::mvcc) fn segment_for_copy(key: &[u8], value: &[u8]) -> Result<Vec<
 }
 
 fn decode_segment<'v>(key: &[u8], value: &'v [u8]) -> Result<Segment<'v>, Error> {
-    let is_valid = |segment: &Segment<'_>| segment.start == key && segment.contains(key);
+    let is_valid = |segment: &Segment<'_>| segment.has_tree_key(key) && segment.contains(segment.start);
     Segment::decode(value).filter(is_valid).ok_or_else(|| malformed_segment(key))
 }
 

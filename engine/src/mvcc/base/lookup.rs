@@ -27,7 +27,11 @@ pub(crate) enum Numbers {
 
 impl<'v> Contents<'v> {
     /// The newest entry of a key, which may be a tombstone.
-    pub(super) fn base_entry(&self, key: &[u8], numbers: Numbers) -> Result<Option<Entry<'v>>, Error> {
+    pub(in crate::mvcc) fn base_entry(
+        &self,
+        key: &[u8],
+        numbers: Numbers,
+    ) -> Result<Option<Entry<'v>>, Error> {
         if self.base().is_none_or(|base| base.data_bytes == 0) {
             return Ok(None);
         }

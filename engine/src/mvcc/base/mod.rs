@@ -45,6 +45,7 @@
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
 //! | `load` | the puts of a very large write, which skip the young layer |
 //! | `layers` | both layers as they are stored, for exports, sizes and checks |
+//! | `range_sizes` | the sizes of a range, from the sums of the runs and a sample of the changes |
 //! | `room` | the sweep on a full disk |
 //! | `rewrite` | erasing, and changing the compression of values |
 //! | `audit` | checking all of this |
@@ -58,6 +59,7 @@ mod install;
 pub(super) mod layers;
 mod load;
 mod lookup;
+mod range_sizes;
 mod rewrite;
 mod room;
 mod run;
@@ -65,6 +67,8 @@ mod run_writer;
 mod segment;
 mod step;
 mod sweep;
+#[cfg(test)]
+mod tests;
 mod young;
 
 pub(super) use count::BaseCount;
@@ -80,7 +84,7 @@ use crate::mvcc::Revision;
 pub(super) const KEPT_RECORD_BYTES: usize = 32 << 10;
 
 /// The counters of the base, which are part of the store's state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BaseState {
     /// The history is complete from this main revision on, and the sweep moves only older records.
     pub(crate) history_from: i64,
@@ -91,6 +95,8 @@ pub(crate) struct BaseState {
     pub(crate) next_run: u64,
     /// The size of all entries before compression. A key counts in each run that has it.
     pub(crate) data_bytes: u64,
+    /// The part of `data_bytes` that compression saves.
+    pub(crate) saved_bytes: u64,
 }
 
 impl BaseState {

@@ -15,7 +15,7 @@ use super::segment::{NewSegment, Segment};
 use super::step::{Output, Plan, StepBuffers};
 use super::young::Young;
 use super::{Numbers, SweepPurpose, SweepStep, Swept};
-use crate::btree::{Direction, Weight};
+use crate::btree::Direction;
 use crate::error::Error;
 use crate::mvcc::layout::long_keys::common_bytes;
 use crate::mvcc::layout::record::{self, KeyValue};
@@ -33,14 +33,6 @@ impl<'v> Contents<'v> {
         let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
         BaseCursor::new(KeyRange { start: Bytes::copy_from_slice(start), end }, Direction::Forward)
     }
-
-    /// The lowest key of a segment in either layer. That of a head may be a tree key.
-    fn first_key_in(&self, segment: &Segment<'_>) -> Result<Option<Vec<u8>>, Error> {
-        let entry = Contents::entries_in(segment.start, segment.end).peek(self)?;
-        let mut heads = self.cursor(schema::KEYS);
-        let head = heads.seek(segment.start)?.then(|| heads.key()).filter(|key| segment.contains(key));
-        Ok(entry.map(|entry| entry.key).into_iter().chain(head).min().map(<[u8]>::to_vec))
-    }
 }
 
 impl Plan {
@@ -55,8 +47,9 @@ impl Plan {
         let compact = contents.compact_revision();
         let mut event = Vec::new();
         let mut heads = contents.cursor(schema::KEYS);
-        let mut found = heads.seek(start)?;
-        while found && end.is_none_or(|end| heads.key() < end) {
+        let tree_range = contents.heads_between(start, end)?;
+        let mut found = heads.seek(&tree_range.start)?;
+        while found && tree_range.ends_after(heads.key()) {
             let key = contents.full_key(heads.key(), heads.value()?)?;
             let stored = decode_head(key, heads.value()?)?;
             let at_compaction = if stored.head.modified <= compact {
@@ -175,7 +168,7 @@ impl Store {
         let contents = self.contents();
         let Some(before) = contents.segment_before(Some(start))? else { return Ok(()) };
         let segment = contents.segment_of(start)?;
-        let new_start = match contents.first_key_in(&segment)? {
+        let new_start = match contents.first_stored_key(start)?.filter(|first| segment.contains(first)) {
             Some(first) if first.starts_with(start) => return Ok(()),
             Some(first) => Some(first[..=common_bytes(start, &first)].to_vec()),
             None => None,
@@ -187,13 +180,8 @@ impl Store {
         for old in [before.bytes.to_vec(), segment.bytes.to_vec()] {
             self.sweep.forget_segment(&Plan::decode(&old));
         }
-        self.tree.delete(schema::SEGMENTS, start)?;
-        for segment in std::iter::once(longer).chain(renamed) {
-            let encoded = segment.encode();
-            self.tree.put(schema::SEGMENTS, &segment.start, &encoded, Weight::Live)?;
-            self.sweep.note_segment(&Plan::decode(&encoded));
-        }
-        Ok(())
+        self.delete_segment(start)?;
+        std::iter::once(longer).chain(renamed).try_for_each(|segment| self.put_segment(&segment))
     }
 }
 

@@ -173,7 +173,8 @@ impl Store {
     fn count_changed_leaves(&self, plan: &Plan, output: &Output) -> Result<u64, Error> {
         let contents = self.contents();
         let (start, end) = plan.span();
-        let end = output.cut.as_deref().or(end);
+        let heads = contents.heads_between(start, output.cut.as_deref().or(end))?;
+        let (start, end) = (&heads.start, heads.end_key());
         let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));
         cursor.seek(start)?;
         let mut leaves = 0;

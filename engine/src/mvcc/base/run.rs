@@ -4,10 +4,12 @@
 //! id BE8, 0 BE8                the index
 //! id BE8, 1 + page BE8         the part that begins with this page of the run
 //!
-//! index   pages u32, rows u32, filter bytes u32, prefix bytes u32
+//! index   pages u32, rows u32, filter bytes u32, prefix bytes u32, kept entries u32
 //!         a checksum for each page, u32
 //!         a row for each page in which an entry begins: position u32, rank i32, end of its fence u32
 //!         the filter, the prefix of all keys, and the fences without that prefix
+//!         for each row the live bytes of the entries before it, u64
+//!         for each kept entry the low half of its key's hash, u32, and the length of its value, u32
 //! ```
 //!
 //! Numbers in the index are little endian. A part is a large value of the tree, so it has consecutive pages. It has only
@@ -24,6 +26,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::entry::Entry;
+use super::segment::RunInfo;
 use crate::btree::{BucketView, PageChecksum, VALUE_OFFSET, Value};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -32,8 +35,9 @@ use crate::mvcc::Contents;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::schema;
 
-const HEADER_BYTES: usize = 16;
+const HEADER_BYTES: usize = 20;
 const ROW_BYTES: usize = 12;
+const KEPT_BYTES: usize = 8;
 
 const FILTER_BITS_PER_KEY: usize = 10;
 const FILTER_LINE_BYTES: usize = 64;
@@ -101,6 +105,8 @@ pub(super) struct NewIndex {
     filter: Vec<[u8; FILTER_LINE_BYTES]>,
     prefix: Vec<u8>,
     fences: Vec<u8>,
+    live_bytes: Vec<u8>,
+    kept: Vec<u8>,
 }
 
 impl NewIndex {
@@ -111,16 +117,22 @@ impl NewIndex {
     }
 
     #[inline]
-    pub(super) fn add_key(&mut self, key: &[u8]) {
+    pub(super) fn add_entry(&mut self, entry: &Entry<'_>) {
+        let key = entry.key;
+        if let Some(bytes) = entry.kept_bytes() {
+            self.kept.extend([KeyHash::of(key).0 as u32, bytes].into_iter().flat_map(u32::to_le_bytes));
+        }
         if !self.filter.is_empty() {
             let (line, bits) = KeyHash::of(key).place(self.filter.len());
             bits.for_each(|bit| self.filter[line][bit / 8] |= 1 << (bit % 8));
         }
     }
 
-    pub(super) fn add_row(&mut self, position: u32, rank: i32, fence: &[u8]) {
+    /// `before` has the sums of the earlier rows.
+    pub(super) fn add_row(&mut self, position: u32, before: &RunInfo, fence: &[u8]) {
+        self.live_bytes.extend(before.live_bytes.to_le_bytes());
         self.fences.extend_from_slice(fence.get(self.prefix.len()..).unwrap_or_default());
-        let fields = [position, rank.cast_unsigned(), self.fences.len() as u32];
+        let fields = [position, before.weight.cast_unsigned(), self.fences.len() as u32];
         self.rows.extend(fields.into_iter().flat_map(u32::to_le_bytes));
     }
 
@@ -130,11 +142,13 @@ impl NewIndex {
             let checksum = checksum_of_line(line, index, lines);
             line[FILTER_BITS_BYTES..].copy_from_slice(&checksum);
         }
-        let NewIndex { checksums, rows, filter, prefix, fences } = &self;
+        let NewIndex { checksums, rows, filter, prefix, fences, live_bytes, kept } = &self;
         let filter = filter.as_flattened();
-        let header = [checksums.len(), rows.len() / ROW_BYTES, filter.len(), prefix.len()];
+        let header =
+            [checksums.len(), rows.len() / ROW_BYTES, filter.len(), prefix.len(), kept.len() / KEPT_BYTES];
         let header = header.map(|number| (number as u32).to_le_bytes());
-        [header.as_flattened(), checksums.as_flattened(), rows, filter, prefix, fences].concat()
+        [header.as_flattened(), checksums.as_flattened(), rows, filter, prefix, fences, live_bytes, kept]
+            .concat()
     }
 }
 
@@ -147,6 +161,8 @@ pub(super) struct Run<'v> {
     filter: &'v [[u8; FILTER_LINE_BYTES]],
     prefix: &'v [u8],
     fences: &'v [u8],
+    /// The live bytes of the rows, and the kept entries.
+    sizes: &'v [u8],
     part: Option<Part<'v>>,
 }
 
@@ -223,7 +239,19 @@ impl<'v> Run<'v> {
         let rows = rest.split_off(..field(1) * ROW_BYTES)?.as_chunks().0;
         let filter = rest.split_off(..field(2))?.as_chunks().0;
         let prefix = rest.split_off(..field(3))?;
-        (!rows.is_empty()).then_some(Run { id, checksums, rows, filter, prefix, fences: rest, part: None })
+        let sizes_len = field(1) * size_of::<u64>() + field(4) * KEPT_BYTES;
+        let (fences, sizes) = rest.split_at(rest.len().checked_sub(sizes_len)?);
+        (!rows.is_empty()).then_some(Run { id, checksums, rows, filter, prefix, fences, sizes, part: None })
+    }
+
+    pub(super) fn live_bytes_before(&self, row: usize) -> u64 {
+        u64::from_le_bytes(self.sizes.as_chunks().0[row])
+    }
+
+    /// For each kept entry the low half of its key's hash, and the length of its value.
+    pub(super) fn kept_values(&self) -> impl Iterator<Item = (u32, u32)> + use<'v> {
+        let kept = self.sizes[self.rows() * size_of::<u64>()..].as_chunks::<KEPT_BYTES>().0;
+        kept.iter().map(|pair| u64::from_le_bytes(*pair)).map(|pair| (pair as u32, (pair >> 32) as u32))
     }
 
     pub(super) fn pages(&self) -> usize {

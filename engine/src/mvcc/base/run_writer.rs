@@ -76,11 +76,11 @@ pub(super) fn write_run(
             let fence = if page_of_last_row.is_some() { separator(previous_key, entry.key) } else { &[] };
             let limit = u32::MAX.into();
             let too_long = |_| Error::Limit { what: "bytes of a sorted run", found: position as u64, limit };
-            index.add_row(u32::try_from(position).map_err(too_long)?, info.weight, fence);
+            index.add_row(u32::try_from(position).map_err(too_long)?, &info, fence);
             page_of_last_row = Some(position / PAGE_BYTES);
         }
         encoded.append_to(part);
-        index.add_key(entry.key);
+        index.add_entry(entry);
         info.add(entry, encoded.len())?;
         previous_key = entry.key;
     }
@@ -93,10 +93,14 @@ impl RunInfo {
     #[inline]
     pub(super) fn add(&mut self, entry: &Entry<'_>, len: usize) -> Result<(), Error> {
         self.stored_bytes += len as u32;
-        self.data_bytes += (len + entry.as_record().saved_bytes()?) as u64;
+        let (event, live_bytes) = entry.measure()?;
+        let saved_bytes = if event.is_compressed { entry.as_record().saved_bytes()? } else { 0 };
+        self.data_bytes += (len + saved_bytes) as u64;
+        self.live_bytes += live_bytes;
         self.weight += entry.weight();
         self.unknown += u32::from(entry.older() == Older::Unknown);
-        self.leased += u32::from(entry.head()?.lease != 0);
+        self.leased += u32::from(event.lease != 0);
+        self.kept += u32::from(entry.kept_bytes().is_some());
         Ok(())
     }
 }

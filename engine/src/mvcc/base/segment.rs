@@ -1,28 +1,33 @@
-//! Segments, the values of the bucket `segments`. Their key is the lowest key that they cover.
+//! Segments, the values of the bucket `segments`. Their key is the lowest key that they cover. If that is long, it
+//! is cut and labeled as in the bucket `keys` (`layout/long_keys.rs`), but with labels of its own.
 //!
 //! ```text
 //! swept       varint main, varint sub: the runs have what the records below this revision have left
 //! arrived     varint: the bytes that count toward the next fold
-//! start       varint length, and the segment's key again
-//! end         varint length, and the key of the next segment; empty in the last one
-//! runs        the base run first and the newest delta last, each of 48 bytes, little endian:
-//!             id u64, generation u64, data bytes u64,
-//!             stored bytes u32, entries u32, weight i32, unknown u32, leased u32, merges u32
+//! start       varint length, and the lowest key
+//! end         varint length, and the start of the next segment; empty in the last one
+//! runs        the base run first and the newest delta last, each of 60 bytes, little endian:
+//!             id u64, generation u64, data bytes u64, live bytes u64,
+//!             stored bytes u32, entries u32, weight i32, unknown u32, leased u32, merges u32, kept u32
 //! ```
 //!
 //! The segments cover all keys. A segment without keys has no run.
 
+use std::borrow::Cow;
 use std::ops::Bound;
 
+use bytes::Bytes;
+
+use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{display_key, inconsistent};
-use crate::mvcc::layout::long_keys::MAX_SHORT_KEY_BYTES;
-use crate::mvcc::layout::varint;
-use crate::mvcc::{Contents, Revision};
+use crate::mvcc::layout::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, is_long, labeled};
+use crate::mvcc::layout::{labels, varint};
+use crate::mvcc::{Contents, End, KeyRange, Revision, Store};
 use crate::schema;
 
-const RUN_INFO_BYTES: usize = 48;
-const WIDE_FIELDS_BYTES: usize = 24;
+const RUN_INFO_BYTES: usize = 60;
+const WIDE_FIELDS_BYTES: usize = 32;
 
 /// What a segment knows about one of its runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub(super) struct RunInfo {
     pub(super) generation: u64,
     /// The size of the entries before compression.
     pub(super) data_bytes: u64,
+    /// The sum of [`Entry::live_bytes`](super::entry::Entry::live_bytes).
+    pub(super) live_bytes: u64,
     pub(super) stored_bytes: u32,
     pub(super) entries: u32,
     /// The sum of the entries' weights.
@@ -42,9 +49,16 @@ pub(super) struct RunInfo {
     pub(super) leased: u32,
     /// How often a delta has been merged with others.
     pub(super) merges: u32,
+    /// The entries whose values stay in their extents.
+    pub(super) kept: u32,
 }
 
 impl RunInfo {
+    /// The part of `data_bytes` that compression saves.
+    pub(super) fn saved_bytes(&self) -> u64 {
+        self.data_bytes.saturating_sub(self.stored_bytes.into())
+    }
+
     #[inline]
     fn decode(bytes: &[u8; RUN_INFO_BYTES]) -> RunInfo {
         let wide = |index: usize| u64::from_le_bytes(bytes.as_chunks().0[index]);
@@ -53,20 +67,22 @@ impl RunInfo {
             id: wide(0),
             generation: wide(1),
             data_bytes: wide(2),
+            live_bytes: wide(3),
             stored_bytes: narrow(0),
             entries: narrow(1),
             weight: narrow(2).cast_signed(),
             unknown: narrow(3),
             leased: narrow(4),
             merges: narrow(5),
+            kept: narrow(6),
         }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        let RunInfo { id, generation, data_bytes, stored_bytes, entries, weight, unknown, leased, merges } =
-            *self;
-        out.extend([id, generation, data_bytes].into_iter().flat_map(u64::to_le_bytes));
-        let narrow = [stored_bytes, entries, weight.cast_unsigned(), unknown, leased, merges];
+        let RunInfo { stored_bytes, entries, weight, unknown, leased, merges, kept, .. } = *self;
+        let wide = [self.id, self.generation, self.data_bytes, self.live_bytes];
+        out.extend(wide.into_iter().flat_map(u64::to_le_bytes));
+        let narrow = [stored_bytes, entries, weight.cast_unsigned(), unknown, leased, merges, kept];
         out.extend(narrow.into_iter().flat_map(u32::to_le_bytes));
     }
 }
@@ -91,8 +107,7 @@ impl<'v> Segment<'v> {
         let swept = Revision::new(varint::take_i64(&mut rest)?, varint::take_i64(&mut rest)?);
         let arrived = varint::take(&mut rest)?;
         let mut take_key = || {
-            let len =
-                usize::try_from(varint::take(&mut rest)?).ok().filter(|len| *len <= MAX_SHORT_KEY_BYTES)?;
+            let len = usize::try_from(varint::take(&mut rest)?).ok()?;
             rest.split_off(..len)
         };
         let start = take_key()?;
@@ -115,10 +130,20 @@ impl<'v> Segment<'v> {
         self.runs().map(|run| u64::from(run.stored_bytes)).sum()
     }
 
+    /// Whether the bucket may have the segment under this key.
+    pub(super) fn has_tree_key(&self, key: &[u8]) -> bool {
+        if is_long(self.start) { label_of(key, self.start).is_some() } else { self.start == key }
+    }
+
     #[inline]
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         self.start <= key && self.end.is_none_or(|end| key < end)
     }
+}
+
+/// The label of a tree key that has the prefix of the long `key`.
+fn label_of(tree_key: &[u8], key: &[u8]) -> Option<u64> {
+    tree_key.strip_prefix(&key[..MAX_SHORT_KEY_BYTES]).and_then(labels::decode)
 }
 
 /// The bounds of the keys from `start` to before `end`.
@@ -156,12 +181,82 @@ pub(super) fn malformed_segment(key: &[u8]) -> Error {
     inconsistent(format_args!("the segment of key \"{}\" is missing or malformed", display_key(key)))
 }
 
+impl Store {
+    /// Adds a segment, or replaces the one with the same start.
+    pub(super) fn put_segment(&mut self, segment: &NewSegment) -> Result<(), Error> {
+        let encoded = segment.encode();
+        let key =
+            if is_long(&segment.start) { self.label_segment(&segment.start)? } else { segment.start.clone() };
+        self.tree.put(schema::SEGMENTS, &key, &encoded, Weight::Live)?;
+        self.sweep.note_segment(&Segment::decode(&encoded).expect("it was just encoded"));
+        Ok(())
+    }
+
+    pub(super) fn delete_segment(&mut self, start: &[u8]) -> Result<(), Error> {
+        let key = self.contents().segment_bound_of(start)?;
+        self.tree.delete(schema::SEGMENTS, &key).map(drop)
+    }
+
+    /// The tree key for a segment with a long start.
+    fn label_segment(&mut self, start: &[u8]) -> Result<Vec<u8>, Error> {
+        let label_at = |at: &LabelPosition<'_>| {
+            at.found.map(|(label, _)| label).or_else(|| labels::between(at.below, at.above))
+        };
+        let position = self.contents().find_segment_label(start)?;
+        let (mut label, below) = (label_at(&position), position.below);
+        if label.is_none() {
+            self.relabel(schema::SEGMENTS, &start[..MAX_SHORT_KEY_BYTES], below)?;
+            label = label_at(&self.contents().find_segment_label(start)?);
+        }
+        Ok(labeled(start, label.ok_or_else(|| malformed_segment(start))?))
+    }
+}
+
 impl<'v> Contents<'v> {
+    /// The position of a long key among the starts of the segments.
+    #[cold]
+    fn find_segment_label(&self, key: &[u8]) -> Result<LabelPosition<'v>, Error> {
+        let bucket = self.bucket(schema::SEGMENTS);
+        let mut at = LabelPosition { found: None, below: labels::NONE_BELOW, above: labels::NONE_ABOVE };
+        let mut tree_key = Vec::new();
+        bucket.bisect(&labeled(key, labels::NONE_BELOW), &labeled(key, labels::NONE_ABOVE), |entry| {
+            entry.key(&mut tree_key);
+            let Some(label) = label_of(&tree_key, key) else { return Ok(false) };
+            let segment =
+                Segment::decode(bucket.value(entry.value())?).ok_or_else(|| malformed_segment(key))?;
+            if segment.start < key {
+                at.below = label;
+            } else {
+                at.above = label;
+                at.found = (segment.start == key).then_some((label, segment.bytes));
+            }
+            Ok(segment.start < key)
+        })?;
+        Ok(at)
+    }
+
+    /// The tree key that separates the segments that start below `key` from the others.
+    fn segment_bound_of<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
+        Ok(if is_long(key) { labeled(key, self.find_segment_label(key)?.above).into() } else { key.into() })
+    }
+
+    /// The range of the bucket `keys` that has the heads from `start` to before `end`.
+    pub(super) fn heads_between(&self, start: &[u8], end: Option<&[u8]>) -> Result<KeyRange, Error> {
+        let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
+        self.tree_range_of(&KeyRange { start: Bytes::copy_from_slice(start), end })
+    }
+
     /// The segment that covers `key`. The store must have a base.
     #[inline]
     pub(super) fn segment_of(&self, key: &[u8]) -> Result<Segment<'v>, Error> {
         let bucket = self.bucket(schema::SEGMENTS);
-        let found = bucket.floor_key(key)?.ok_or_else(|| malformed_segment(key))?;
+        let found = if is_long(key) {
+            let LabelPosition { found, below, .. } = self.find_segment_label(key)?;
+            bucket.floor_key(&labeled(key, found.map_or(below, |(label, _)| label)))?
+        } else {
+            bucket.floor_key(key)?
+        };
+        let found = found.ok_or_else(|| malformed_segment(key))?;
         let segment = Segment::decode(bucket.value(found.value())?);
         segment.filter(|segment| segment.contains(key)).ok_or_else(|| malformed_segment(key))
     }
@@ -170,13 +265,13 @@ impl<'v> Contents<'v> {
     pub(super) fn segment_before(&self, end: Option<&[u8]>) -> Result<Option<Segment<'v>>, Error> {
         let mut cursor = self.cursor(schema::SEGMENTS);
         let found = match end {
-            Some(end) => cursor.seek_before(end)?,
+            Some(end) => cursor.seek_before(&self.segment_bound_of(end)?)?,
             None => cursor.last()?,
         };
         if !found {
             return Ok(None);
         }
-        let segment = Segment::decode(cursor.value()?).filter(|segment| segment.start == cursor.key());
+        let segment = Segment::decode(cursor.value()?).filter(|segment| segment.has_tree_key(cursor.key()));
         segment.map(Some).ok_or_else(|| malformed_segment(cursor.key()))
     }
 
@@ -195,7 +290,11 @@ impl<'v> Contents<'v> {
             let Some(next) = segment.end.filter(|next| end.is_none_or(|end| *next < end)) else {
                 return Ok(());
             };
-            let found = if std::mem::take(&mut is_first) { cursor.seek(next)? } else { cursor.next()? };
+            let found = if std::mem::take(&mut is_first) {
+                cursor.seek(&self.segment_bound_of(next)?)?
+            } else {
+                cursor.next()?
+            };
             let decoded = if found { Segment::decode(cursor.value()?) } else { None };
             segment =
                 decoded.filter(|segment| segment.start == next).ok_or_else(|| malformed_segment(next))?;

@@ -4,6 +4,7 @@
 //! Deltas keep the cost low. If a rotation wrote all data again, and the data were 50 times the writes of a rotation, each
 //! byte would be written 50 times. With six deltas that are folded at half the base run, it is written 3.7 times.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::entry::{Entry, Older};
@@ -16,7 +17,6 @@ use crate::btree::{IoBuffer, ValueWriter, pages_of};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::compression::Usage;
-use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::{Contents, Revision, View};
 use crate::schema;
 
@@ -189,7 +189,9 @@ impl Plan {
             && step.output.cut.is_none()
         {
             whole.runs = segment.runs().collect();
-            whole.arrived = segment.arrived + arriving_bytes(&segment, &young);
+            whole.arrived = segment.arrived
+                + arriving_bytes(&segment, &young)
+                + contents.freed_kept_bytes(&segment, &young)?;
             let fold_at = whole.runs.first().map_or(0, |base| u64::from(base.stored_bytes) / FOLD_DIVISOR);
             let is_fold_wanted = *must_fold && segment.has_deltas();
             if young.is_empty() && !is_fold_wanted {
@@ -211,12 +213,32 @@ impl Plan {
 fn arriving_bytes(segment: &Segment<'_>, young: &[Entry<'_>]) -> u64 {
     let base = segment.runs().next().unwrap_or_default();
     let average_bytes = u64::from(base.stored_bytes) / u64::from(base.entries.max(1));
-    let bytes_of = |entry: &Entry<'_>| match entry.kept_bytes() {
-        Some(bytes) => u64::from(bytes),
-        None if entry.is_tombstone() => 2 * average_bytes,
-        None => (entry.bytes() as u64).max(average_bytes),
+    let bytes_of = |entry: &Entry<'_>| {
+        if entry.is_tombstone() { 2 * average_bytes } else { (entry.bytes() as u64).max(average_bytes) }
     };
     young.iter().map(bytes_of).sum()
+}
+
+impl Contents<'_> {
+    /// The values in extents that `young` replaces or deletes. It reads only indexes, and may count too much.
+    fn freed_kept_bytes(&self, segment: &Segment<'_>, young: &[Entry<'_>]) -> Result<u64, Error> {
+        let mut kept = HashMap::new();
+        for info in segment.runs().filter(|info| info.kept > 0 && !young.is_empty()) {
+            for (hash, bytes) in self.run(info.id)?.kept_values() {
+                let largest = kept.entry(hash).or_insert(bytes);
+                *largest = bytes.max(*largest);
+            }
+        }
+        if kept.is_empty() {
+            return Ok(0);
+        }
+        let hiding = young.iter().filter(|entry| entry.older() != Older::Absent);
+        Ok(hiding
+            .filter_map(|entry| kept.get(&(KeyHash::of(entry.key).0 as u32)))
+            .copied()
+            .map(u64::from)
+            .sum())
+    }
 }
 
 struct Step<'s, 'v> {
@@ -289,9 +311,9 @@ impl Step<'_, '_> {
 
         let mut lengths = Vec::new();
         let (mut size, mut first) = (0, 0);
-        for (index, pair) in entries.windows(2).enumerate() {
-            size += size_of(&pair[0]);
-            if size >= share && !is_long(separator(pair[0].key, pair[1].key)) {
+        for (index, entry) in entries[..entries.len().saturating_sub(1)].iter().enumerate() {
+            size += size_of(entry);
+            if size >= share {
                 lengths.push(index + 1 - first);
                 (size, first) = (0, index + 1);
             }

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use super::BaseState;
 use super::load::WaitingPuts;
 use super::room::Refusals;
-use super::segment::{NewSegment, Segment, bounds};
+use super::segment::{NewSegment, Segment};
 use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
 use crate::error::Error;
@@ -181,11 +181,9 @@ impl Store {
         if self.state.base.is_some() {
             return Ok(());
         }
-        self.tree.put(schema::SEGMENTS, b"", &NewSegment::default().encode(), Weight::Live)?;
+        self.put_segment(&NewSegment::default())?;
         let history_from = self.state.compact.max(0);
-        let floor = Revision::default();
-        self.state.base =
-            Some(BaseState { history_from, floor, last_blind_put: 0, next_run: 0, data_bytes: 0 });
+        self.state.base = Some(BaseState { history_from, ..BaseState::default() });
         self.abandon_dropping();
         self.compressor.include_base();
         Ok(())
@@ -270,8 +268,8 @@ impl Store {
         if self.compaction_pending() { self.sweep.compacted_bytes() - self.sweep.swept_bytes() } else { 0 }
     }
 
-    /// Updates the sizes in [`Sweep`]. It reads one page per hundred extents that a compaction has added.
-    pub(crate) fn measure_unswept(&mut self) -> Result<(), Error> {
+    /// Updates [`Store::unswept_bytes`]. It reads one page per hundred extents that a compaction has added.
+    pub fn measure_unswept(&mut self) -> Result<(), Error> {
         let Some(base) = self.state.base.filter(|base| !base.is_swept() || self.sweep.marks.len() > 1) else {
             return Ok(());
         };
@@ -471,7 +469,8 @@ impl Contents<'_> {
         if bytes > shape.segment_bytes / 2 || entries > shape.segment_entries / 2 {
             return Ok(false);
         }
-        let (from, to) = bounds(first.start, second.end);
+        let heads = self.heads_between(first.start, second.end)?;
+        let (from, to) = heads.bounds();
         let (live_heads, _) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
         Ok(live_heads as usize <= shape.segment_entries / 2)
     }

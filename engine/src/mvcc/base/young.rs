@@ -17,6 +17,7 @@ use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::{self, KeyValue, Record};
 use crate::mvcc::read::contents::{decode_head, parse_record};
+use crate::mvcc::read::key_sizes::{estimated_live_bytes, measure};
 use crate::mvcc::read::prefetch::prefetch_record;
 use crate::mvcc::read::records::{Located, RecordFinder};
 use crate::mvcc::{Contents, Head, Revision};
@@ -61,6 +62,8 @@ impl Young {
         shape: &BaseShape,
     ) -> Result<Option<Vec<u8>>, Error> {
         self.clear();
+        let tree_range = contents.heads_between(start, end)?;
+        let (start, end) = (&tree_range.start, tree_range.end_key());
         let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));
         cursor.seek(start)?;
         let mut heads = 0;
@@ -77,10 +80,9 @@ impl Young {
             for index in indexes.clone() {
                 if is_full(self, heads) {
                     leaf.key(index, &mut self.key);
-                    // The label of a long key can change, so it cannot be the bound of a segment.
-                    if !is_long(&self.key) {
-                        return Ok(Some(self.key.clone()));
-                    }
+                    return Ok(Some(
+                        contents.full_key(&self.key, contents.value(leaf.value(index))?)?.to_vec(),
+                    ));
                 }
                 heads += 1;
                 if let Some(candidate) = candidates.next_if(|candidate| candidate.index == index) {
@@ -119,7 +121,8 @@ impl Young {
                 self.add_record(key, &record, older)?;
             }
         } else if deleted || location.len as usize >= KEPT_RECORD_BYTES {
-            self.add_head(key, &head, location.len, older, link.is_blind)?;
+            self.record_bytes += u64::from(location.len);
+            self.add_head(key, &head, estimated_live_bytes(key, candidate.encoded)?, older, link.is_blind)?;
         } else {
             let record = match candidate.record.filter(|bytes| link.checksum == Some(crc32fast::hash(bytes)))
             {
@@ -140,24 +143,25 @@ impl Young {
             event.ok_or_else(|| malformed_record(record.revision))?;
         let head = Head { create, modified: main, sub, version, lease };
         let len = record.links_len() + record.event().len();
+        self.record_bytes += len as u64;
         // The index of the leases names a long key by its record.
         if record.is_tombstone() || len >= KEPT_RECORD_BYTES || (lease != 0 && is_long(key)) {
-            return self.add_head(key, &head, len as u32, older, record.is_blind());
+            let live_bytes = measure(record.event(), record.revision)?.bytes;
+            return self.add_head(key, &head, live_bytes, older, record.is_blind());
         }
-        self.record_bytes += len as u64;
         self.push(&Entry::new(key, record.event(), &head, older, record.is_blind()))
     }
 
-    /// Adds a tombstone, or an entry that refers to its record of `len` bytes.
+    /// Adds a tombstone, or an entry that refers to its record. `live_bytes` has the key and the value.
     fn add_head(
         &mut self,
         key: &[u8],
         head: &Head,
-        len: u32,
+        live_bytes: i64,
         older: Older,
         is_blind: bool,
     ) -> Result<(), Error> {
-        self.record_bytes += u64::from(len);
+        let len = (live_bytes - key.len() as i64).max(0) as u32;
         let is_tombstone = head.version == 0;
         if is_tombstone && older == Older::Absent {
             return Ok(());

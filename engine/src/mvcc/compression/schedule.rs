@@ -391,7 +391,7 @@ impl Store {
 
     /// The bytes that compression saves in the records that [`Store::data_bytes`] counts. Cheap.
     pub fn saved_bytes(&self) -> u64 {
-        self.state.saved_bytes
+        self.state.saved_bytes.saturating_add(self.state.base.map_or(0, |base| base.saved_bytes))
     }
 
     fn end_of_closed_extents(&self) -> Revision {

@@ -101,6 +101,8 @@ impl Sorter {
             if block.len() >= BLOCK_BYTES || index + 1 == self.slots.len() {
                 let (header, items) = block.split_at_mut(BLOCK_HEADER_BYTES);
                 header.copy_from_slice(&header_of(items));
+                // Beyond `ulimit -f` the write would end the process.
+                base::files::check_file_size(end + block.len() as u64).ok()?;
                 file.write_all_at(&block, end).ok()?;
                 end += block.len() as u64;
                 block.truncate(BLOCK_HEADER_BYTES);

@@ -12,7 +12,7 @@ use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::{Store, Write};
-use crate::schema;
+use crate::schema::{self, Bucket};
 
 /// Bytes of a label in a tree key, big endian.
 pub(crate) const LABEL_BYTES: usize = 8;
@@ -30,7 +30,7 @@ pub(in crate::mvcc) fn decode(bytes: &[u8]) -> Option<u64> {
 }
 
 /// A free label between two neighbors; `None` if there is none.
-fn between(below: u64, above: u64) -> Option<u64> {
+pub(in crate::mvcc) fn between(below: u64, above: u64) -> Option<u64> {
     let half = above.checked_sub(below)? / 2;
     let step = half.min(STEP);
     fault!(EngineFault::DenseLabels, let step = half.min(4));
@@ -43,7 +43,7 @@ fn between(below: u64, above: u64) -> Option<u64> {
     (below < label && label < above).then_some(label)
 }
 
-/// An entry of the bucket `keys` that is being relabeled.
+/// An entry that is being relabeled.
 struct Moved {
     label: u64,
     head: Vec<u8>,
@@ -63,7 +63,7 @@ impl Write<'_> {
             None => {
                 // Relabeling changes several entries, so a failure in between must abandon the store.
                 self.begin_change()?;
-                self.store.relabel(&key[..MAX_SHORT_KEY_BYTES], below)?;
+                self.store.relabel(schema::KEYS, &key[..MAX_SHORT_KEY_BYTES], below)?;
                 let LabelPosition { below, above, .. } = self.store.contents().find_label(key)?;
                 let no_gap = || inconsistent(format_args!("no free label between {below} and {above}"));
                 between(below, above).ok_or_else(no_gap)?
@@ -76,7 +76,12 @@ impl Write<'_> {
 
 impl Store {
     /// Spreads out the labels near `around`, among the keys with the prefix `start`.
-    fn relabel(&mut self, start: &[u8], around: u64) -> Result<(), Error> {
+    pub(in crate::mvcc) fn relabel(
+        &mut self,
+        bucket: Bucket,
+        start: &[u8],
+        around: u64,
+    ) -> Result<(), Error> {
         for bits in (GROWTH_BITS..=64).step_by(GROWTH_BITS) {
             // The aligned range of 2^bits numbers that contains `around`.
             let low_bits = u64::MAX >> (64 - bits);
@@ -84,18 +89,25 @@ impl Store {
             let last = first | low_bits;
 
             let max_labels = 1 << (bits / 2);
-            let moved = self.labels(start, first, last, max_labels)?;
+            let moved = self.labels(bucket, start, first, last, max_labels)?;
             if moved.len() < max_labels {
                 let gap = (last - first) / (moved.len() as u64 + 1);
-                return self.move_labels(start, first, gap, &moved);
+                return self.move_labels(bucket, start, first, gap, &moved);
             }
         }
         Err(inconsistent(format_args!("4 billion keys have the same first {MAX_SHORT_KEY_BYTES} bytes")))
     }
 
     /// Up to `max` entries with labels in `first..=last`.
-    fn labels(&self, start: &[u8], first: u64, last: u64, max: usize) -> Result<Vec<Moved>, Error> {
-        let mut cursor = self.tree.cursor(schema::KEYS);
+    fn labels(
+        &self,
+        bucket: Bucket,
+        start: &[u8],
+        first: u64,
+        last: u64,
+        max: usize,
+    ) -> Result<Vec<Moved>, Error> {
+        let mut cursor = self.tree.cursor(bucket);
         let mut found = cursor.seek(&labeled(start, first))?;
         let mut entries = Vec::new();
         while found && entries.len() < max {
@@ -109,13 +121,20 @@ impl Store {
         Ok(entries)
     }
 
-    fn move_labels(&mut self, start: &[u8], first: u64, gap: u64, moved: &[Moved]) -> Result<(), Error> {
+    fn move_labels(
+        &mut self,
+        bucket: Bucket,
+        start: &[u8],
+        first: u64,
+        gap: u64,
+        moved: &[Moved],
+    ) -> Result<(), Error> {
         // All old entries are deleted first, because a new label may equal another key's old one.
         for Moved { label, .. } in moved {
-            self.tree.delete(schema::KEYS, &labeled(start, *label))?;
+            self.tree.delete(bucket, &labeled(start, *label))?;
         }
         for (Moved { head, weight, .. }, rank) in moved.iter().zip(1..) {
-            self.tree.put(schema::KEYS, &labeled(start, first + gap * rank), head, *weight)?;
+            self.tree.put(bucket, &labeled(start, first + gap * rank), head, *weight)?;
         }
         Ok(())
     }
@@ -142,8 +161,9 @@ mod tests {
 
     /// Labels by the number of their key.
     fn labels(store: &Store) -> BTreeMap<u32, u64> {
-        let entries =
-            store.labels(&key(0)[..MAX_SHORT_KEY_BYTES], NONE_BELOW, NONE_ABOVE, usize::MAX).unwrap();
+        let entries = store
+            .labels(schema::KEYS, &key(0)[..MAX_SHORT_KEY_BYTES], NONE_BELOW, NONE_ABOVE, usize::MAX)
+            .unwrap();
         let contents = store.contents();
         let mut keys = contents.range(&KeyRange::all(), 0);
         let mut number = || {

@@ -19,6 +19,8 @@
 //! Inserts can change the labels of other keys, so nothing refers to a label. A separate bucket maps each lease to the
 //! revisions of the newest records of its long keys.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::head::Newest;
@@ -135,6 +137,10 @@ impl<'v> Contents<'v> {
 
     /// The range of the bucket `keys` that has the heads of the keys in `range`.
     pub(in crate::mvcc) fn tree_range_of(&self, range: &KeyRange) -> Result<KeyRange, Error> {
+        let bound_of = |key: &Bytes| match self.tree_bound_of(key)? {
+            Cow::Borrowed(_) => Ok::<_, Error>(key.clone()),
+            Cow::Owned(bound) => Ok(bound.into()),
+        };
         let end = match &range.end {
             End::Single => {
                 return Ok(match self.tree_key_of(&range.start)? {
@@ -143,17 +149,17 @@ impl<'v> Contents<'v> {
                     None => KeyRange { start: Bytes::new(), end: End::Before(Bytes::new()) },
                 });
             }
-            End::Before(end) => End::Before(self.tree_bound_of(end)?),
+            End::Before(end) => End::Before(bound_of(end)?),
             End::Unbounded => End::Unbounded,
         };
-        let start = self.tree_bound_of(&range.start)?;
+        let start = bound_of(&range.start)?;
         Ok(KeyRange { start, end })
     }
 
     /// The tree key that separates the entries below `key` from the others.
-    fn tree_bound_of(&self, key: &Bytes) -> Result<Bytes, Error> {
+    pub(in crate::mvcc) fn tree_bound_of<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
         if !is_long(key) {
-            return Ok(key.clone());
+            return Ok(key.into());
         }
         let position = self.find_label(key)?;
         Ok(labeled(key, position.above).into())

@@ -14,7 +14,7 @@
 //! | 92 | 8 | flags: 1 for long keys, 2 for users, 4 for compressed values |
 //! | 100 | 8 + 8 + 8 | recent records: main and sub revision of the first, and their bytes |
 //! | 124 | 4 x 8 | progress of compression: main and sub revision, pass, minimum dictionary |
-//! | 156 | 6 x 8 | sorted base: start of the history, main and sub revision of the floor, last blind put, next run, bytes |
+//! | 156 | 7 x 8 | sorted base: start of the history, the floor (2 x 8), last blind put, next run, bytes, saved bytes |
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero.
 //!
@@ -83,6 +83,7 @@ const FLOOR_AT: usize = 164;
 const LAST_BLIND_PUT_AT: usize = 180;
 const NEXT_RUN_AT: usize = 188;
 const BASE_BYTES_AT: usize = 196;
+const BASE_SAVED_BYTES_AT: usize = 204;
 
 // The bits of the flags.
 const HAS_LONG_KEYS: u64 = 1;
@@ -188,6 +189,7 @@ impl State {
             put_word(&mut meta, LAST_BLIND_PUT_AT, base.last_blind_put as u64);
             put_word(&mut meta, NEXT_RUN_AT, base.next_run);
             put_word(&mut meta, BASE_BYTES_AT, base.data_bytes);
+            put_word(&mut meta, BASE_SAVED_BYTES_AT, base.saved_bytes);
         }
         meta
     }
@@ -246,6 +248,7 @@ impl State {
             last_blind_put: word_at(meta, LAST_BLIND_PUT_AT) as i64,
             next_run: word_at(meta, NEXT_RUN_AT),
             data_bytes: word_at(meta, BASE_BYTES_AT),
+            saved_bytes: word_at(meta, BASE_SAVED_BYTES_AT),
         });
         let compressed = if base.is_some() { flags & HAS_COMPRESSED_VALUES != 0 } else { has_flags };
         let state = State {

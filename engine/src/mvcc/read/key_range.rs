@@ -61,6 +61,22 @@ impl KeyRange {
         KeyRange { start: Bytes::copy_from_slice(prefix), end }
     }
 
+    /// The same keys, without [`End::Single`].
+    pub(in crate::mvcc) fn half_open(&self) -> KeyRange {
+        match self.end {
+            End::Single => KeyRange {
+                start: self.start.clone(),
+                end: End::Before([&self.start[..], &[0]].concat().into()),
+            },
+            _ => self.clone(),
+        }
+    }
+
+    /// The key before which a half-open range ends.
+    pub(in crate::mvcc) fn end_key(&self) -> Option<&[u8]> {
+        if let End::Before(end) = &self.end { Some(end) } else { None }
+    }
+
     /// True when no key can be in the range.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.start)

@@ -6,12 +6,12 @@
 use std::ops::ControlFlow;
 
 use super::contents::Contents;
-use super::key_state::KeyState;
 use super::records::first_of;
 use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::mmap::prefetch;
 use crate::mvcc::base::Numbers;
+use crate::mvcc::base::entry::Entry;
 use crate::mvcc::base::layers::LayeredKey;
 use crate::mvcc::inconsistencies::{invalid_link, malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::extent::Extent;
@@ -41,7 +41,7 @@ pub struct KeySizes {
     pub history_bytes: i64,
 }
 
-impl Contents<'_> {
+impl<'v> Contents<'v> {
     /// Calls `each` for every key of `range` that exists or has history, in order, until it breaks. For a key that was
     /// written only once, this reads only its head, or its entry in the sorted base.
     pub fn key_sizes(
@@ -49,39 +49,16 @@ impl Contents<'_> {
         range: &KeyRange,
         each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
-        self.measure_heads(range, Self::sizes_of, each)
+        self.measure_heads(range, Self::sizes_of, Self::bytes_of_entry, each)
     }
 
-    /// Like [`Contents::key_sizes`], but reads only the head of a key that has no history. Its size can then be off by a
-    /// few bytes, as with [`Contents::live_bytes`].
-    pub fn estimated_key_sizes(
-        &self,
-        range: &KeyRange,
-        each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
-    ) -> Result<ControlFlow<()>, Error> {
-        let sizes_of = |contents: &Self, key: &[u8], head: &[u8]| {
-            let (newest, mut rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
-            match varint::take(&mut rest) {
-                Some(ordinal @ 2..)
-                    if !newest.deleted && newest.head.modified <= contents.compact_revision() =>
-                {
-                    Ok(KeySizes {
-                        keys: 1,
-                        live_bytes: estimated_live_bytes(key, &newest, ordinal),
-                        history_bytes: 0,
-                    })
-                }
-                _ => contents.sizes_of(key, head),
-            }
-        };
-        self.measure_heads(range, sizes_of, each)
-    }
-
-    /// Calls `each` with the sizes that `sizes_of` finds for a key and its head, unless they are all zero.
+    /// Calls `each` with the sizes that `sizes_of` finds for a key and its head, unless they are all zero. `bytes_of`
+    /// measures a key without a head.
     pub(super) fn measure_heads(
         &self,
         range: &KeyRange,
         sizes_of: impl Fn(&Self, &[u8], &[u8]) -> Result<KeySizes, Error>,
+        bytes_of: impl Fn(&Self, Entry<'v>) -> Result<Option<i64>, Error>,
         mut each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
         if self.has_base() {
@@ -89,8 +66,7 @@ impl Contents<'_> {
                 let sizes = match head {
                     Some(head) => sizes_of(self, key, head)?,
                     None => {
-                        let live_bytes =
-                            self.bytes_of(key, entry.map_or(Ok(None), |entry| entry.state())?)?;
+                        let live_bytes = entry.map_or(Ok(None), |entry| bytes_of(self, entry))?;
                         KeySizes {
                             keys: i64::from(live_bytes.is_some()),
                             live_bytes: live_bytes.unwrap_or(0),
@@ -162,7 +138,7 @@ impl Contents<'_> {
     }
 
     #[inline]
-    fn sizes_of(&self, key: &[u8], head: &[u8]) -> Result<KeySizes, Error> {
+    pub(in crate::mvcc) fn sizes_of(&self, key: &[u8], head: &[u8]) -> Result<KeySizes, Error> {
         let (newest, mut rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
         let ordinal = varint::take(&mut rest).ok_or_else(|| malformed_head(key))?;
         if ordinal == 1 && !newest.deleted {
@@ -260,12 +236,20 @@ impl<'v> Contents<'v> {
 
     /// The length of a key and its value in the sorted base, if that has the key.
     fn bytes_in_base(&self, key: &[u8]) -> Result<Option<i64>, Error> {
-        self.bytes_of(key, self.base_state(key, Numbers::Unused)?)
+        self.base_entry(key, Numbers::Unused)?.map_or(Ok(None), |entry| self.bytes_of_entry(entry))
     }
 
-    fn bytes_of(&self, key: &[u8], state: Option<KeyState<'v>>) -> Result<Option<i64>, Error> {
-        let value_len = state.map(|state| state.item(key, *self).value_len()).transpose()?;
-        Ok(value_len.map(|value_len| (key.len() + value_len) as i64))
+    fn bytes_of_entry(&self, entry: Entry<'v>) -> Result<Option<i64>, Error> {
+        let value_len = entry.state()?.map(|state| state.item(entry.key, *self).value_len()).transpose()?;
+        Ok(value_len.map(|value_len| (entry.key.len() + value_len) as i64))
+    }
+
+    /// A store that exceeds its memory does not read a value that is kept in its extent.
+    fn live_bytes_of_entry(&self, entry: Entry<'v>) -> Result<Option<i64>, Error> {
+        if entry.is_tombstone() || !self.exceeds_memory() {
+            return self.bytes_of_entry(entry);
+        }
+        Ok(Some(entry.live_bytes()?.cast_signed()))
     }
 
     /// The key of a change, and how it moves the key's sizes.
@@ -293,13 +277,13 @@ impl<'v> Contents<'v> {
 }
 
 /// The key and the size of an event.
-pub(super) struct Measured<'e> {
+pub(in crate::mvcc) struct Measured<'e> {
     key: &'e [u8],
     /// The length of the key and of the plain value.
-    pub(super) bytes: i64,
+    pub(in crate::mvcc) bytes: i64,
 }
 
-pub(super) fn measure(event: &[u8], revision: Revision) -> Result<Measured<'_>, Error> {
+pub(in crate::mvcc) fn measure(event: &[u8], revision: Revision) -> Result<Measured<'_>, Error> {
     let kv = KeyValue::parse(event).ok_or_else(|| malformed_record(revision))?;
     let len_if_compressed =
         if kv.is_compressed { StoredRecord { revision, event }.compressed_value_len()? } else { None };
@@ -353,7 +337,9 @@ impl Contents<'_> {
         range: &KeyRange,
         mut each: impl FnMut(&[u8], i64) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
-        self.measure_heads(range, Self::live_sizes_of, |key, sizes| each(key, sizes.live_bytes))
+        self.measure_heads(range, Self::live_sizes_of, Self::live_bytes_of_entry, |key, sizes| {
+            each(key, sizes.live_bytes)
+        })
     }
 
     /// Calls `each` for every change from `from` on, until it breaks. `from` must be above the compact revision.
@@ -404,7 +390,7 @@ impl Contents<'_> {
             let value = value_len(key, &newest, 0).ok_or_else(|| malformed_head(key))?;
             (key.len() + value) as i64
         } else if self.exceeds_memory() {
-            estimated_live_bytes(key, &newest, ordinal)
+            estimated_live_bytes(key, head)?
         } else {
             let Newest { head, location, .. } = newest;
             let event = self.newest_event(&head, location)?.ok_or_else(|| misplaced_record(&head))?;
@@ -414,11 +400,18 @@ impl Contents<'_> {
     }
 }
 
-fn estimated_live_bytes(key: &[u8], newest: &Newest, ordinal: u64) -> i64 {
+/// The length of a key and its value according to its head, or 0 if it is deleted.
+pub(in crate::mvcc) fn estimated_live_bytes(key: &[u8], head: &[u8]) -> Result<i64, Error> {
+    let (newest, mut rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
+    let ordinal =
+        varint::take(&mut rest).filter(|ordinal| *ordinal > 0).ok_or_else(|| malformed_head(key))?;
+    if newest.deleted {
+        return Ok(0);
+    }
     // Some lengths of a record are impossible, because the value's own length is a varint. Shorter links are then tried.
     let mut link_bytes = (0..=estimated_link_bytes(&newest.head, ordinal)).rev();
-    let value = link_bytes.find_map(|links| value_len(key, newest, links));
-    (key.len() + value.unwrap_or(0)) as i64
+    let value = link_bytes.find_map(|links| value_len(key, &newest, links));
+    Ok((key.len() + value.unwrap_or(0)) as i64)
 }
 
 /// Assumes that the key is written at even intervals, and at the same sub revision.

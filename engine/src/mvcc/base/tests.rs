@@ -1,0 +1,235 @@
+//! The sizes and the segments of the base. `tests/store` compares its reads with a model.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::{BaseShape, SweepPurpose};
+use crate::tests::memory_file;
+use crate::{Compression, KeyRange, KeySizes, Options, Store};
+
+fn open(shape: BaseShape) -> Store {
+    let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+    store.set_base_shape(shape);
+    store.add_base().unwrap();
+    store
+}
+
+fn change(store: &mut Store, changes: impl IntoIterator<Item = (Vec<u8>, Option<usize>)>) {
+    let mut write = store.begin();
+    for (key, len) in changes {
+        match len {
+            Some(len) => _ = write.put(&key, &vec![b'v'; len], 0).unwrap(),
+            None => _ = write.delete(&key).unwrap(),
+        }
+    }
+    write.finish().unwrap();
+    store.publish();
+}
+
+/// Compacts above all changes so far.
+fn compact(store: &mut Store) {
+    change(store, [(b"~".to_vec(), Some(0))]);
+    store.compact(store.revision()).unwrap();
+}
+
+fn sweep_all(store: &mut Store) {
+    compact(store);
+    while !store.compact_slice(1000).unwrap().done {}
+    store.publish();
+}
+
+fn key(number: u32) -> Vec<u8> {
+    format!("{number:06}").into_bytes()
+}
+
+fn walked_sizes(store: &Store, range: &KeyRange) -> KeySizes {
+    let mut sum = KeySizes::default();
+    let add = |_: &[u8], sizes: KeySizes| {
+        sum.keys += sizes.keys;
+        sum.live_bytes += sizes.live_bytes;
+        sum.history_bytes += sizes.history_bytes;
+        ControlFlow::Continue(())
+    };
+    _ = store.contents().key_sizes(range, add).unwrap();
+    sum
+}
+
+#[test]
+fn the_space_of_a_removed_large_value_returns_in_the_next_rotation() {
+    for (replacement, is_blind) in [(None, false), (Some(1), false), (Some(1), true)] {
+        let mut store = open(BaseShape { min_delta_base_bytes: 0, ..BaseShape::default() });
+        change(&mut store, (0..2000).map(|number| (key(number), Some(100))));
+        change(&mut store, [(key(1000), Some(1 << 20))]);
+        sweep_all(&mut store);
+        while store.sweep_here(SweepPurpose::Fold).unwrap() {}
+        let before = store.data_bytes();
+        store.set_blind_puts(is_blind);
+        change(&mut store, [(key(1000), replacement)]);
+        sweep_all(&mut store);
+        assert!(
+            store.data_bytes() < before - 1_000_000,
+            "{replacement:?}: {} of {before}",
+            store.data_bytes()
+        );
+    }
+}
+
+#[test]
+fn keys_with_a_long_common_prefix_fill_many_segments() {
+    let long = |number: u32| [vec![b'p'; 2000], key(number)].concat();
+    for seed in 0..3 {
+        println!("seed {seed}");
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut store = open(BaseShape { window_bytes: u64::MAX, ..BaseShape::TINY });
+        let mut model = BTreeMap::from([(b"~".to_vec(), 0)]);
+        for round in 0..6 {
+            store.set_blind_puts(round == 2);
+            // The first round puts the highest key, so the labels of the next segments get ever closer.
+            let numbers = if round == 0 { vec![999] } else { Vec::new() };
+            let numbers = numbers.into_iter().chain((0..250).map(|_| rng.random_range(0..400)));
+            let keys: BTreeMap<_, _> = numbers.map(|number| (long(number), number as usize % 7)).collect();
+            let changes = Vec::from_iter(
+                keys.into_iter().map(|(key, len)| (key, (round < 3 || round == 5).then_some(len))),
+            );
+            for (key, len) in changes.clone() {
+                _ = if let Some(len) = len { model.insert(key, len) } else { model.remove(&key) };
+            }
+            change(&mut store, changes);
+            sweep_all(&mut store);
+            if round == 4 {
+                store.begin_erasing_base();
+                while store.is_erasing_base() {
+                    assert!(store.sweep_here(SweepPurpose::Erase).unwrap());
+                }
+                store.publish();
+            }
+
+            let view = store.reader().view();
+            assert_eq!(view.audit().unwrap(), [""; 0]);
+            assert!(round > 2 || store.count_segments() > 30, "{} segments", store.count_segments());
+            for number in 0..400 {
+                let len = view.get(&long(number), 0).unwrap().map(|item| item.value_len().unwrap());
+                assert_eq!(len, model.get(&long(number)).copied());
+            }
+            let (start, end) = (long(rng.random_range(0..200)), long(rng.random_range(200..400)));
+            let expected =
+                Vec::from_iter(model.range(start.clone()..end.clone()).map(|(key, _)| key.clone()));
+            let range = KeyRange::from_etcd(start.into(), end.into());
+            assert_eq!(view.count(&range, 0).unwrap(), expected.len() as u64);
+            let mut cursor = super::cursor::BaseCursor::new(range, crate::btree::Direction::Back);
+            let mut found = Vec::new();
+            while let Some(entry) = cursor.peek(&view.contents()).unwrap() {
+                cursor.advance();
+                found.extend((!entry.is_tombstone()).then(|| entry.key.to_vec()));
+            }
+            assert!(found.into_iter().rev().eq(expected), "round {round}");
+        }
+    }
+}
+
+#[test]
+fn segments_between_two_long_starts_get_new_labels() {
+    let long = |number: u32| [vec![b'p'; 2000], key(number)].concat();
+    let mut store = open(BaseShape { window_bytes: u64::MAX, ..BaseShape::TINY });
+    for numbers in [900..920, 0..400] {
+        change(&mut store, numbers.map(|number| (long(number), Some(1))));
+        sweep_all(&mut store);
+    }
+    assert!(store.count_segments() > 70, "{} segments", store.count_segments());
+    assert_eq!(store.reader().view().audit().unwrap(), [""; 0]);
+}
+
+#[test]
+fn compression_in_the_base_counts_as_saved() {
+    let mut store = open(BaseShape::default());
+    let mut compression = Compression::except(["secret"]);
+    compression.min_batch_bytes = 4 << 10;
+    store.set_compression(Some(compression));
+    (0..600).for_each(|number| change(&mut store, [(key(number), Some(1000))]));
+    while let Some(extents) = store.begin_extents(1 << 20) {
+        store.end_extents(extents.run(&mut |_| ()).unwrap()).unwrap();
+        store.publish();
+    }
+    sweep_all(&mut store);
+    assert!(store.saved_bytes() > 400_000, "{} of {}", store.saved_bytes(), store.data_bytes());
+    assert_eq!(store.contents().range_sizes(&KeyRange::all()).unwrap().live_bytes, 600 * 1006 + 1);
+    change(&mut store, (0..600).map(|number| (key(number), None)));
+    sweep_all(&mut store);
+    assert_eq!(store.saved_bytes(), 0);
+}
+
+#[test]
+fn unswept_bytes_are_the_compacted_history_until_the_sweep_has_passed_it() {
+    let mut store = open(BaseShape::default());
+    (0..1000).for_each(|number| change(&mut store, [(key(number), Some(1000))]));
+    store.measure_unswept().unwrap();
+    assert_eq!(store.unswept_bytes(), 0);
+    compact(&mut store);
+    store.measure_unswept().unwrap();
+    assert!((900_000..1_100_000).contains(&store.unswept_bytes()), "{}", store.unswept_bytes());
+    sweep_all(&mut store);
+    assert_eq!(store.unswept_bytes(), 0);
+}
+
+#[test]
+fn the_sizes_of_a_range_are_those_of_its_keys_at_every_position_of_the_sweep() {
+    for seed in 0..4 {
+        println!("seed {seed}");
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut store = open(BaseShape { window_bytes: 1 << 20, ..BaseShape::TINY });
+        let name = |number: u32| [key(number), vec![b'x'; if number % 50 == 7 { 2000 } else { 0 }]].concat();
+        for round in 0..40 {
+            for _ in 0..40 {
+                store.set_blind_puts(rng.random_bool(0.5));
+                let len = [None, Some(0), Some(90), Some(300), Some(300), Some(700), Some(40_000)];
+                let len = len[if rng.random_bool(0.03) { 6 } else { rng.random_range(0..6) }];
+                change(&mut store, [(name(rng.random_range(0..300)), len)]);
+            }
+            if round % 2 == 1 {
+                store.compact(store.revision() - rng.random_range(0..20)).unwrap();
+            }
+            (0..rng.random_range(0..30)).for_each(|_| _ = store.compact_slice(4).unwrap());
+
+            let [start, end] = [(); 2].map(|()| name(rng.random_range(0..300)));
+            let part = KeyRange::from_etcd(start.clone().into(), end.into());
+            for range in [KeyRange::all(), KeyRange::single(start), part] {
+                let (found, expected) =
+                    (store.contents().range_sizes(&range).unwrap(), walked_sizes(&store, &range));
+                assert_eq!(found, KeySizes { live_bytes: found.live_bytes, ..expected }, "round {round}");
+                let error = found.live_bytes.abs_diff(expected.live_bytes).cast_signed();
+                assert!(error <= 4 + expected.keys / 2, "round {round}: {found:?} for {expected:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_sample_estimates_the_sizes_after_many_changes() {
+    let mut store = open(BaseShape { min_delta_base_bytes: 0, ..BaseShape::default() });
+    change(&mut store, (0..30_000).map(|number| (key(2 * number), Some(200))));
+    sweep_all(&mut store);
+    store.set_blind_puts(true);
+    // Half of these keys are new.
+    change(&mut store, (0..60_000).step_by(7).map(|number| (key(number), Some(number as usize % 50))));
+    sweep_all(&mut store);
+    change(&mut store, (0..60_000).step_by(3).map(|number| (key(number), (number % 4 > 0).then_some(20))));
+    let expected = walked_sizes(&store, &KeyRange::all());
+    assert_eq!(store.contents().range_sizes(&KeyRange::all()).unwrap().keys, expected.keys);
+
+    let small = super::range_sizes::Budget { pages: 64, lookups: 512 };
+    let found = store.contents().range_sizes_within(&KeyRange::all(), small).unwrap();
+    assert_ne!(found, expected);
+    let pairs = [
+        (found.keys, expected.keys),
+        (found.live_bytes, expected.live_bytes),
+        (found.history_bytes, expected.history_bytes),
+    ];
+    assert!(
+        pairs.iter().all(|(found, exact)| (found - exact).abs() < exact / 10),
+        "{found:?} for {expected:?}"
+    );
+}
