@@ -7,7 +7,7 @@
 //!
 //! Under a heavy load, most waste is pages that wait for a checkpoint and are then reused. A defragmentation would copy
 //! much of the file, which would grow back at once. So a defragmentation waits while the current writes would soon fill
-//! the waste.
+//! the waste, and ends if such writes begin.
 
 use std::time::{Duration, Instant};
 
@@ -109,12 +109,9 @@ impl AutoDefragment {
         }
         let Some(since) = self.since else { return false };
 
-        // The bytes that the writes would add in `REFILL_TIME`, at their rate since the waste began.
         let new_bytes = appended.saturating_sub(self.appended_before);
-        let refill_bytes = new_bytes as f64 * REFILL_TIME.div_duration_f64(now - since);
-        let excess_bytes = sizes.file_bytes - threshold(sizes);
         let has_recent_write = now - self.written < WASTE_DELAY / 2;
-        if has_recent_write && refill_bytes >= excess_bytes as f64 {
+        if has_recent_write && would_refill(sizes, new_bytes, now - since) {
             self.since = Some(now);
             self.appended_before = appended;
             return false;
@@ -151,6 +148,12 @@ impl AutoDefragment {
         self.backoff_until = now + self.backoff;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
     }
+}
+
+/// Whether writes that have added `new_bytes` in `time` would fill the waste within [`REFILL_TIME`].
+pub(super) fn would_refill(sizes: Sizes, new_bytes: u64, time: Duration) -> bool {
+    let refill_bytes = new_bytes as f64 * REFILL_TIME.div_duration_f64(time.max(WASTE_DELAY));
+    refill_bytes >= sizes.file_bytes.saturating_sub(threshold(sizes)) as f64
 }
 
 /// The length of the file above which a defragmentation may start.

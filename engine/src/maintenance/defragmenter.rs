@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::auto_defragment::{AUTO_DEFRAGMENT_RATE, AutoDefragment};
+use super::auto_defragment::{AUTO_DEFRAGMENT_RATE, AutoDefragment, would_refill};
 use super::checkpoint_schedule::Urgency;
 use super::defragmentation::Defragmentation;
 use super::pacer::Pacer;
@@ -76,9 +76,19 @@ struct InProgress {
     not_before: Instant,
     begun: Instant,
     before: Sizes,
+    /// [`Store::appended_bytes`] at the start.
+    appended_before: u64,
 }
 
 impl InProgress {
+    /// Whether it is automatic, and the writes since its start would soon take the space that it frees.
+    fn is_in_vain(&self, store: &Store, now: Instant) -> bool {
+        let new_bytes = store.appended_bytes().saturating_sub(self.appended_before);
+        self.automatic.is_some()
+            && store.tree.has_ample_disk_space()
+            && would_refill(self.before, new_bytes, now.saturating_duration_since(self.begun))
+    }
+
     /// Lets this defragmentation serve a client's request too.
     fn join_request(&mut self, goal: Goal, store: &Store, now: Instant) {
         // A defragmentation that only shrinks starts again, with the goal of the request and without a rate limit.
@@ -141,8 +151,17 @@ impl Defragmenter {
         let automatic = requested.is_none().then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
         let goal = requested.unwrap_or(Goal::Shrink);
         let steps = goal.steps();
-        self.current =
-            Some(InProgress { goal, steps, repeats: false, automatic, not_before: now, begun: now, before });
+        let appended_before = store.appended_bytes();
+        self.current = Some(InProgress {
+            goal,
+            steps,
+            repeats: false,
+            automatic,
+            not_before: now,
+            begun: now,
+            before,
+            appended_before,
+        });
         Some(DefragmentStarted { automatic: requested.is_none(), before })
     }
 
@@ -197,6 +216,10 @@ impl Defragmenter {
         now: Instant,
     ) -> Result<(bool, Option<DefragmentFinished>), Error> {
         let Some(current) = &mut self.current else { return Ok((false, None)) };
+        if current.is_in_vain(store, now) {
+            store.tree.defragment_stop();
+            return Ok((false, self.end(store, now)));
+        }
         match current.steps.slice(store, pages)? {
             Defragment::More => {
                 let pause = match &mut current.automatic {

@@ -89,7 +89,7 @@ impl Unerased {
 impl Tree {
     /// Begins an erasure, and ends any defragmentation in progress.
     pub(crate) fn begin_erasure(&mut self) {
-        self.defragmentation.stop();
+        self.defragment_stop();
         let unerased = &mut self.pages.file.unerased;
         unerased.has_begun = true;
         unerased.lacks_space = false;

@@ -271,6 +271,23 @@ fn steps_checkpoint_compact_and_defragment_a_store() {
 }
 
 #[test]
+fn an_automatic_defragmentation_ends_when_writes_would_fill_the_space_again() {
+    for has_writes in [false, true] {
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+        fixture.until("a checkpoint", |_, store| store.is_checkpointed());
+        fixture.compact();
+        fixture.schedules.defragmenter.enable_automatic(fixture.now);
+        fixture.until("its start", |step, _| step.slices.defragmenting.is_some());
+        if has_writes {
+            fixture.put_all(0..KEYS);
+        }
+        let step = fixture.until("its end", |step, _| step.slices.defragmented.is_some());
+        let run = step.slices.defragmented.unwrap();
+        assert_eq!(run.after.file_bytes >= run.before.file_bytes, has_writes, "{run:?}");
+    }
+}
+
+#[test]
 fn a_defragmentation_that_shrinks_erases_only_if_another_request_needs_that() {
     let (shrink, erase) = (Goal::Shrink, Goal::Erase);
     for (first, second, erases) in [(shrink, shrink, false), (shrink, erase, true), (erase, shrink, true)] {

@@ -84,10 +84,6 @@ impl Defragmentation {
         self.job.as_ref().is_some_and(|job| matches!(job.phase, Phase::Truncate { .. }))
     }
 
-    pub(super) fn stop(&mut self) {
-        self.job = None;
-    }
-
     /// Counts a new walk, and returns its window if slices require read-ahead.
     fn begin_walk(&mut self) -> Option<ReadAheadWindow> {
         self.walks += 1;
@@ -227,6 +223,11 @@ impl Tree {
         self.defragmentation.requires_read_ahead = false;
         self.defragmentation.job = Some(job);
         true
+    }
+
+    /// Ends a defragmentation in any phase.
+    pub(crate) fn defragment_stop(&mut self) {
+        self.defragmentation.job = None;
     }
 
     /// Tells the tree whether maintenance is defragmenting, also in the stages before [`Tree::defragment_begin`].
