@@ -125,9 +125,11 @@ mod tests;
 #[cfg(test)]
 extern crate self as engine;
 
+#[cfg(feature = "testing")]
+pub use btree::add_repeated_bytes;
 pub use btree::{
     BucketReport, Defragment, ExpiryCause, Finding, Holes, NotCached, Options, PinnedFile, Report, Room,
-    ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings,
+    ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings, take_repeated_bytes,
 };
 pub use error::Error;
 pub use file::{File, OsFile};

@@ -121,8 +121,9 @@ impl Recent {
 }
 
 impl Read {
-    /// Reads the same pages again. Values are not decompressed, because that has a checksum of its own.
-    pub(crate) fn repeat(&self, contents: Contents<'_>) -> Result<(), engine::Error> {
+    /// Reads the same pages again, until the values have `max_bytes`. Returns their size. They are not decompressed,
+    /// because that has a checksum of its own.
+    pub(crate) fn repeat(&self, contents: Contents<'_>, max_bytes: usize) -> Result<usize, engine::Error> {
         // After a compaction, the current values are the best that is left.
         let at = contents.check(self.revision).unwrap_or(0);
         let has_values = self.returned == Returned::Values;
@@ -135,27 +136,36 @@ impl Read {
         };
         let range = KeyRange { start: Bytes::copy_from_slice(start), end };
         if self.returned == Returned::Count {
-            return contents.count(&range, at).map(drop);
+            return contents.count(&range, at).map(|_| 0);
         }
 
         let keys = contents.range(&range, at).with_record_limit(self.keys);
         let keys = if has_values { keys } else { keys.heads_only() };
         let mut keys = if self.is_backward { keys.descending() } else { keys };
+        let mut bytes = 0;
         // The step after the last key covers the pages in which the scan may have found no more.
         for index in 0..=self.keys {
             let Some(item) = keys.try_next()? else { break };
             if has_values && index < self.keys {
-                item.value_len()?;
+                bytes += item.value_len()?;
+            }
+            if bytes >= max_bytes {
+                break;
             }
         }
-        Ok(())
+        Ok(bytes)
     }
 }
 
-fn read_key(contents: Contents<'_>, key: &[u8], at: Revision, has_value: bool) -> Result<(), engine::Error> {
+fn read_key(
+    contents: Contents<'_>,
+    key: &[u8],
+    at: Revision,
+    has_value: bool,
+) -> Result<usize, engine::Error> {
     match contents.get(key, at)? {
-        Some(item) if has_value => item.value_len().map(drop),
-        _ => Ok(()),
+        Some(item) if has_value => item.value_len(),
+        _ => Ok(0),
     }
 }
 

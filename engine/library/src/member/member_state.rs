@@ -385,7 +385,7 @@ fn next_deadline() -> u64 {
 }
 
 #[inline]
-fn now_millis() -> u64 {
+pub(crate) fn now_millis() -> u64 {
     let now = clock_gettime(CLOCK);
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }

@@ -25,7 +25,7 @@ use crate::operation::Operation;
 use crate::read_ring::Returned;
 use crate::type_record::{TableCheck, TypeRecord};
 use crate::view::recent_reads::{self, Notes};
-use crate::view::{check_not_lost, check_revision};
+use crate::view::{allowance, check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
     directories, member, reserved,
@@ -141,7 +141,9 @@ impl Store {
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Values);
         let failed = |error| member.read_failed(error);
-        let Some(item) = view.contents().get_for_value(key, 0).map_err(failed)? else { return Ok(None) };
+        let Some(item) = allowance::contents(&view).get_for_value(key, 0).map_err(failed)? else {
+            return Ok(None);
+        };
         if item.head.lease != 0 && may_have_expired(&view) {
             return self.get_unless_expired(key, table);
         }
@@ -177,7 +179,7 @@ impl Store {
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Keys);
-        match view.contents().get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
+        match allowance::contents(&view).get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
             Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }

@@ -72,7 +72,7 @@ impl<'a> Iter<'a> {
         let side = if BACKWARD { Side::Back } else { Side::Front };
         let scan = end.scan.get_or_insert_with(|| {
             end.ticket = self.view.note_range(&self.range, Returned::Values, side, 0);
-            let range = self.view.stored().range(&self.range, self.view.revision());
+            let range = self.view.contents().range(&self.range, self.view.revision());
             let range = if BACKWARD { range.descending() } else { range };
             range.key_values()
         });

@@ -1,5 +1,6 @@
 //! Consistent reads at one revision.
 
+pub(crate) mod allowance;
 pub(crate) mod iter;
 pub(crate) mod owned_iter;
 pub(crate) mod recent_reads;
@@ -68,7 +69,13 @@ impl View {
         View { view: self.view.verifying(), ..self }
     }
 
-    /// `None` if reads are verified at once, and not before the thread's next write.
+    /// For one read or scan whose result the program gets.
+    #[inline]
+    fn contents(&self) -> Contents<'_> {
+        allowance::contents(&self.view)
+    }
+
+    /// `None` in a transaction, whose reads are always verified at once.
     #[inline]
     fn notes(&self) -> Option<Notes<'_>> {
         (!self.view.is_verifying()).then(|| Notes { member: &self.member, revision: self.revision })
@@ -149,7 +156,7 @@ impl View {
         self.member.check_process()?;
         self.member.expire_verifications();
         self.note_key(key, Returned::Values);
-        let item = get(&self.view.contents(), key, self.revision);
+        let item = get(&self.contents(), key, self.revision);
         match item.and_then(|item| item.map(|item| item.key_value()).transpose()) {
             Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
             Ok(stored) => Ok(self.unless_hidden(stored)?.map(Entry::from_stored)),
@@ -164,7 +171,7 @@ impl View {
         self.member.expire_verifications();
         self.note_key(key, Returned::Values);
         let failed = |error| self.read_failed(error);
-        match self.view.contents().get_for_value(key, self.revision).map_err(failed)? {
+        match self.contents().get_for_value(key, self.revision).map_err(failed)? {
             Some(item) if !self.hides(item.head.lease).map_err(failed)? => {
                 Ok(Some(read(item.read_key_value(&mut Vec::new()).map_err(failed)?.value)))
             }
@@ -195,7 +202,7 @@ impl View {
         let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
         keys.iter().for_each(|key| self.note_key(key, Returned::Values));
         let found =
-            self.view.contents().get_many(&keys, self.revision).map_err(|error| self.read_failed(error))?;
+            self.contents().get_many(&keys, self.revision).map_err(|error| self.read_failed(error))?;
         found.into_iter().map(|stored| Ok(self.unless_hidden(stored)?.map(|stored| stored.value))).collect()
     }
 
@@ -212,7 +219,7 @@ impl View {
         self.member.expire_verifications();
         self.note_key(key, Returned::Keys);
         let failed = |error| self.read_failed(error);
-        let Some(item) = self.view.get(key, self.revision).map_err(failed)? else { return Ok(None) };
+        let Some(item) = self.contents().get(key, self.revision).map_err(failed)? else { return Ok(None) };
         Ok((!self.hides(item.head.lease).map_err(failed)?).then_some(item.head))
     }
 
@@ -243,7 +250,7 @@ impl View {
         self.member.expire_verifications();
         let failed = |error| self.read_failed(error);
         let KeyRange(range) = range.into().validated()?;
-        let mut keys = self.view.range(&range, self.revision);
+        let mut keys = self.contents().range(&range, self.revision);
         let mut ticket = self.note_range(&range, Returned::Values, Side::Front, 0);
         let mut buffer = Vec::new();
         loop {
@@ -280,7 +287,7 @@ impl View {
         self.member.expire_verifications();
         self.note_range(range, Returned::Count, Side::Front, 0);
         let failed = |error| self.read_failed(error);
-        let stored = self.view.count(range, self.revision).map_err(failed)?;
+        let stored = self.contents().count(range, self.revision).map_err(failed)?;
         Ok(stored - self.expired.count_keys(self.view.contents(), range).map_err(failed)?)
     }
 }

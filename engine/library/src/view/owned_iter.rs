@@ -180,7 +180,7 @@ impl OwnedIter {
         side: Side,
     ) -> Result<Option<engine::KeyRange>, engine::Error> {
         let keys =
-            self.view.stored().range(&range, self.view.revision()).with_record_limit(self.group_entries);
+            self.view.contents().range(&range, self.view.revision()).with_record_limit(self.group_entries);
         let keys = if self.copied == Copied::OnlyKeys { keys.heads_only() } else { keys };
         let mut keys = if side == Side::Back { keys.descending() } else { keys };
         let copies = &mut self.copies[side as usize];

@@ -1,8 +1,8 @@
 //! Keeps a write from resting on corrupt bytes that its thread has read outside of a transaction.
 //!
-//! A read accepts a verification of the last five seconds, because a new one would take many times as long as the read.
-//! So each thread notes which keys it has read, and its next write to that store first reads them again, with every page
-//! verified anew. A page that was corrupt at the read is then found, and the store is poisoned before anything is written.
+//! A very busy thread accepts verifications of the last five seconds (`allowance.rs`), and borrowed bytes can change after
+//! any read. So each thread notes which keys it has read, and its next write to that store first reads them again, with
+//! every page verified anew. If one is corrupt, the store is poisoned before anything is written.
 //!
 //! A thread notes only its last reads, so that a small write stays fast after any amount of reading. A write with many
 //! parts takes the older ones over before they are forgotten: see [`take_older`].
@@ -20,6 +20,9 @@ use crate::{Condition, Result, Revision};
 
 /// A read with longer bounds is verified at once, so that a thread keeps at most 1 MiB.
 const MAX_BOUNDS_BYTES: usize = 16 << 10;
+
+/// A write verifies its thread's newest reads until their values have this size, which takes about a millisecond.
+const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// The start and the end of a range.
 type Bounds<'k> = (&'k [u8], Limit<&'k [u8]>);
@@ -94,7 +97,7 @@ impl Notes<'_> {
         let mut read = Read::default();
         fill(&mut read);
         // An error poisons the store, so no write follows.
-        let _ = verify(self.member, [&read]);
+        let _ = verify(self.member, [&read], &[]);
     }
 }
 
@@ -103,7 +106,7 @@ impl Notes<'_> {
 pub(crate) fn verify_older(member: &Arc<MemberState>) -> Result<()> {
     let mut older = Vec::new();
     take_older(&mut older);
-    if older.is_empty() { Ok(()) } else { verify(member, &older) }
+    if older.is_empty() { Ok(()) } else { verify(member, &older, &[]) }
 }
 
 /// Call it before a write. It verifies the thread's reads of this store, those that the write has taken over, and the
@@ -114,29 +117,47 @@ pub(crate) fn verify_for_write(
     taken: &[Read],
     conditions: &[Condition],
 ) -> Result<()> {
-    let mut reads = Vec::new();
+    let mut last = Vec::new();
     let _ = RECENT.try_with(|recent| {
         let mut recent = recent.borrow_mut();
         let end = recent.next;
-        recent.take(end, |store| store == id_of(member), &mut reads);
+        recent.take(end, |store| store == id_of(member), &mut last);
     });
-    reads.extend(conditions.iter().filter_map(Condition::read_key).map(|key| Read {
+    let compared = Vec::from_iter(conditions.iter().filter_map(Condition::read_key).map(|key| Read {
         store: id_of(member),
         returned: Returned::Values,
         bounds: key.to_vec(),
         ..Read::default()
     }));
-    if reads.is_empty() && taken.is_empty() { Ok(()) } else { verify(member, taken.iter().chain(&reads)) }
+    if last.is_empty() && taken.is_empty() && compared.is_empty() {
+        return Ok(());
+    }
+    verify(member, taken.iter().chain(&compared), &last)
 }
 
-/// Verifies each page once, and ignores the reads of other stores.
-fn verify<'r>(member: &Arc<MemberState>, reads: impl IntoIterator<Item = &'r Read>) -> Result<()> {
+/// Verifies all `reads`, and `last` up to [`MAX_VALUE_BYTES`]. It verifies each page once, and ignores other stores.
+fn verify<'r>(
+    member: &Arc<MemberState>,
+    reads: impl IntoIterator<Item = &'r Read>,
+    last: &[Read],
+) -> Result<()> {
     member.check_process()?;
     let hold = Hold::new(Arc::clone(member));
     hold.check_locked()?;
     let view = member.reader().view().verifying();
-    let mut own = reads.into_iter().filter(|read| read.store == id_of(member));
-    own.try_for_each(|read| read.repeat(view.contents())).map_err(|error| member.read_failed(error))
+    let repeat = |read: &Read, max_bytes| {
+        read.repeat(view.contents(), max_bytes).map_err(|error| member.read_failed(error))
+    };
+    for read in reads.into_iter().filter(|read| read.store == id_of(member)) {
+        repeat(read, usize::MAX)?;
+    }
+    let mut bytes = 0;
+    for read in last.iter().rev() {
+        if bytes < MAX_VALUE_BYTES {
+            bytes += repeat(read, MAX_VALUE_BYTES - bytes)?;
+        }
+    }
+    Ok(())
 }
 
 /// A later store may get the same id, and then only verifies a few keys more.

@@ -22,6 +22,10 @@ fn key(number: u32) -> String {
 
 /// A store whose pages are all in the file, and have just been verified.
 fn verified_store() -> (TempDir, Store) {
+    verified_store_after(|_| Ok(()))
+}
+
+fn verified_store_after(maintain: fn(&Store) -> Result<()>) -> (TempDir, Store) {
     let dir = memory_dir();
     let store = Store::open(&dir).unwrap();
     let mut batch = Batch::new();
@@ -31,13 +35,18 @@ fn verified_store() -> (TempDir, Store) {
             batch.put(ACCOUNT, "balance=1000");
         }
     }
-    store.write(&batch).and(store.close()).unwrap();
+    store.write(&batch).and(maintain(&store)).and(store.close()).unwrap();
 
     let options = Options::new().member_options(|member| member.scrub_interval = None);
     let store = options.open(&dir).unwrap();
     // Another thread reads, so that this one has nothing to verify.
     on_other_thread(|| store.range(..).unwrap().for_each(|entry| drop(entry.unwrap())));
     (dir, store)
+}
+
+/// From now on, this thread's reads accept earlier verifications.
+fn spend_allowance() {
+    engine::add_repeated_bytes(1 << 60);
 }
 
 fn on_other_thread<T: Send>(call: impl FnOnce() -> T + Send) -> T {
@@ -47,7 +56,16 @@ fn on_other_thread<T: Send>(call: impl FnOnce() -> T + Send) -> T {
 /// Flips the last bit of `bytes` in the file while `call` runs, which must fail and write nothing.
 #[track_caller]
 fn assert_corrupt(name: &str, bytes: &[u8], call: impl FnOnce(&Store) -> Result<()>) {
-    let (dir, store) = verified_store();
+    assert_corrupt_in(verified_store(), name, bytes, call);
+}
+
+#[track_caller]
+fn assert_corrupt_in(
+    (dir, store): (TempDir, Store),
+    name: &str,
+    bytes: &[u8],
+    call: impl FnOnce(&Store) -> Result<()>,
+) {
     let revision = store.revision().unwrap();
     let path = dir.path().join("member/db");
     let contents = fs::read(&path).unwrap();
@@ -103,23 +121,50 @@ fn a_transaction_verifies_a_page_once_until_that_expires() {
     assert!(pages().values > 0);
 }
 
+type Read = fn(&Store) -> Result<()>;
+
+const READS: [(&[u8], Read); 12] = [
+    (IN_VALUE, |store| store.get(ACCOUNT).map(drop)),
+    (IN_VALUE, |store| store.view()?.get(ACCOUNT).map(drop)),
+    (IN_VALUE, |store| store.view()?.get_many(&[ACCOUNT]).map(drop)),
+    (IN_VALUE, |store| store.range(..)?.try_for_each(|entry| entry.map(drop))),
+    (IN_VALUE, |store| store.range(..)?.rev().try_for_each(|entry| entry.map(drop))),
+    (IN_VALUE, |store| store.view()?.range(..).try_for_each(|entry| entry.map(drop))),
+    (IN_VALUE, |store| store.view()?.range(..).rev().try_for_each(|entry| entry.map(drop))),
+    (IN_VALUE, |store| store.view()?.scan(.., |_| ControlFlow::<()>::Continue(())).map(drop)),
+    (IN_KEY, |store| store.contains(ACCOUNT).map(drop)),
+    (IN_KEY, |store| store.view()?.contains(ACCOUNT).map(drop)),
+    (IN_KEY, |store| store.keys(..)?.try_for_each(|key| key.map(drop))),
+    (IN_KEY, |store| store.view()?.count(ACCOUNT..).map(drop)),
+];
+
 #[test]
-fn a_write_fails_after_any_read_of_a_corrupt_page() {
-    type Read = fn(&Store) -> Result<()>;
-    let reads: [(&[u8], Read); 12] = [
-        (IN_VALUE, |store| store.get(ACCOUNT).map(drop)),
-        (IN_VALUE, |store| store.view()?.get(ACCOUNT).map(drop)),
-        (IN_VALUE, |store| store.view()?.get_many(&[ACCOUNT]).map(drop)),
-        (IN_VALUE, |store| store.range(..)?.try_for_each(|entry| entry.map(drop))),
-        (IN_VALUE, |store| store.range(..)?.rev().try_for_each(|entry| entry.map(drop))),
-        (IN_VALUE, |store| store.view()?.range(..).try_for_each(|entry| entry.map(drop))),
-        (IN_VALUE, |store| store.view()?.range(..).rev().try_for_each(|entry| entry.map(drop))),
-        (IN_VALUE, |store| store.view()?.scan(.., |_| ControlFlow::<()>::Continue(())).map(drop)),
-        (IN_KEY, |store| store.contains(ACCOUNT).map(drop)),
-        (IN_KEY, |store| store.view()?.contains(ACCOUNT).map(drop)),
-        (IN_KEY, |store| store.keys(..)?.try_for_each(|key| key.map(drop))),
-        (IN_KEY, |store| store.view()?.count(ACCOUNT..).map(drop)),
-    ];
+fn every_read_of_a_corrupt_page_fails_before_any_thread_can_write() {
+    let in_base = || verified_store_after(|store| store.put("last", "").and(store.defragment()));
+    for (number, (bytes, read)) in READS.into_iter().enumerate() {
+        for (layer, store) in [("young", verified_store()), ("base", in_base())] {
+            assert_corrupt_in(store, &format!("read {number}, {layer}"), bytes, |store| {
+                let failed = on_other_thread(|| read(store)).expect_err(&format!("read {number}, {layer}"));
+                assert_eq!(store.put("zz", ""), Err(failed.clone()));
+                Err(failed)
+            });
+        }
+    }
+}
+
+#[test]
+fn no_write_follows_a_corrupt_read_among_many() {
+    assert_corrupt("gets", IN_VALUE, |store| {
+        let view = store.view()?;
+        let keys = (0..200).map(key).chain([ACCOUNT.to_owned()]).chain((0..200).map(key));
+        let values = keys.map(|key| view.get(key)).collect::<Result<Vec<_>>>()?;
+        store.put("zz", values[200].unwrap()).map(drop)
+    });
+}
+
+#[test]
+fn a_busy_thread_finds_a_corrupt_read_at_its_next_write() {
+    spend_allowance();
     type Write = fn(&Store) -> Result<()>;
     let writes: [Write; 6] = [
         |store| store.put("zz", "").map(drop),
@@ -132,7 +177,7 @@ fn a_write_fails_after_any_read_of_a_corrupt_page() {
             loader.put("zz", "").and(loader.finish()).map(drop)
         },
     ];
-    for (number, (bytes, read)) in reads.into_iter().enumerate() {
+    for (number, (bytes, read)) in READS.into_iter().enumerate() {
         assert_corrupt(&format!("read {number}"), bytes, |store| {
             read(store)?;
             // Neither these reads nor a write to another store make the thread forget it.
@@ -145,6 +190,7 @@ fn a_write_fails_after_any_read_of_a_corrupt_page() {
 
 #[test]
 fn a_rename_fails_also_if_another_thread_writes_it() {
+    spend_allowance();
     assert_corrupt("rename", IN_VALUE, |store| {
         let view = store.view()?;
         let entry = view.entry(ACCOUNT)?.unwrap();
@@ -160,6 +206,7 @@ fn a_copy_of_many_keys_verifies_all_its_reads() {
         let keys = std::iter::once(ACCOUNT.to_owned()).chain((0..200).map(key));
         keys.into_iter().try_for_each(|key| put(format!("zz/{key}"), store.get(&key)?.unwrap()))
     }
+    spend_allowance();
     assert_corrupt("batch", IN_VALUE, |store| {
         let mut batch = Batch::new();
         copy(store, |key, value| Ok(_ = batch.put(key, value)))?;
@@ -175,7 +222,8 @@ fn a_copy_of_many_keys_verifies_all_its_reads() {
 }
 
 #[test]
-fn reads_verify_nothing_more_and_a_write_only_the_last_ones() {
+fn reads_of_a_busy_thread_verify_nothing_more_and_a_write_only_the_last_ones() {
+    spend_allowance();
     let (_dir, store) = verified_store();
     let all = count_pages(|| store.begin().unwrap().range(..).for_each(drop));
     let mut value_pages = Vec::new();
@@ -192,4 +240,23 @@ fn reads_verify_nothing_more_and_a_write_only_the_last_ones() {
 #[test]
 fn a_watcher_that_catches_up_fails_on_a_corrupt_page() {
     assert_corrupt("watcher", IN_VALUE, |store| store.watch_after(.., 1)?.try_recv().map(drop));
+}
+
+#[test]
+fn large_reads_spend_the_allowance_and_a_write_verifies_only_16_mib_of_them() {
+    let options = Options::new().compression(false);
+    let (dir, store) = crate::setup::new_store(&options);
+    (0..24).for_each(|number| _ = store.put(key(number), vec![1; 1 << 20]).unwrap());
+    store.close().unwrap();
+    let store = options.open(&dir).unwrap();
+    let view = store.view().unwrap();
+    let mut repeated_mib = Vec::new();
+    // The verifications expire in at most one of these rounds.
+    for _ in 0..3 {
+        assert_eq!(view.range(..).count(), 24);
+        repeated_mib.push(engine::take_repeated_bytes() >> 20);
+        let write = count_pages(|| _ = store.put("zz", "").unwrap());
+        assert_eq!(write.values >> 8, 16, "{write:?}");
+    }
+    assert!(repeated_mib[0] < 4 && repeated_mib.contains(&24), "{repeated_mib:?}");
 }

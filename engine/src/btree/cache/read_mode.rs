@@ -41,6 +41,8 @@ pub(crate) struct ReadMode {
     pub(crate) on_miss: OnMiss,
     /// The pages from the device are unlikely to be needed again: see `scan_pages`.
     pub(crate) is_scan: bool,
+    /// See [`Contents::verifying_again`](crate::Contents::verifying_again).
+    pub(crate) verifies_again: bool,
 }
 
 impl ReadMode {

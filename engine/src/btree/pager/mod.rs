@@ -12,7 +12,7 @@
 mod held;
 pub(super) mod paged;
 mod read;
-mod verify;
+pub(super) mod verify;
 
 use std::io;
 use std::ptr::NonNull;

@@ -77,6 +77,7 @@ impl Pager {
         self.check_cached(PageRange::new(run.first + pages.start as u32, pages.len() as u32), context)?;
         for index in pages {
             let page = run.first + index as u32;
+            self.count_if_repeated(PageRange::single(page), context.mode);
             self.record_verification(page, || {
                 #[cfg(any(test, feature = "testing"))]
                 crate::page_counts::on_verification(page.0, self.mapped(PageRange::single(page))?);

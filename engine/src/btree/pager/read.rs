@@ -63,6 +63,7 @@ impl Pager {
         });
         // Even a verified page is compared with its reference, because it may be valid and yet not the expected one.
         if !expected.matches(bytes) || !is_verified {
+            self.count_if_repeated(range, context.mode);
             self.verify_mapped_page(bytes, expected)?;
         }
         Ok(Page::new(bytes))
@@ -166,6 +167,7 @@ impl Pager {
             && run::value_len(bytes) == run.len;
         if !is_usable {
             self.check_cached(run.range(), context)?;
+            self.count_if_repeated(run.range(), context.mode);
             self.verify_mapped_run(bytes, run)?;
         }
         Ok(bytes)

@@ -1,14 +1,33 @@
 //! Checking bytes of the file against their checksum and their reference. `btree::verified` records the results.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
 use base::mutants::fault;
 
 use super::Pager;
+use crate::btree::cache::read_mode::ReadMode;
 use crate::btree::page::{Checksum, FileRun, Page, Shape, run, validate};
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::mmap::{FilePage, PageBytes, PageRange};
+
+thread_local! {
+    static REPEATED_BYTES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The bytes that this thread has verified since its last call, only because of
+/// [`Contents::verifying_again`](crate::Contents::verifying_again).
+#[inline]
+pub fn take_repeated_bytes() -> u64 {
+    REPEATED_BYTES.take()
+}
+
+/// For tests: raises the next result of [`take_repeated_bytes`].
+#[cfg(feature = "testing")]
+pub fn add_repeated_bytes(bytes: u64) {
+    REPEATED_BYTES.set(REPEATED_BYTES.get() + bytes);
+}
 
 /// A reference to a leaf or branch in the file, with the shape that the page must have.
 #[derive(Clone, Copy)]
@@ -60,6 +79,14 @@ impl Pager {
     pub(super) fn is_verified(&self, page: FilePage, trust: Trust) -> bool {
         fault!(EngineFault::TrustsAfterFailure, return self.verified.accepts(page, trust));
         self.verified.accepts(page, trust) && !self.is_poisoned.load(Ordering::Relaxed)
+    }
+
+    /// Call it before a read verifies a page or a run.
+    #[inline(never)]
+    pub(super) fn count_if_repeated(&self, range: PageRange, mode: ReadMode) {
+        if mode.verifies_again && self.verified.accepts(range.first, Trust::Unexpired) {
+            REPEATED_BYTES.set(REPEATED_BYTES.get() + range.bytes() as u64);
+        }
     }
 
     /// Verifies a page in the map or a copy of it, and records the result.

@@ -157,6 +157,12 @@ impl<'v> Contents<'v> {
         Contents { trust: self.bucket(schema::KEYS).pager.fresh_trust(), ..self }
     }
 
+    /// Like [`Contents::verifying`], for a read that could also accept earlier verifications. It keeps the shortcuts of
+    /// such a read, and [`take_repeated_bytes`](crate::take_repeated_bytes) tells what it has cost in addition.
+    pub fn verifying_again(self) -> Self {
+        Contents { mode: ReadMode { verifies_again: true, ..self.mode }, ..self.verifying() }
+    }
+
     /// The value of a key in a system bucket. It is always verified, as by [`Contents::verifying`].
     pub fn system_get(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
         self.verifying().lookup(bucket.bucket(), key)
@@ -288,6 +294,7 @@ impl<'v> Contents<'v> {
     #[inline]
     pub(crate) fn is_trusting(&self) -> bool {
         self.trust == Trust::Unexpired
+            || self.mode.verifies_again
             || matches!(self.source, Source::Published(view) if view.is_verifying())
     }
 

@@ -252,7 +252,7 @@ impl Reader {
     #[inline]
     pub fn if_cached<T>(&self, read: impl FnOnce(&dyn Deref<Target = View>) -> T) -> Result<T, NotCached> {
         let view = LazyCell::new(|| View {
-            mode: ReadMode { on_miss: OnMiss::Fail, is_scan: false },
+            mode: ReadMode { on_miss: OnMiss::Fail, ..ReadMode::default() },
             ..self.view()
         });
         let result = read(&view);

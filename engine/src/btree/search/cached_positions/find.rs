@@ -78,7 +78,7 @@ impl ReadTxn {
 fn context<'m>(pager: &Pager, misses: &'m Misses, missing: MissingLeaves) -> ReadContext<'m> {
     let skips = missing == MissingLeaves::Skip && pager.is_cold_for_keys();
     let on_miss = if skips { OnMiss::Fail } else { OnMiss::Fault };
-    ReadContext { mode: ReadMode { on_miss, is_scan: false }, misses }
+    ReadContext { mode: ReadMode { on_miss, ..ReadMode::default() }, misses }
 }
 
 impl CachedPositions {
