@@ -104,6 +104,11 @@ impl FeedChange {
         FeedChange { name: name.to_owned(), is_removed: true, ..FeedChange::default() }
     }
 
+    /// The highest position among the advances of one write, or 0.
+    pub fn highest_position(advances: &[FeedChange]) -> i64 {
+        advances.iter().map(|advance| advance.position).max().unwrap_or(0)
+    }
+
     /// Adds it to the advances of one write, which keep only the highest for each feed.
     pub fn add_to(self, advances: &mut Vec<FeedChange>) {
         match advances.iter_mut().find(|earlier| earlier.name == self.name) {

@@ -177,6 +177,22 @@ fn a_transaction_acknowledges_atomically_on_every_route() {
 }
 
 #[test]
+fn an_acknowledgment_in_a_transaction_releases_the_history() {
+    let (_dir, store) = new_store(&without_history());
+    let mut feed = store.feed("mail", orders()).unwrap();
+    for is_exclusive in [false, true] {
+        let order = store.put("orders/1", "").unwrap();
+        overwrite(&store, 2);
+        feed.recv().unwrap();
+        assert!(store.oldest_revision().unwrap() < order);
+        let mut txn = if is_exclusive { store.begin_exclusive() } else { store.begin() }.unwrap();
+        txn.acknowledge(&feed, feed.revision()).unwrap();
+        txn.commit().unwrap();
+        assert!(store.oldest_revision().unwrap() > order, "{is_exclusive}");
+    }
+}
+
+#[test]
 fn a_feed_rejects_bad_input_and_changes_nothing() {
     let (_dir, store) = new_store(&small());
     let (_other_dir, other) = new_store(&small());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutants::fault;
+use state::feeds::FeedChange;
 
 use super::owner::{EndsWith, OwningThread};
 use super::pending::{Outcome, Pending};
@@ -47,6 +48,8 @@ struct Submitted<'s> {
     queued: Option<member::Pending<'s>>,
     outcome: Outcome,
     batch: Batch,
+    /// The highest revision that it acknowledges for a feed, or 0.
+    acknowledged: Revision,
 }
 
 impl Sequencer {
@@ -352,6 +355,7 @@ fn try_submit<'s>(
 
     let counts = reads.counts;
     fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
+    let acknowledged = FeedChange::highest_position(&feed_changes);
     let request = request.if_counts(counts).with_feeds(feed_changes);
     let queued = match store.member.proposals.submit(request) {
         // The rejected writes may follow from a state that will never exist.
@@ -359,7 +363,7 @@ fn try_submit<'s>(
         queued => Some(queued?),
     };
 
-    let mut submitted = Submitted { queued, outcome: Outcome::default(), batch };
+    let mut submitted = Submitted { queued, outcome: Outcome::default(), batch, acknowledged };
     let may_be_pending = writes.deleted.is_empty() && writes.bytes <= MAX_PENDING_BYTES;
     if may_be_pending {
         pending.add(writes, &submitted.outcome);
@@ -412,6 +416,7 @@ impl Submitted<'_> {
         drop(in_flight);
         if let Some(revision) = revision {
             store.after_batch(revision, &self.batch);
+            store.member.compactor.after_release(self.acknowledged);
         }
         Ok(revision)
     }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
+use state::feeds::FeedChange;
 
 use super::range_set::half_open;
 use super::sorted_files::{Change, Merge};
@@ -45,6 +46,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     // This drops the views, which would keep the pages that the commit replaces.
     let State { mode, writes, sorted_files, ascending, feed_changes, .. } = txn.into_state();
     let Mode::Exclusive(ownership) = mode else { unreachable!("the transaction has just become exclusive") };
+    let acknowledged = FeedChange::highest_position(&feed_changes);
 
     if is_small {
         let batch = writes.to_batch();
@@ -52,6 +54,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         if let Ok(request) = Request::batch(&[], &batch) {
             let revision = ownership.end(|writer| writer.commit_logged(request.with_feeds(feed_changes)))?;
             store.after_batch(revision, &batch);
+            store.member.compactor.after_release(acknowledged);
             return Ok(revision);
         }
     }
@@ -74,6 +77,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         store.member.compactor.after_deletion(revision);
     }
     store.after_write(revision, applied.bytes);
+    store.member.compactor.after_release(acknowledged);
     Ok(revision)
 }
 
