@@ -2,7 +2,8 @@
 //!
 //! A record is an ordinary key (`reserved.rs`), so a batch makes it atomic with the table's first put, and backups and
 //! servers keep it without a new format. Its value is the name of the key type, a line feed, and that of the value
-//! type. Up to 0.6.0 those names had no modules, and a table could have entries without a record.
+//! type. For each pair of types that `Store::migrate` has converted, the old and the new such text follow, each after a
+//! zero byte. Up to 0.6.0 the names had no paths, and a table could have entries without a record.
 //!
 //! A check rarely needs a lookup. A read remembers the revision of its last check, and the committer whether any record
 //! can have changed since its own (`member/commit/table_types.rs`).
@@ -11,11 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
-use engine::Contents;
+use engine::{Contents, Head, Item};
 
 use crate::{Error, Result, Revision, reserved};
 
 const SEPARATOR: char = '\n';
+const BEFORE_MIGRATION: u8 = 0;
 
 /// The record that a table with certain types has.
 #[derive(Debug)]
@@ -49,22 +51,7 @@ impl TypeRecord {
 
     /// Whether the value of the record's key is exactly this record. Fails if it has other types.
     pub(crate) fn is_stored(&self, stored: Option<&[u8]>) -> Result<bool> {
-        let Some(stored) = stored else { return Ok(false) };
-        if stored == self.value {
-            return Ok(true);
-        }
-        if stored == without_modules(&String::from_utf8_lossy(&self.value)).as_bytes() {
-            return Ok(false);
-        }
-        Err(self.wrong_type(stored))
-    }
-
-    fn wrong_type(&self, stored: &[u8]) -> Error {
-        Error::WrongType {
-            table: self.table.clone(),
-            recorded: show_types(stored).into(),
-            given: show_types(&self.value).into(),
-        }
+        stored.map_or(Ok(false), |stored| has_types(&self.table, stored, &self.value))
     }
 
     /// A copy of the value of the record's key.
@@ -75,6 +62,55 @@ impl TypeRecord {
     ) -> Result<Option<Vec<u8>>, engine::Error> {
         let Some(item) = contents.get_for_value(&self.key, at)? else { return Ok(None) };
         Ok(Some(item.read_key_value(&mut Vec::new())?.value.to_vec()))
+    }
+}
+
+/// [`TypeRecord::is_stored`] for the [`TypeRecord::value`] `given`.
+pub(crate) fn has_types(table: &str, stored: &[u8], given: &[u8]) -> Result<bool> {
+    if stored.strip_prefix(given).is_some_and(|rest| matches!(rest, [] | [BEFORE_MIGRATION, ..])) {
+        return Ok(true);
+    }
+    if stored == without_modules(&String::from_utf8_lossy(given)).as_bytes() {
+        return Ok(false);
+    }
+    Err(wrong_type(table, stored, given))
+}
+
+fn wrong_type(table: &str, stored: &[u8], given: &[u8]) -> Error {
+    Error::WrongType {
+        table: table.into(),
+        recorded: show_types(stored).into(),
+        given: show_types(given).into(),
+    }
+}
+
+/// The types and the migrations in a record's value.
+fn split_migrations(stored: &[u8]) -> (&[u8], &[u8]) {
+    stored.split_at(stored.iter().position(|byte| *byte == BEFORE_MIGRATION).unwrap_or(stored.len()))
+}
+
+/// Whether a record's value lists this migration.
+pub(crate) fn has_migration(stored: &[u8], old: &TypeRecord, new: &TypeRecord) -> bool {
+    let types = Vec::from_iter(stored.split(|byte| *byte == BEFORE_MIGRATION).skip(1));
+    types.as_chunks().0.contains(&[&old.value[..], &new.value[..]])
+}
+
+/// The value that replaces `stored` in this migration.
+pub(crate) fn with_migration(stored: &[u8], old: &TypeRecord, new: &TypeRecord) -> Vec<u8> {
+    let (_, earlier) = split_migrations(stored);
+    [&new.value, earlier, &[BEFORE_MIGRATION], &old.value, &[BEFORE_MIGRATION], &new.value].concat()
+}
+
+/// A copy of a record that the store has or had.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredRecord {
+    pub(crate) value: Arc<[u8]>,
+    pub(crate) head: Head,
+}
+
+impl StoredRecord {
+    pub(crate) fn of(item: &Item<'_, '_>) -> Result<StoredRecord, engine::Error> {
+        Ok(StoredRecord { value: item.read_key_value(&mut Vec::new())?.value.into(), head: item.head })
     }
 }
 
@@ -96,7 +132,7 @@ pub(crate) fn map_paths(name: &str, map: impl Fn(&str) -> String) -> String {
 /// The names of the key type and the value type in a record's value. A server's client may have written any bytes
 /// there.
 pub(crate) fn type_names(value: &[u8]) -> (String, String) {
-    let text = String::from_utf8_lossy(value);
+    let text = String::from_utf8_lossy(split_migrations(value).0);
     let (key_type, value_type) = text.split_once(SEPARATOR).unwrap_or((&text, ""));
     (key_type.escape_debug().to_string(), value_type.escape_debug().to_string())
 }
@@ -137,7 +173,7 @@ impl TypeRecords {
             self.0.range(prefix..).map(|(_, other)| other).take_while(|other| other.key == record.key);
         same_table
             .find(|other| other.value != record.value)
-            .map_or(Ok(()), |other| Err(record.wrong_type(&other.value)))
+            .map_or(Ok(()), |other| Err(wrong_type(&record.table, &other.value, &record.value)))
     }
 }
 

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use super::Error;
 use super::member_state::MemberState;
 use crate::reserved;
+use crate::type_record::StoredRecord;
 
 /// Bits above the number of holds.
 const CLOSED: usize = 1 << (usize::BITS - 2);
@@ -29,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_micros(100);
 pub(super) struct Holds {
     state: AtomicUsize,
     /// The records of the tables' types by key, for the watchers that outlive the lock.
-    last_records: OnceLock<HashMap<Vec<u8>, Vec<u8>>>,
+    last_records: OnceLock<HashMap<Vec<u8>, StoredRecord>>,
 }
 
 /// A member whose directory stays locked, unless [`Hold::check_locked`] fails. Drop it after the views that it protects.
@@ -46,9 +47,9 @@ impl Hold {
         if self.holds.state.load(Ordering::SeqCst) & UNLOCKED == 0 { Ok(()) } else { Err(Error::Closed) }
     }
 
-    /// The value that the record of a table had at the closing. Call it only if the directory is unlocked.
-    pub(crate) fn last_record(&self, key: &[u8]) -> Option<&[u8]> {
-        self.holds.last_records.get()?.get(key).map(Vec::as_slice)
+    /// The record that a table had at the closing. Call it only if the directory is unlocked.
+    pub(crate) fn last_record(&self, key: &[u8]) -> Option<&StoredRecord> {
+        self.holds.last_records.get()?.get(key)
     }
 }
 
@@ -113,12 +114,12 @@ impl MemberState {
         }
     }
 
-    fn read_records(&self) -> Result<HashMap<Vec<u8>, Vec<u8>>, engine::Error> {
+    fn read_records(&self) -> Result<HashMap<Vec<u8>, StoredRecord>, engine::Error> {
         let view = self.reader.view();
         let mut found = view.range(&reserved::all(), 0);
         let mut records = HashMap::new();
         while let Some(item) = found.try_next()? {
-            records.insert(item.key.to_vec(), item.value()?.to_vec());
+            records.insert(item.key.to_vec(), StoredRecord::of(&item)?);
         }
         Ok(records)
     }

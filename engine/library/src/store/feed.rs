@@ -100,7 +100,7 @@ impl Store {
     }
 
     /// The feed, and the oldest revision at that moment.
-    fn stored_feed(&self, name: &str) -> Result<Option<(feeds::Feed, Revision)>> {
+    pub(super) fn stored_feed(&self, name: &str) -> Result<Option<(feeds::Feed, Revision)>> {
         let view = self.newest()?;
         let feed = feeds::Feed::get(view.contents(), name).map_err(|error| self.member.read_failed(error))?;
         Ok(feed.map(|feed| (feed, oldest_revision(&view))))
@@ -138,6 +138,10 @@ impl<W> Feed<W> {
 
     pub(super) fn map<V>(self, convert: impl FnOnce(W) -> V) -> Feed<V> {
         Feed { watcher: convert(self.watcher), claim: self.claim }
+    }
+
+    pub(super) fn try_map<V>(self, convert: impl FnOnce(W) -> Result<V>) -> Result<Feed<V>> {
+        Ok(Feed { watcher: convert(self.watcher)?, claim: self.claim })
     }
 }
 

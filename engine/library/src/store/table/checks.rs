@@ -27,7 +27,7 @@ impl TypeRecord {
 
     /// Like [`TypeRecord::check_at`], but remembers nothing.
     #[inline(never)]
-    pub(crate) fn look_up(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
+    fn look_up(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
         member.check_process()?;
         let failed = |error| member.read_failed(error);
         if let Some(stored) = self.read(view.contents(), at).map_err(failed)? {

@@ -2,6 +2,7 @@
 
 use super::{Key, Table, TableDefinition, Value};
 use crate::key_range::successor;
+use crate::type_record::{has_migration, with_migration};
 use crate::{Error, LeaseId, Result, Store, Transaction, View};
 
 /// The buffer of the transaction. Its commit keeps three times as much of changed pages.
@@ -14,8 +15,13 @@ type Row = (Vec<u8>, Vec<u8>, Option<LeaseId>);
 
 /// # Migrations
 impl Store {
-    /// [Migrates](Table::migrate) a table, unless it has recorded the new types already, and returns it. So a program
-    /// can call this at each start. Both definitions must have the same name and different
+    /// [Migrates](Table::migrate) a table if it has the old types and this call has not migrated it before. So a program
+    /// can make all its migrations at each start, in their order.
+    ///
+    /// It returns the table with the new types. If the table has other ones, as after a later migration, each call of
+    /// that result fails with [`Error::WrongType`].
+    ///
+    /// Both definitions must have the same name and different
     /// [recorded types](Value::recorded_name), or it fails with [`Error::InvalidArgument`].
     ///
     /// ```
@@ -43,18 +49,29 @@ impl Store {
             return Err(Error::InvalidArgument { reason }.into());
         }
         let old_record = Table::<K, V>::unopened(self.keyspace(old.name)?, None).record;
-        let new_record = Table::<NewK, NewV>::unopened(self.keyspace(new.name)?, None).record;
+        let migrated = Table::<NewK, NewV>::unopened(self.keyspace(new.name)?, None);
+        let new_record = &migrated.record;
         // Otherwise the table would still open with the old types, and each start would convert it again.
         if old_record.is_stored(Some(new_record.value.as_slice())).is_ok() {
             let name = old.name;
-            let reason =
-                format!("the old and new types of {name:?} have the same recorded names; use Table::migrate");
+            let reason = format!(
+                "the old and new types of {name:?} have the same recorded names; put the new one into a module \
+                 such as v2, or give it another Value::recorded_name"
+            );
             return Err(Error::InvalidArgument { reason }.into());
         }
         let begun = self.table(old).and_then(|old| Ok((old.begin_migration()?, old)));
         match begun {
-            Ok((txn, old)) => old.finish_migration(txn, convert),
-            Err(Error::WrongType { .. }) => Ok(self.table(new)?),
+            Ok((txn, old)) => {
+                // The types alone do not tell, because a later migration may have brought the old ones back.
+                let stored = txn.get(&old_record.key)?.unwrap_or_default();
+                if !has_migration(&stored, &old_record, new_record) {
+                    let value = with_migration(&stored, &old_record, new_record);
+                    old.finish_migration(txn, &migrated, &value, convert)?;
+                }
+                Ok(migrated)
+            }
+            Err(Error::WrongType { .. }) => Ok(migrated),
             // A table without a record may have the new types too.
             Err(error @ Error::Decode { .. }) => Ok(self.table(new).or(Err(error))?),
             Err(error) => Err(error.into()),
@@ -77,7 +94,9 @@ impl<K: Key, V: Value> Table<K, V> {
         &self,
         convert: impl FnMut(K, V) -> Result<(NewK, NewV), E>,
     ) -> Result<Table<NewK, NewV>, E> {
-        self.finish_migration(self.begin_migration()?, convert)
+        let new = Table::<NewK, NewV>::unopened(self.keyspace.clone(), None);
+        self.finish_migration(self.begin_migration()?, &new, &new.record.value, convert)?;
+        Ok(new)
     }
 
     fn begin_migration(&self) -> Result<Transaction> {
@@ -89,14 +108,16 @@ impl<K: Key, V: Value> Table<K, V> {
         Ok(txn)
     }
 
+    /// `record` is the new value of the table's record.
     fn finish_migration<NewK: Key, NewV: Value, E: From<Error>>(
         &self,
         txn: Transaction,
+        new: &Table<NewK, NewV>,
+        record: &[u8],
         mut convert: impl FnMut(K, V) -> Result<(NewK, NewV), E>,
-    ) -> Result<Table<NewK, NewV>, E> {
-        let new = Table::<NewK, NewV>::unopened(self.keyspace.clone(), None);
-        let mut target = txn.table(&new);
-        target.record_types()?;
+    ) -> Result<(), E> {
+        txn.replace_record(&new.record.key, Some(record))?;
+        let mut target = txn.table(new);
         target.delete_range(..)?;
 
         let mut rest = self.key_range(..).0;
@@ -127,7 +148,7 @@ impl<K: Key, V: Value> Table<K, V> {
             return Err(Error::InvalidArgument { reason }.into());
         }
         txn.commit()?;
-        Ok(new)
+        Ok(())
     }
 
     /// Removes the first entries from `rest`. They will get new checksums, so no earlier verification counts.

@@ -19,6 +19,7 @@ mod inspect;
 mod json;
 mod key;
 mod migrate;
+mod past_types;
 mod range;
 mod records;
 mod text;
@@ -272,9 +273,13 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     fn unopened(keyspace: Keyspace, misfit: Option<Error>) -> Table<K, V> {
-        let mut record = TypeRecord::new(keyspace.name(), &K::recorded_key_name(&[]), &V::recorded_name());
+        let mut record = Self::record_of(keyspace.name());
         record.misfit = misfit;
         Table { codec: Codec::new(&keyspace), keyspace, record: Arc::new(record) }
+    }
+
+    fn record_of(table: &str) -> TypeRecord {
+        TypeRecord::new(table, &K::recorded_key_name(&[]), &V::recorded_name())
     }
 
     fn check_opening(&self) -> Result<()> {

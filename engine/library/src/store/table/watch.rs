@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::iter::FusedIterator;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use super::past_types::{PastTypes, Types};
 use super::{Codec, Key, Table, TableRange, Value, encode_range};
-use crate::member::{Hold, MemberState, oldest_revision};
-use crate::type_record::TypeRecord;
+use crate::type_record::has_types;
 use crate::{Error, Event, Feed, Result, Revision, Watcher};
 
 /// # Watches
@@ -33,7 +34,7 @@ impl<K: Key, V: Value> Table<K, V> {
     /// ```
     pub fn watch(&self, range: impl Into<TableRange<K>>) -> Result<TableWatcher<K, V>> {
         let watcher = self.keyspace.watch(encode_range(range))?;
-        self.typed(watcher)
+        self.typed(watcher, self.view()?.revision())
     }
 
     /// See [`Store::watch_after`](crate::Store::watch_after).
@@ -43,27 +44,31 @@ impl<K: Key, V: Value> Table<K, V> {
         revision: Revision,
     ) -> Result<TableWatcher<K, V>> {
         let watcher = self.keyspace.watch_after(encode_range(range), revision)?;
-        self.record.check(&self.keyspace.store().view_at(revision)?)?;
-        self.typed(watcher)
-    }
-
-    fn typed(&self, watcher: Watcher) -> Result<TableWatcher<K, V>> {
-        let member = Arc::clone(self.view()?.member());
-        Ok(TableWatcher {
-            watcher,
-            codec: self.codec.clone(),
-            member,
-            record: Arc::clone(&self.record),
-            end: None,
-        })
+        self.typed(watcher, self.view()?.revision())
     }
 
     /// See [`Store::feed`](crate::Store::feed). All feeds of a store share their names.
+    ///
+    /// After a migration, a feed continues with the new types. If those encode its range differently, open it with the old
+    /// types ([`Table::new`]) to receive the events before the migration, and then replace it.
     pub fn feed(&self, name: &str, range: impl Into<TableRange<K>>) -> Result<Feed<TableWatcher<K, V>>> {
-        let member = Arc::clone(self.view()?.member());
-        let feed = self.keyspace.feed(name, encode_range(range))?;
-        let (codec, record) = (self.codec.clone(), Arc::clone(&self.record));
-        Ok(feed.map(|watcher| TableWatcher { watcher, codec, member, record, end: None }))
+        let checked_at = match self.view().map(|view| view.revision()) {
+            Err(Error::WrongType { .. }) if self.keyspace.store().stored_feed(name)?.is_some() => 0,
+            revision => revision?,
+        };
+        self.keyspace.feed(name, encode_range(range))?.try_map(|watcher| self.typed(watcher, checked_at))
+    }
+
+    fn typed(&self, watcher: Watcher, checked_at: Revision) -> Result<TableWatcher<K, V>> {
+        let member = Arc::clone(&self.keyspace.store().member.shared);
+        Ok(TableWatcher {
+            past_types: PastTypes::new(member, self.record.key.clone(), watcher.revision())?,
+            watcher,
+            codec: self.codec.clone(),
+            types: self.record.value[..].into(),
+            checked_at,
+            end: None,
+        })
     }
 }
 
@@ -75,14 +80,19 @@ impl<K, V> Feed<TableWatcher<K, V>> {
 }
 
 /// A [`Watcher`] of a [`Table`], with the same promises and errors. An event is decoded only when it is read, so bytes
-/// that do not decode neither end the watch nor hide the other events of their revision. Once the table has other
-/// types, the watch ends with [`Error::WrongType`] in place of its next events.
+/// that do not decode neither end the watch nor hide the other events of their revision.
+///
+/// It receives all events up to a later migration, and then ends with [`Error::WrongType`] in place of its next ones. If
+/// it begins before an earlier migration, [`TableEvent::with_types`] reads the events that have the old types.
 #[must_use = "dropping a watcher ends its watch"]
 pub struct TableWatcher<K, V> {
     watcher: Watcher,
     codec: Codec<K, V>,
-    member: Arc<MemberState>,
-    record: Arc<TypeRecord>,
+    /// The value of a record with `K` and `V`.
+    types: Arc<[u8]>,
+    past_types: PastTypes,
+    /// A revision at which the table had these types, or 0. Other types end the watch only after it.
+    checked_at: Revision,
     /// The error of a check of the types, and the revision that was reached before it.
     end: Option<(Error, Revision)>,
 }
@@ -96,19 +106,19 @@ impl<K, V> TableWatcher<K, V> {
     /// See [`Watcher::recv`].
     pub fn recv(&mut self) -> Result<Vec<TableEvent<K, V>>> {
         let events = self.untyped()?.recv()?;
-        self.with_types(events)
+        self.typed_events(events)
     }
 
     /// See [`Watcher::recv_timeout`].
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Vec<TableEvent<K, V>>>> {
         let events = self.untyped()?.recv_timeout(timeout)?;
-        events.map(|events| self.with_types(events)).transpose()
+        events.map(|events| self.typed_events(events)).transpose()
     }
 
     /// See [`Watcher::try_recv`].
     pub fn try_recv(&mut self) -> Result<Option<Vec<TableEvent<K, V>>>> {
         let events = self.untyped()?.try_recv()?;
-        events.map(|events| self.with_types(events)).transpose()
+        events.map(|events| self.typed_events(events)).transpose()
     }
 
     /// See [`Watcher::recv_async`].
@@ -118,7 +128,7 @@ impl<K, V> TableWatcher<K, V> {
 
     /// See [`Watcher::poll_recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<TableEvent<K, V>>>> {
-        self.untyped()?.poll_recv(context).map(|events| self.with_types(events?))
+        self.untyped()?.poll_recv(context).map(|events| self.typed_events(events?))
     }
 
     /// See [`Watcher::revision`].
@@ -133,24 +143,44 @@ impl<K, V> TableWatcher<K, V> {
         }
     }
 
-    fn with_types(&mut self, events: Vec<Event>) -> Result<Vec<TableEvent<K, V>>> {
+    fn typed_events(&mut self, events: Vec<Event>) -> Result<Vec<TableEvent<K, V>>> {
         let revision = events[0].revision();
-        self.check_types(revision).inspect_err(|error| self.end = Some((error.clone(), revision - 1)))?;
-        Ok(events.into_iter().map(|event| TableEvent { event, codec: self.codec.clone() }).collect())
+        let stored = self
+            .types_around(revision)
+            .inspect_err(|error| self.end = Some((error.clone(), revision - 1)))?;
+        let typed = |event| TableEvent {
+            event,
+            codec: self.codec.clone(),
+            types: Arc::clone(&self.types),
+            stored: stored.clone(),
+        };
+        Ok(events.into_iter().map(typed).collect())
     }
 
-    fn check_types(&self, revision: Revision) -> Result<()> {
-        let hold = Hold::new(Arc::clone(&self.member));
-        if hold.check_locked().is_err() {
-            return self.record.is_stored(hold.last_record(&self.record.key)).map(drop);
+    fn types_around(&mut self, revision: Revision) -> Result<TypesAround> {
+        let stored =
+            TypesAround { before: self.past_types.at(revision - 1)?, after: self.past_types.at(revision)? };
+        if revision > self.checked_at {
+            self.codec.check_types(&stored.after, &self.types)?;
         }
-        let view = hold.reader().view();
-        self.record.check_at(&hold, &view, view.revision())?;
-        // The table may have had other types in between.
-        if revision < view.revision() {
-            self.record.look_up(&hold, &view, revision.max(oldest_revision(&view)))?;
-        }
-        Ok(())
+        Ok(stored)
+    }
+}
+
+/// The types of a table before and after one revision.
+#[derive(Clone, Debug)]
+struct TypesAround {
+    before: Types,
+    after: Types,
+}
+
+impl<K, V> Codec<K, V> {
+    fn table(&self) -> &str {
+        self.prefix.trim_end_matches('/')
+    }
+
+    fn check_types(&self, stored: &Types, given: &[u8]) -> Result<()> {
+        stored.as_ref().map_or(Ok(()), |stored| has_types(self.table(), stored, given).map(drop))
     }
 }
 
@@ -165,23 +195,30 @@ impl<K, V> Iterator for TableWatcher<K, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let received = self.untyped().ok()?.next()?;
-        Some(received.and_then(|events| self.with_types(events)))
+        Some(received.and_then(|events| self.typed_events(events)))
     }
 }
 
 impl<K, V> FusedIterator for TableWatcher<K, V> {}
 
 /// A put or a deletion of one key of a [`Table`]. Its methods decode at each call, and may fail with
-/// [`Error::Decode`](crate::Error::Decode).
+/// [`Error::Decode`]. They fail with [`Error::WrongType`] for bytes from before a migration.
+///
+/// A migration is one revision, which puts every entry. Its deleted keys and its previous values have the old types.
 #[derive(Clone, Debug)]
 pub struct TableEvent<K, V> {
     event: Event,
     codec: Codec<K, V>,
+    /// The value of a record with `K` and `V`.
+    types: Arc<[u8]>,
+    stored: TypesAround,
 }
 
 impl<K: Key, V: Value> TableEvent<K, V> {
     /// The changed key.
     pub fn key(&self) -> Result<K> {
+        let stored = if self.event.value().is_some() { &self.stored.after } else { &self.stored.before };
+        self.codec.check_types(stored, &self.types)?;
         self.codec.decode_key(self.event.key())
     }
 
@@ -193,6 +230,7 @@ impl<K: Key, V: Value> TableEvent<K, V> {
     /// The new value, or `None` if the key was deleted.
     pub fn value(&self) -> Result<Option<V>> {
         let Some(value) = self.event.value() else { return Ok(None) };
+        self.codec.check_types(&self.stored.after, &self.types)?;
         self.codec.decode_value(self.event.key(), value).map(Some)
     }
 
@@ -200,7 +238,18 @@ impl<K: Key, V: Value> TableEvent<K, V> {
     /// [`TableWatcher::with_previous`].
     pub fn previous(&self) -> Result<Option<V>> {
         let Some(previous) = self.event.previous() else { return Ok(None) };
+        self.codec.check_types(&self.stored.before, &self.types)?;
         self.codec.decode_value(previous.key, previous.value).map(Some)
+    }
+
+    /// The same event, to be read with the types that the table had before a migration.
+    pub fn with_types<OldK: Key, OldV: Value>(&self) -> TableEvent<OldK, OldV> {
+        TableEvent {
+            event: self.event.clone(),
+            codec: Codec { prefix: Arc::clone(&self.codec.prefix), types: PhantomData },
+            types: Table::<OldK, OldV>::record_of(self.codec.table()).value.into(),
+            stored: self.stored.clone(),
+        }
     }
 
     /// The event of the table's keyspace, which has the bytes, the version and the lease.

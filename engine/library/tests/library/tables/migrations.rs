@@ -69,7 +69,7 @@ fn every_call_of_a_table_from_before_a_migration_fails() {
         assert_eq!(view.table(&old).get(7), Ok(Some(250)));
         assert_wrong_type(view.table(&new).get(7));
     }
-    assert_wrong_type(new.watch_after(.., before));
+    assert_wrong_type(new.watch_after(.., before - 1).unwrap().recv().unwrap()[0].value());
     // A second call changes nothing.
     assert_eq!((to_prices(&store).get(7), store.revision()), (Ok(Some(2.5)), Ok(before + 1)));
 }
@@ -83,6 +83,104 @@ fn the_history_of_a_table_without_a_record_has_its_old_types() {
     let view = store.view_at(before).unwrap();
     assert_eq!((new.get(7), view.table(&old).get(7)), (Ok(Some(2.5)), Ok(Some(250))));
     assert_wrong_type(view.table(&new).get(7));
+}
+
+#[test]
+fn a_chain_of_migrations_runs_once_also_if_it_returns_to_earlier_types() {
+    const LABELS: TableDefinition<u32, String> = TableDefinition::new("prices");
+    let start = |store: &Store, steps: usize| -> graven::Result<()> {
+        to_prices(store);
+        if steps >= 2 {
+            store.migrate(PRICES, LABELS, |id, price| Ok::<_, Error>((id, format!("{price} EUR"))))?;
+        }
+        if steps >= 3 {
+            store.migrate(LABELS, CENTS, |id, label| Ok::<_, Error>((id, label.len() as u64)))?;
+        }
+        Ok(())
+    };
+    let (dir, store) = new_store(&small());
+    store.table(CENTS).unwrap().put(7, 250).unwrap();
+    drop(store);
+    for steps in [1, 2, 2, 3, 3] {
+        let store = small().open(&dir).unwrap();
+        start(&store, steps).unwrap();
+        assert_eq!(store.revision(), Ok(2 + steps as i64));
+        match steps {
+            1 => assert_eq!(to_prices(&store).get(7), Ok(Some(2.5))),
+            2 => assert_eq!(store.table(LABELS).unwrap().get(7), Ok(Some("2.5 EUR".into()))),
+            _ => assert_eq!(store.table(CENTS).unwrap().get(7), Ok(Some(7))),
+        }
+        if steps > 1 {
+            assert_wrong_type(to_prices(&store).put(7, 0.0));
+        }
+    }
+    let message = small().open(&dir).unwrap().table(PRICES).unwrap_err().to_string();
+    assert!(message.contains("has the types <u32, u64>, not <u32, f64>"), "{message}");
+}
+
+#[test]
+fn a_feed_continues_through_a_migration_and_misreads_nothing() {
+    let (dir, store) = new_store(&small());
+    let old = store.table(CENTS).unwrap();
+    old.put(1, 100).unwrap();
+    drop((old.feed("all", ..).unwrap(), old.feed("some", 2..).unwrap()));
+    let before = old.put(2, 200).unwrap();
+    let new = old.migrate(|id, cents| Ok::<_, Error>((id + 1, cents as f64 / 100.0))).unwrap();
+    new.put(2, 1.5).unwrap();
+    store.defragment().unwrap();
+    store.close().unwrap();
+
+    let store = small().open(&dir).unwrap();
+    let mut feed = store.table(PRICES).unwrap().feed("all", ..).unwrap().with_previous();
+    let event = &feed.recv().unwrap()[0];
+    assert_wrong_type(event.key());
+    assert_wrong_type(event.value());
+    assert_wrong_type(event.with_types::<u32, i64>().value());
+    assert_eq!(event.with_types::<u32, u64>().value(), Ok(Some(200)));
+
+    let migration = feed.recv().unwrap();
+    let [deleted, replaced, added] = &migration[..] else { panic!("{migration:?}") };
+    assert_wrong_type(deleted.key());
+    assert_wrong_type(replaced.previous());
+    assert_wrong_type(replaced.with_types::<u32, u64>().value());
+    assert_eq!(deleted.with_types::<u32, u64>().key(), Ok(1));
+    assert_eq!(replaced.with_types::<u32, u64>().previous(), Ok(Some(200)));
+    assert_eq!((replaced.value(), added.key()), (Ok(Some(1.0)), Ok(3)));
+    assert_eq!(feed.recv().unwrap()[0].previous(), Ok(Some(1.0)));
+
+    // With the old types, a feed has the events before the migration.
+    let old = Table::<u32, u64>::new(store.keyspace("prices").unwrap());
+    let mut feed = old.feed("some", 2..).unwrap();
+    assert_eq!(feed.recv().unwrap()[0].value(), Ok(Some(200)));
+    assert_wrong_type(feed.recv());
+    assert_eq!(feed.revision(), before);
+    assert_wrong_type(old.feed("absent", ..));
+    assert_eq!(store.stats().unwrap().feeds.len(), 2);
+}
+
+#[test]
+fn a_watcher_receives_its_events_before_a_migration_also_without_their_history() {
+    let endings: [fn(Store); 3] =
+        [drop, |store| store.compact(store.revision().unwrap()).unwrap(), |store| store.close().unwrap()];
+    for end in endings {
+        let (_dir, store) = new_store(&small());
+        let old = store.table(CENTS).unwrap();
+        old.put(7, 1).unwrap();
+        let mut watcher = old.watch(..).unwrap();
+        old.put(7, 250).unwrap();
+        to_prices(&store).put(7, 0.5).unwrap();
+        end(store);
+        assert_eq!(watcher.recv().unwrap()[0].value(), Ok(Some(250)));
+        assert_wrong_type(watcher.recv());
+    }
+
+    // The compaction leaves no trace of the types in between.
+    let (_dir, store) = new_store(&small());
+    store.table(CENTS).unwrap().put(7, 250).unwrap();
+    let mut watcher = store.table(CENTS).unwrap().watch(..).unwrap();
+    to_prices(&store).migrate(|id, _| Ok::<_, Error>((id, 0_u64))).unwrap();
+    store.compact(store.revision().unwrap()).unwrap();
+    assert_wrong_type(watcher.recv());
 }
 
 #[test]
