@@ -72,7 +72,8 @@ impl Schedules {
 
     /// The next step of the sweep, if one is due and fewer than `max_steps` are running. Call it until it has none.
     pub fn begin_sweep(&mut self, store: &mut Store, max_steps: usize) -> Result<Option<SweepStep>, Error> {
-        if !store.has_base() {
+        // On a small disk, new runs would take the space without which a backup must end. But no write waits for a backup.
+        if !store.has_base() || (store.tree.is_space_kept_for_view() && !self.is_sweep_behind(store)) {
             return Ok(None);
         }
         // Only the sweep frees space on a full disk.

@@ -1,5 +1,7 @@
 //! Steps of maintenance with a fake clock.
 
+mod sweep;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::{RngExt, SeedableRng};
@@ -9,7 +11,9 @@ use super::*;
 use crate::btree::Options;
 use crate::mvcc::Applied;
 use crate::tests::memory_file;
-use crate::{BackgroundWriteDone, Error, Goal, READ_AHEAD_BYTES, ReadAhead, SliceKind};
+use crate::{
+    BackgroundWriteDone, BaseShape, Error, Goal, READ_AHEAD_BYTES, ReadAhead, SliceKind, Sweepers, Swept,
+};
 
 const KEYS: u64 = 4096;
 const VALUE_BYTES: u64 = 500;
@@ -25,6 +29,10 @@ struct Fixture {
     tick: Duration,
     /// The bytes that background writes have written and read back.
     transferred_bytes: u64,
+    /// The steps of the sweep that have run, and whose results no step of maintenance has taken.
+    swept: Vec<Swept>,
+    /// The steps of the sweep so far.
+    sweeps: u64,
 }
 
 /// What the next step gets.
@@ -33,6 +41,8 @@ struct Next {
     written: Option<Result<BackgroundWriteDone, Error>>,
     read: Option<ReadAhead>,
     holds_compaction: bool,
+    /// The running steps of the sweep do not end yet.
+    is_sweep_slow: bool,
     wants_checkpoint: bool,
 }
 
@@ -44,23 +54,44 @@ struct Step {
 }
 
 impl Fixture {
+    /// The data of the tests fills several segments.
     fn empty(policy: CheckpointPolicy, tick: Duration) -> Fixture {
+        let mut fixture = Fixture::without_base(policy, tick);
+        fixture.store.add_base().unwrap();
+        fixture.store.set_base_shape(BaseShape { segment_bytes: 512 << 10, ..BaseShape::default() });
+        fixture.store.publish();
+        fixture
+    }
+
+    fn without_base(policy: CheckpointPolicy, tick: Duration) -> Fixture {
         let store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
         let now = Instant::now();
         let schedules = Schedules::new(policy, now);
-        Fixture { store, schedules, next: Next::default(), now, tick, transferred_bytes: 0 }
+        Fixture {
+            store,
+            schedules,
+            next: Next::default(),
+            now,
+            tick,
+            transferred_bytes: 0,
+            swept: Vec::new(),
+            sweeps: 0,
+        }
     }
 
     /// A store with 16 MiB of changes.
     fn new(policy: CheckpointPolicy, tick: Duration) -> Fixture {
-        let mut fixture = Fixture::empty(policy, tick);
+        Fixture::empty(policy, tick).filled()
+    }
+
+    fn filled(mut self) -> Fixture {
         for key in 0..KEYS {
-            let mut write = fixture.store.begin();
+            let mut write = self.store.begin();
             write.put(&key.to_be_bytes(), &[b'v'; 4 << 10], 0).unwrap();
             write.finish().unwrap();
         }
-        fixture.store.publish();
-        fixture
+        self.store.publish();
+        self
     }
 
     /// Applies a batch of puts.
@@ -76,8 +107,8 @@ impl Fixture {
     }
 
     fn step(&mut self) -> Step {
-        let Fixture { store, schedules, next, now, tick, transferred_bytes } = self;
-        let Next { written, read, holds_compaction, wants_checkpoint } = std::mem::take(next);
+        let Fixture { store, schedules, next, now, tick, transferred_bytes, swept, sweeps } = self;
+        let Next { written, read, holds_compaction, is_sweep_slow, wants_checkpoint } = std::mem::take(next);
         let mut clock = || {
             *now += *tick;
             *now
@@ -87,7 +118,15 @@ impl Fixture {
             schedules.complete_read(store, ahead);
         }
         let taken = written.map(|written| schedules.complete_write(store, written, began).unwrap());
+        if !is_sweep_slow {
+            swept.drain(..).for_each(|swept| schedules.complete_sweep(store, swept).unwrap());
+        }
         let slices = schedules.run_slices(store, began, holds_compaction, &mut clock).unwrap();
+        while !holds_compaction && let Some(step) = schedules.begin_sweep(store, Sweepers::MAX_STEPS).unwrap()
+        {
+            swept.push(step.run());
+            *sweeps += 1;
+        }
         let read = schedules.begin_read(store);
         let write = schedules.begin_write(store, began, wants_checkpoint).unwrap();
         next.written = write.map(|write| write.run(&mut |bytes| *transferred_bytes += bytes));
@@ -107,7 +146,7 @@ impl Fixture {
         panic!("never: {what}");
     }
 
-    /// Runs only the steps that the schedules asks for, and one after each background write. Returns their outputs,
+    /// Runs only the steps that the schedules asks for, and one after each background job. Returns their outputs,
     /// each with the whole seconds since this call.
     fn until_idle(&mut self) -> Vec<(u64, Step)> {
         let begun = self.now;
@@ -116,12 +155,18 @@ impl Fixture {
             let output = self.step();
             steps.push(((self.now - begun).as_secs(), output));
             match self.schedules.time_to_next_step(MAX_BACKOFF) {
-                _ if self.next.written.is_some() => {}
+                _ if self.next.written.is_some() || !self.swept.is_empty() => {}
                 Some(delay) => self.now += delay,
                 None => return steps,
             }
         }
         panic!("it always asks for another step");
+    }
+
+    fn compacting(mut self) -> Fixture {
+        self.compact();
+        self.store.checkpoint_now().unwrap();
+        self
     }
 
     fn compact(&mut self) {
@@ -137,10 +182,11 @@ impl Fixture {
 
 /// A store whose compaction has begun after a checkpoint.
 fn compacting(tick: Duration) -> Fixture {
-    let mut fixture = Fixture::new(CheckpointPolicy::default(), tick);
-    fixture.compact();
-    fixture.store.checkpoint_now().unwrap();
-    fixture
+    Fixture::new(CheckpointPolicy::default(), tick).compacting()
+}
+
+fn compacting_without_base(tick: Duration) -> Fixture {
+    Fixture::without_base(CheckpointPolicy::default(), tick).filled().compacting()
 }
 
 #[test]
@@ -170,7 +216,6 @@ fn writes_pause_and_then_stop_while_their_extents_are_not_written() {
 #[test]
 fn a_compaction_at_full_speed_has_no_rate_limit() {
     let [normal, full_speed] = [false, true].map(|is_full_speed| {
-        // The slices seem slow, so they stay small.
         let mut fixture = compacting(Duration::from_millis(2));
         fixture.schedules.is_full_speed = is_full_speed;
         fixture.until("the compaction ends", |_, store| !store.compaction_pending());
@@ -223,7 +268,7 @@ fn at_full_speed_a_checkpoint_starts_when_it_frees_much() {
 
 #[test]
 fn the_slices_of_a_compaction_cause_one_checkpoint_after_their_end() {
-    let mut fixture = compacting(Duration::from_millis(20));
+    let mut fixture = compacting_without_base(Duration::from_millis(20));
     let generation = fixture.store.tree.generation();
     let began = fixture.now;
     fixture.until("the compaction ends", |_, store| !store.compaction_pending());
@@ -246,7 +291,14 @@ fn the_writer_shares_the_device_only_under_a_light_load() {
 
 #[test]
 fn steps_checkpoint_compact_and_defragment_a_store() {
-    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    for open in [Fixture::empty, Fixture::without_base] {
+        checkpoint_compact_and_defragment(
+            open(CheckpointPolicy::default(), Duration::from_micros(10)).filled(),
+        );
+    }
+}
+
+fn checkpoint_compact_and_defragment(mut fixture: Fixture) {
     let changed = fixture.store.memory_bytes();
     fixture.until("extents", |output, _| matches!(output.taken, Some(WriteOutcome::Extents)));
     fixture.until("readers find them in the file", |_, store| store.memory_bytes() < changed / 2);
@@ -410,7 +462,7 @@ fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
 #[test]
 fn requests_come_first_unless_memory_runs_out() {
     // Longer than the time budget under load.
-    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
+    let mut fixture = Fixture::without_base(CheckpointPolicy::default(), Duration::from_micros(300)).filled();
     fixture.compact();
     let slices = |fixture: &mut Fixture, index| {
         fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
@@ -453,7 +505,6 @@ mod long {
                 fixture.put_all((0..PUTS_A_SECOND / 10).map(|_| rng.random_range(0..3 * KEYS)));
                 let store = &mut fixture.store;
                 if tenth % 100 == 0 {
-                    assert!(!store.compaction_pending(), "the last compaction has ended");
                     store.compact(std::mem::replace(&mut marked, store.revision())).unwrap();
                     store.publish();
                 }

@@ -142,8 +142,21 @@ fn poisoned(disk: &Disk, mut runner: Runner, failed: &Op, early: bool) -> Result
 /// Runs the scripts and returns the number of failures injected.
 pub(crate) fn campaign() -> Result<u64, String> {
     // At the full size each operation fails in one of the three ways, and at the quick size only a sample.
-    let scripts = Vec::from_iter(SCRIPTS.iter().copied().step_by(by_size(4, 1, 1)));
+    let sample = SCRIPTS.iter().step_by(by_size(4, 1, 1)).enumerate();
+    let scripts = Vec::from_iter(sample.map(|(turn, (name, steps))| (*name, with_layout(steps, turn))));
+    let scripts = Vec::from_iter(scripts.iter().map(|(name, steps)| (*name, &steps[..])));
     run(&scripts, &[Fault::Eio, Fault::Enospc, Fault::Short], by_size(12, 3, 1))
+}
+
+/// Of four scripts, two have a base from the start, one gets it in the middle, and one has none.
+fn with_layout(steps: &[Step], turn: usize) -> Vec<Step> {
+    let mut steps = steps.to_vec();
+    match turn % 4 {
+        0 | 1 => steps.insert(0, AddBase),
+        2 => steps.insert(steps.len() / 2, AddBase),
+        _ => {}
+    }
+    steps
 }
 
 /// Fails every operation with EIO, because a sample may miss the few syncs that follow an early write.

@@ -114,7 +114,7 @@ impl Driver {
             no_space += u32::from(matches!(self.written, Some(Err(_))));
             let (slices, write) = self.step_reading(store, READ_AHEAD_BYTES);
             writing = writing.or(write);
-            if slices.compacted.is_none() && self.read.is_none() {
+            if slices.compacted.is_none() && self.read.is_none() && self.swept.is_empty() {
                 self.written = writing.take().map(|writing| writing.run(&mut |_| ()));
                 self.now += Duration::from_secs(u64::from(self.written.is_none()));
             }
@@ -185,6 +185,7 @@ fn with_reserve(dir: &tempfile::TempDir, free_bytes: u64) -> (Store, Driver) {
 
 fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) {
     let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    store.add_base().unwrap();
     let mut driver = Driver::new();
     for key in 0..48 {
         put(&mut store, key, 256 << 10);
@@ -195,8 +196,15 @@ fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) 
 }
 
 /// A store of 12 MiB and a view of it. A compaction then drops three of every four records.
-fn compacting_beside_a_view(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver, engine::View) {
+fn compacting_beside_a_view(
+    file: &Arc<FailingFile>,
+    free_bytes: u64,
+    has_base: bool,
+) -> (Store, Driver, engine::View) {
     let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    if has_base {
+        store.add_base().unwrap();
+    }
     let mut driver = Driver::new();
     for number in 0..3072 {
         put(&mut store, if number % 4 == 0 { number } else { 1 }, 4 << 10);
@@ -211,10 +219,10 @@ fn compacting_beside_a_view(file: &Arc<FailingFile>, free_bytes: u64) -> (Store,
 
 #[test]
 fn maintenance_leaves_a_small_disk_to_a_backup() {
-    for has_priority in [false, true] {
+    for (has_priority, has_base) in [(false, true), (true, true), (true, false)] {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-        let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20);
+        let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20, has_base);
         let priority = has_priority.then(|| view.prioritize());
         driver.schedules.defragmenter.request(Goal::Shrink);
         for _ in 0..2000 {

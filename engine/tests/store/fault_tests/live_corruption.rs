@@ -25,7 +25,7 @@ const PAGE: usize = 4096;
 const NAME: &str = "db";
 
 /// The files: a short last extent, dropped records, large values, long keys, many free pages before the used ones,
-/// compressed values, and a sorted base.
+/// compressed values, a sorted base, and one that was added in the middle of a compaction.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(8, Small)],
     &[Batch(120, Small), Checkpoint, Batch(30, Small)],
@@ -45,6 +45,7 @@ const SAMPLES: &[&[Step]] = &[
         Sweep,
         Batch(20, Mixed),
     ],
+    &[Batch(60, Mixed), Checkpoint, Compact(60), Slice(60), AddBase, Slice(4), Batch(4, Mixed)],
 ];
 
 /// What the writer does after the flip. Each script starts with another path that copies or interprets stored bytes.

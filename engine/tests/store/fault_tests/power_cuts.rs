@@ -139,26 +139,17 @@ pub(crate) fn campaign(seeds: Range<u64>, layout: Layout) -> Result<Tried, Strin
     Ok(sum(&tried))
 }
 
+/// Half of the stores with a base get it in the middle of their script. `check` finds a page that is neither used nor
+/// free, so no lent page is leaked.
 #[test]
 fn every_state_of_a_store_opens_to_a_checkpoint() {
     plant(EngineFault::DenseLabels);
-    let tried = campaign(test_size::seeds(0..scaled(RUNS)), Layout::HistoryOnly).unwrap();
+    let tried = sum(&[(Layout::SortedBase, RUNS), (Layout::HistoryOnly, RUNS / 3)]
+        .map(|(layout, runs)| campaign(test_size::seeds(0..scaled(runs)), layout).unwrap()));
     let all: u64 = tried.iter().sum();
     println!("{all} states of the store's file, by crashes in a row: {tried:?}");
     if test_size::has_usual_seeds() {
-        assert!(all >= scaled(MIN_STATES), "{all}");
+        assert!(all >= scaled(MIN_STATES / 3 * 4), "{all}");
         assert!((tried[1] + tried[2]) * 10 >= all && tried[2] * 100 >= all, "{tried:?}");
     }
-}
-
-/// `check` finds a page that is neither used nor free, so no lent page is leaked.
-#[test]
-fn every_state_of_a_store_with_a_base_opens_to_a_checkpoint() {
-    plant(EngineFault::DenseLabels);
-    let tried = campaign(test_size::seeds(0..scaled(RUNS / 2)), Layout::SortedBase).unwrap();
-    println!("states of a file with a base, by crashes in a row: {tried:?}");
-    assert!(
-        !test_size::has_usual_seeds() || tried.iter().sum::<u64>() >= scaled(MIN_STATES / 2),
-        "{tried:?}"
-    );
 }

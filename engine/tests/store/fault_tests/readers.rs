@@ -397,7 +397,13 @@ fn run(seed: u64, steps: u64) -> Result<Coverage, String> {
         let write = || {
             // Some views are held for a long time before they are checked.
             let mut held = Vec::new();
-            for _ in 0..steps {
+            // Of four stores, two have a base from the start, one gets it in the middle, and one has none.
+            let base_at = [0, steps / 2, 0, steps][seed as usize % 4];
+            writer.store.set_base_shape(super::script::WIDE);
+            for step in 0..steps {
+                if step == base_at {
+                    writer.store.add_base()?;
+                }
                 writer.step()?;
                 if writer.random.random_range(0..2) == 0 {
                     held.push((writer.store.reader().view(), writer.model.clone()));

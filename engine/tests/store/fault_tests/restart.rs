@@ -95,7 +95,7 @@ pub(crate) fn campaign(seeds: std::ops::Range<u64>, layout: Layout) -> Result<[u
 #[test]
 fn the_state_that_a_restart_opens_is_durable() {
     plant(EngineFault::DenseLabels);
-    for (layout, runs) in [(Layout::HistoryOnly, scaled(RUNS)), (Layout::SortedBase, scaled(RUNS / 2))] {
+    for (layout, runs) in [(Layout::SortedBase, scaled(RUNS)), (Layout::HistoryOnly, scaled(RUNS / 3))] {
         let [ended, tried] = campaign(test_size::seeds(0..runs), layout).unwrap();
         println!("{layout:?}: {ended} processes ended at a sync, {tried} states after the next one");
         if test_size::has_usual_seeds() {

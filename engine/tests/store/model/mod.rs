@@ -17,8 +17,8 @@ const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;
 
 #[test]
-fn random_histories_agree_with_the_model() {
-    let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(2));
+fn random_histories_without_a_base_agree_with_the_model() {
+    let seeds = test_size::seeds(1..1 + scaled(SEEDS / 3).max(2));
     let length = by_size(OPERATIONS / 40, OPERATIONS / 5, OPERATIONS);
     let done = on_all_cores(seeds.clone(), |seed| {
         let shape = Shape {
@@ -50,7 +50,7 @@ fn random_histories_agree_with_the_model() {
 
 /// Tiny segments give each history deltas, folds, splits and windows. Some stores get their base late, as old ones do.
 #[test]
-fn random_histories_with_a_sorted_base_agree_with_the_model() {
+fn random_histories_agree_with_the_model() {
     let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(6));
     let length = by_size(OPERATIONS / 20, OPERATIONS / 5, OPERATIONS);
     on_all_cores(seeds, |seed| {

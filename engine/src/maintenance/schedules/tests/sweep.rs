@@ -1,0 +1,153 @@
+//! What the schedule of the sweep promises, whatever its constants are.
+
+use super::*;
+
+const TICK: Duration = Duration::from_micros(10);
+const LARGE_VALUE_BYTES: usize = 4 << 10;
+const BATCH: usize = 128;
+
+impl Fixture {
+    /// Replaces the values of random keys, and compacts all history.
+    fn update_and_compact(&mut self, rng: &mut ChaCha8Rng) {
+        let store = &mut self.store;
+        for _ in 0..BATCH {
+            let mut write = store.begin();
+            write.put(&rng.random_range(0..KEYS).to_be_bytes(), &[b'w'; LARGE_VALUE_BYTES], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.set_applied(Applied { index: store.revision() as u64, ..store.applied() });
+        store.compact(store.revision()).unwrap();
+        store.publish();
+    }
+
+    /// A store whose keys are all in the base, and whose segments have deltas.
+    fn with_deltas() -> Fixture {
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), TICK);
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        for _ in 0..3 {
+            fixture.update_and_compact(rng);
+            fixture.until_idle();
+        }
+        assert!(fixture.store.has_deltas().unwrap());
+        fixture
+    }
+
+    fn hash(&self) -> u32 {
+        let view = self.store.reader().view();
+        assert_eq!(view.audit().unwrap(), [""; 0]);
+        view.hash_kv(0).unwrap().hash
+    }
+}
+
+/// Writes twelve times the data, and pauses only while it is told to. Returns the number of pauses that were for the sweep.
+fn assert_history_levels_off(is_sweep_slow: bool) -> u32 {
+    const BATCHES: usize = 12 * KEYS as usize / BATCH;
+    let mut fixture = compacting(TICK);
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    let mut peaks = [0; 2];
+    let mut pauses = 0;
+    for batch in 0..BATCHES {
+        fixture.update_and_compact(rng);
+        let peak = &mut peaks[2 * batch / BATCHES];
+        *peak = fixture.store.state.history_bytes.max(*peak);
+
+        // The writes never rest for long enough to count as idle.
+        fixture.now += Duration::from_millis(10);
+        for step in 0.. {
+            fixture.next.is_sweep_slow = is_sweep_slow && step == 0;
+            if fixture.step().memory < MemoryPressure::Full {
+                break;
+            }
+            assert!(step < 100, "batch {batch}: the writes do not continue");
+            pauses += u32::from(step == 0 && fixture.schedules.waits_only_for_sweep());
+            fixture.now += fixture.schedules.backpressure.pause().unwrap_or_default();
+        }
+    }
+    let written = (BATCHES * BATCH * LARGE_VALUE_BYTES) as u64;
+    assert!(peaks[1] <= peaks[0] + peaks[0] / 4 && peaks[1] < written / 4, "{peaks:?} of {written} bytes");
+    fixture.hash();
+    pauses
+}
+
+#[test]
+fn under_steady_writes_the_history_levels_off_and_no_write_waits_for_a_fast_sweep() {
+    assert_eq!(assert_history_levels_off(false), 0);
+}
+
+/// The worst case of any rate: a step ends only while no write is accepted.
+#[test]
+fn writes_that_outrun_the_sweep_wait_for_it_and_continue() {
+    assert!(assert_history_levels_off(true) > 0);
+}
+
+#[test]
+fn without_writes_the_sweep_finishes_and_then_does_nothing() {
+    let mut fixture = Fixture::with_deltas();
+    // This is far less than a rotation.
+    fixture.put_all(0..1);
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    fixture.store.publish();
+    let hash = fixture.hash();
+    fixture.until_idle();
+    assert!(!fixture.store.compaction_pending() && fixture.store.is_checkpointed());
+    assert_eq!((fixture.store.unswept_bytes(), fixture.store.tree.has_lent_pages()), (0, false));
+
+    let work =
+        |fixture: &Fixture| (fixture.sweeps, fixture.transferred_bytes, fixture.store.tree.generation());
+    let before = work(&fixture);
+    for _ in 0..100 {
+        fixture.now += Duration::from_secs(60);
+        fixture.step();
+        assert_eq!(fixture.schedules.time_to_next_step(MAX_BACKOFF), None);
+    }
+    assert_eq!((work(&fixture), fixture.hash()), (before, hash));
+}
+
+#[test]
+fn deltas_are_folded_for_readers_and_only_for_them() {
+    let mut fixture = Fixture::with_deltas();
+    fixture.now += Duration::from_secs(3600);
+    fixture.until_idle();
+    assert!(fixture.store.has_deltas().unwrap(), "nobody has read");
+
+    let read_all = |fixture: &mut Fixture| {
+        let view = fixture.store.reader().view();
+        (0..KEYS).for_each(|key| assert!(view.get(&key.to_be_bytes(), 0).unwrap().is_some()));
+        drop(view);
+        fixture.until_idle();
+    };
+    let hash = fixture.hash();
+    for round in 0.. {
+        if !fixture.store.has_deltas().unwrap() {
+            break;
+        }
+        assert!(round < 100, "the deltas stay");
+        read_all(&mut fixture);
+    }
+
+    let sweeps = fixture.sweeps;
+    read_all(&mut fixture);
+    assert_eq!((fixture.sweeps, fixture.hash()), (sweeps, hash), "a segment without deltas is left alone");
+}
+
+#[test]
+fn the_sweep_takes_over_at_every_point_of_a_compaction() {
+    let mut hashes = Vec::new();
+    let mut stages = Vec::new();
+    for slices in [0, 18, 24] {
+        let mut fixture = compacting_without_base(TICK);
+        (0..slices).for_each(|_| _ = fixture.store.compact_slice(1024).unwrap());
+        stages.push((fixture.store.state.dropped_bytes > 0, fixture.store.compaction_is_repacking()));
+        fixture.store.add_base().unwrap();
+        fixture.store.publish();
+        fixture.until_idle();
+        let state = fixture.store.state;
+        assert!(
+            !fixture.store.compaction_pending() && state.dropped_bytes == 0 && state.history_bytes < 1 << 10
+        );
+        hashes.push(fixture.hash());
+    }
+    stages.dedup();
+    hashes.dedup();
+    assert_eq!((&stages[..], hashes.len()), (&[(false, false), (true, false), (true, true)][..], 1));
+}
