@@ -99,6 +99,8 @@ fn a_get_from_the_base_reads_at_most_two_pages_and_a_short_range_little_more() {
     }
     let database = Database::new(scattered(0..KEYS));
     let mut store = database.open(SETUPS[0]);
+    // One rotation takes the whole history, and so leaves no deltas.
+    store.set_process_memory(1 << 30);
     store.add_base().unwrap();
     put(&mut store, 0..1);
     store.compact(store.revision()).unwrap();

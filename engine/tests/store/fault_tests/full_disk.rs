@@ -225,7 +225,13 @@ fn maintenance_leaves_a_small_disk_to_a_backup() {
         let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20, has_base);
         let priority = has_priority.then(|| view.prioritize());
         driver.schedules.defragmenter.request(Goal::Shrink);
-        for _ in 0..2000 {
+        for step in 0..2000 {
+            // The first rotation of a sweep copies before it frees anything that the view pins.
+            if step == 1000 {
+                put(&mut store, 1, 4 << 10);
+                store.compact(store.revision()).unwrap();
+                store.publish();
+            }
             driver.step_and_run(&mut store);
             store.expire_views(u64::MAX);
         }

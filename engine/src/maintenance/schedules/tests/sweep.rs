@@ -43,6 +43,7 @@ impl Fixture {
 fn assert_history_levels_off(is_sweep_slow: bool) -> u32 {
     const BATCHES: usize = 12 * KEYS as usize / BATCH;
     let mut fixture = compacting(TICK);
+    fixture.until_idle();
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let mut peaks = [0; 2];
     let mut pauses = 0;

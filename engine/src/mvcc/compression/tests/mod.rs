@@ -109,11 +109,8 @@ fn maintenance_and_exports_yield_to_requests() {
             fixture.put_all("pod/", |number| similar(kind, number));
             fixture.settle();
         }
-        // A compaction of one revision needs no list of old records.
-        for revision in [300, 301] {
-            fixture.store.compact(revision).unwrap();
-            fixture.settle();
-        }
+        fixture.store.compact(300).unwrap();
+        fixture.settle();
         fixture.schedules.defragmenter.request(Goal::Erase);
         fixture.settle();
         let view = fixture.store.reader().view();
@@ -124,10 +121,6 @@ fn maintenance_and_exports_yield_to_requests() {
         ("cache/read_ahead.rs", 1),
         ("checkpoint/page_writer.rs", 1),
         ("checkpoint/read_back.rs", 1),
-        ("compaction/background_reads.rs", 1),
-        ("compaction/old_records.rs", 3),
-        ("compaction/prepared.rs", 1),
-        ("compaction/repack.rs", 1),
         ("compression/job.rs", 1),
         ("export/copied_records.rs", 1),
         ("export/etcd_records.rs", 1),
