@@ -55,22 +55,46 @@ impl Store {
     }
 
     /// Finds and offers cached positions on the writer's own thread, and reads their missing leaves together. A small
-    /// store skips this.
+    /// store skips this. The missing pages of the sorted base are read together too.
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        if self.puts_may_wait_for_base() {
+            let keys = Vec::from_iter(keys);
+            self.load_keys(keys.clone());
+            return self.offer_positions_of(keys);
+        }
+        self.offer_positions_of(keys);
+    }
+
+    fn offer_positions_of<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if has_many_heads(self.tree.bucket(schema::KEYS)) {
             let positions = self.reader.find_positions(keys, MissingLeaves::Read);
             self.offer_hints(positions);
         }
     }
 
-    /// If the file exceeds the memory, this reads the missing leaves of keys that will be changed, many at a time.
+    fn puts_may_wait_for_base(&self) -> bool {
+        self.state.base.is_some_and(|base| base.data_bytes > 0)
+            && !self.sweep.puts_blindly
+            && self.contents().is_cold()
+    }
+
+    /// Reads the missing pages of these keys in both layers.
+    fn load_keys(&self, keys: Vec<&[u8]>) {
+        self.reader.view().contents().fetch_each(keys, |contents, key| contents.get(key, 0).map(drop));
+    }
+
+    /// If the file exceeds the memory, this reads the missing pages of keys that will be changed, many at a time.
     pub fn load_leaves<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
         if !self.contents().exceeds_memory() {
             return;
         }
         let mut keys = keys.into_iter().peekable();
         while keys.peek().is_some() {
-            self.reader.find_positions(keys.by_ref(), MissingLeaves::Read);
+            if self.puts_may_wait_for_base() {
+                self.load_keys(keys.by_ref().take(MAX_KEYS).collect());
+            } else {
+                self.reader.find_positions(keys.by_ref(), MissingLeaves::Read);
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
 
 use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -77,6 +78,8 @@ pub(crate) struct Handles {
     /// The result of this member's last auto-compaction.
     pub(crate) compactions: Arc<AutoCompactionResult>,
     pub(crate) defragments: Arc<DefragmentRequests>,
+    /// Every member has this release, so the next step of maintenance gives the store a sorted base.
+    pub(crate) wants_base: Arc<AtomicBool>,
     pub(crate) sizes: Arc<StoreSizes>,
     /// Apply reports added data to it, but never rejects a request because of it.
     pub(crate) quota: Arc<Quota>,
@@ -131,6 +134,7 @@ impl Handles {
             hashes: Arc::default(),
             compactions: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),
+            wants_base: Arc::default(),
             sizes,
             quota: Arc::new(quota),
             memory: Arc::default(),

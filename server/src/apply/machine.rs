@@ -19,6 +19,7 @@ use replication::{
 use server_base::grpc::header::Header;
 use state::apply::{Caller, ProposalInspector, Received, StateMachine, may_have_diverged};
 use state::cluster;
+use state::data_dir::DataDir;
 use state::kv::Proposal;
 use state::maintenance::Maintainer;
 
@@ -57,6 +58,10 @@ pub(crate) struct Applier {
     defragment_calls: DefragmentCalls,
     /// Callers that wait for the physical compaction to finish.
     compacting: Vec<CallId>,
+    /// As of the last step of maintenance.
+    compact_revision: i64,
+    /// Its format is raised before the store gets a sorted base. A simulation has none.
+    data_dir: Option<Arc<DataDir>>,
     failed: Cell<bool>,
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
@@ -97,6 +102,7 @@ impl Applier {
                 raft_term: machine.last_applied().term,
             },
             response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
+            compact_revision: machine.store().compact_revision(),
             machine,
             batch: Batch::default(),
             finisher: Finisher::new(handles, changes),
@@ -109,6 +115,7 @@ impl Applier {
                 Arc::clone(&handles.metrics),
             ),
             compacting: Vec::new(),
+            data_dir: None,
             failed: Cell::new(false),
             handles: handles.clone(),
         })
@@ -117,6 +124,10 @@ impl Applier {
     /// Reads and keeps in `file` the values of `--max-learners` with which etcd's entries were applied.
     pub(crate) fn open_learner_limits(&mut self, file: PathBuf) -> std::io::Result<()> {
         self.machine.open_learner_limits(file)
+    }
+
+    pub(crate) fn set_data_dir(&mut self, data_dir: Arc<DataDir>) {
+        self.data_dir = Some(data_dir);
     }
 
     pub(crate) fn follow_memory(&mut self, follower: state::memory::MemoryFollower) {
@@ -474,6 +485,12 @@ impl Snapshots for Applier {
     fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
         if self.failed.get() {
             return;
+        }
+        // The sender may have learned sooner that every member has this release.
+        if snapshot.state.store.has_base()
+            && let Err(error) = self.raise_format_for_base()
+        {
+            return self.fail(&error);
         }
         if let Err(error) = self.machine.install_snapshot(snapshot) {
             return self.fail(&error);

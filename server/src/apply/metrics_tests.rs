@@ -131,24 +131,46 @@ fn records(fixture: &Fixture) -> usize {
 #[test]
 fn every_slice_of_a_compaction_is_published_and_counted() {
     let mut fixture = Fixture::new();
-    for round in 0..2000 {
-        fixture.apply(Operation::Put, &put("a", &round.to_string()).encode_to_vec(), None);
+    // Each of these values has an extent of its own.
+    for round in 0..200 {
+        fixture.apply(Operation::Put, &put("a", &format!("{round:<40000}")).encode_to_vec(), None);
     }
     fixture.end_batch();
-    let compaction = CompactionRequest { revision: 2001, physical: false };
+    let compaction = CompactionRequest { revision: 201, physical: false };
     fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
     // No record is removed before the hash is computed.
-    fixture.maintain_until(|fixture| records(fixture) < 2000);
+    fixture.maintain_until(|fixture| records(fixture) < 200);
     assert!(fixture.machine.store().compaction_pending(), "there is more than one slice");
     assert_eq!(fixture.metrics.debugging_mvcc_db_compaction_last.get(), 0);
     fixture.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
-    assert_eq!(fixture.metrics.debugging_mvcc_db_compaction_keys_total.get(), 1999);
+    assert_eq!(fixture.metrics.debugging_mvcc_db_compaction_keys_total.get(), 199);
     assert!(fixture.metrics.debugging_mvcc_db_compaction_last.get() > 0);
     assert_eq!(
         fixture.metrics.debugging_mvcc_db_compaction_total_duration_milliseconds.get_sample_count(),
         1
     );
     assert!(fixture.metrics.debugging_mvcc_db_compaction_pause_duration_milliseconds.get_sample_count() > 1);
+}
+
+#[test]
+fn the_sweep_reports_its_backlog_and_never_raises_the_size_for_the_quota() {
+    let mut fixture = Fixture::new();
+    for key in 0..2000 {
+        fixture.apply(Operation::Put, &put(&format!("{key:04}"), &"v".repeat(500)).encode_to_vec(), None);
+    }
+    fixture.end_batch();
+    let before = fixture.machine.store().data_bytes();
+    let compaction = CompactionRequest { revision: 2001, physical: false };
+    fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
+    let (mut most_stored, mut most_unswept) = (0, 0);
+    fixture.maintain_until(|fixture| {
+        most_stored = most_stored.max(fixture.machine.store().data_bytes());
+        most_unswept = most_unswept.max(fixture.sizes.unswept_bytes());
+        assert!(fixture.sizes.data_bytes() < before + before / 20);
+        !fixture.machine.store().compaction_pending()
+    });
+    assert!(most_stored > before + before / 2 && most_unswept > before / 2, "{most_stored}, {most_unswept}");
+    assert_eq!(fixture.sizes.unswept_bytes(), 0);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
+use harness::test_support::until;
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -107,6 +108,67 @@ fn a_full_member_rejects_puts_until_the_alarm_is_cleared() {
         lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap();
         assert_eq!(alarms(&mut maintenance, AlarmAction::Get).await, []);
         assert_eq!(metric(&member, &shown), 0.0);
+        member.stop();
+    });
+}
+
+const USED: &str = "graven_quota_used_bytes";
+
+/// A member whose sorted base has 70 keys, which take two thirds of its quota.
+async fn start_with_base(dir: &tempfile::TempDir) -> (Running, KvClient<Channel>) {
+    let member = Running::start_with(dir.path(), Setup { quota_bytes: 2 << 20, ..Setup::default() });
+    let mut kv = KvClient::new(member.channel().await);
+    for key in 0..70 {
+        kv.put(put(&format!("k{key:02}"), &"v".repeat(20_000))).await.unwrap();
+    }
+    let revision = kv.put(put("last", "")).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
+    assert_eq!(metric(&member, "graven_db_unswept_bytes"), 0.0);
+    (member, kv)
+}
+
+/// Deletes the keys before `end`, and compacts at the revision of that deletion.
+async fn delete_and_compact(kv: &mut KvClient<Channel>, end: &'static str, physical: bool) {
+    let deletion = DeleteRangeRequest { key: "k".into(), range_end: end.into(), prev_kv: false };
+    let revision = kv.delete_range(deletion).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(CompactionRequest { revision, physical }).await.unwrap();
+}
+
+#[test]
+fn a_physical_compaction_has_freed_its_space_in_the_base_when_it_responds() {
+    run(|dir| async move {
+        let (member, mut kv) = start_with_base(&dir).await;
+        let before = metric(&member, USED);
+        delete_and_compact(&mut kv, "k02", true).await;
+        assert!(metric(&member, USED) < before - 39_000.0);
+        member.stop();
+    });
+}
+
+#[test]
+fn any_compaction_after_a_large_deletion_frees_its_space() {
+    run(|dir| async move {
+        let (member, mut kv) = start_with_base(&dir).await;
+        delete_and_compact(&mut kv, "l", false).await;
+        let in_use = "etcd_mvcc_db_total_size_in_use_in_bytes";
+        let is_free = async || Ok(metric(&member, USED) < 20_000.0 && metric(&member, in_use) < 400_000.0);
+        until("the space is free", is_free).await.unwrap();
+        member.stop();
+    });
+}
+
+#[test]
+fn a_write_waits_for_the_space_of_a_compaction_and_raises_the_alarm_only_without_it() {
+    run(|dir| async move {
+        let (member, mut kv) = start_with_base(&dir).await;
+        let mut maintenance = MaintenanceClient::new(member.channel().await);
+        delete_and_compact(&mut kv, "k12", false).await;
+        kv.put(put("fits", &"v".repeat(800_000))).await.unwrap();
+        assert_eq!(alarms(&mut maintenance, AlarmAction::Get).await, []);
+
+        delete_and_compact(&mut kv, "k13", false).await;
+        assert_eq!(error_of(kv.put(put("more", &"v".repeat(800_000))).await), full());
+        assert_eq!(alarms(&mut maintenance, AlarmAction::Get).await.len(), 1);
         member.stop();
     });
 }

@@ -128,6 +128,7 @@ families! {
     db_file_bytes: IntGauge "graven_db_file_bytes" "The length of the database file on disk, after compression." [] ;
     db_in_use_bytes: IntGauge "graven_db_in_use_bytes" "The bytes of graven_db_file_bytes that are in use." [] ;
     audit_dropped_lines_total: IntCounter "graven_audit_dropped_lines_total" "Lines of the audit log that were dropped because its disk was full or slow." [] ;
+    db_unswept_bytes: IntGauge "graven_db_unswept_bytes" "Bytes of compacted history that the sweep has yet to move to the sorted base, or to delete." [] ;
     quota_compactions_total: IntCounter "graven_quota_compactions_total" "Compactions that this member proposed to stay below the backend quota." [] ;
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     peer_compressed_bytes_total: IntCounter "graven_peer_compressed_bytes_total" "Bytes of messages sent on compressed streams to peers, after compression." [] ;

@@ -170,6 +170,7 @@ pub(super) fn assemble(
             handles.members.allow_outdated_etcd();
         }
         machine.join_on_drop();
+        machine.set_data_dir(Arc::clone(&data_dir));
         let stop_flag = StopFlag::default();
         let is_stopping = Arc::clone(&stop_flag.0);
         let is_interrupted = hosting.interruption();
@@ -199,6 +200,11 @@ pub(super) fn assemble(
         );
         // The driver writes to the log.
         data_dir.raise_format_for(&config.storage.compression)?;
+        // Other members wait until their peers have this release (`tasks/versions.rs`).
+        let members = handles.members.get();
+        if changes.is_empty() && members.members.iter().map(|record| record.id).eq([identity.member_id]) {
+            machine.add_base()?;
+        }
         if let Some(filter) = compression {
             log.compress(filter);
         }

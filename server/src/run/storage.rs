@@ -70,6 +70,9 @@ pub(super) fn open(
     repair::check_identity(&data_dir, opener.identity())?;
     let (mut store, mut opener) = stored.open_database(opener)?;
     store.set_cores(config.cores);
+    if cfg!(debug_assertions) && std::env::var_os("GRAVEN_TEST_TINY_BASE").is_some() {
+        store.set_base_shape(engine::BaseShape::TINY);
+    }
     let Identity { cluster_id, member_id } = opener.identity();
     if !matches!(first.origin, Origin::Joiner | Origin::Recovering) {
         opener = reject_foreign_database(&store, opener, &data_dir)?;

@@ -201,7 +201,7 @@ impl Admission<'_> {
         if let Err(status) = self.check_limits(&request, access) {
             return status.into();
         }
-        if !self.member.compacts_before_quota() {
+        if !self.member.may_make_room() {
             return self.member.reject_over_quota(self.call.id);
         }
         let wait = async move |member: Arc<Member>| {

@@ -21,6 +21,7 @@ pub(super) fn open(disk: &Disk) -> Result<(Store, StagingDir)> {
     let mut compression = engine::Compression::except(["/registry/secrets/"]);
     compression.min_batch_bytes = 16 << 10;
     store.set_compression(Some(compression));
+    store.set_base_shape(engine::BaseShape::TINY);
     disk.fake.sync_dir(Path::new("/"))?;
     let findings = engine::check(&disk.fake.file(DATABASE))?.findings;
     ensure!(findings.is_empty(), "the database is corrupt: {findings:?}");

@@ -139,7 +139,7 @@ impl LocalTasks {
     /// Does what is due at `now` on the lessor's clock, and returns the time until the next step.
     pub(crate) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let next_revocation = self.expiry.step(member, now);
-        if !member.compacts_before_quota() && member.handles.quota.take_exceeded() {
+        if !member.may_make_room() && member.handles.quota.take_exceeded() {
             member.raise_no_space();
         }
         next_revocation.min(self.compactor.step(member, now))

@@ -440,7 +440,7 @@ fn replay(
     // The replay of a long log writes checkpoints, so the log is verified and the format is raised first.
     if opener.is_long() {
         opener = opener.verify().map_err(failed)?;
-        data_dir.raise_format_for_library().map_err(|error| directory::error(paths, error))?;
+        data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(machine);
     // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
@@ -454,7 +454,7 @@ fn replay(
     reject_corrupt(shared)?;
 
     // The rest of the replay may write a checkpoint.
-    data_dir.raise_format_for_library().map_err(|error| directory::error(paths, error))?;
+    data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
     let log = log.apply_as_sole_member(config, machine);
     shared.check()?;
     log.map_err(failed)

@@ -17,7 +17,7 @@ use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::read::records::revision_of;
-use crate::mvcc::{Contents, Revision, Slice, Store};
+use crate::mvcc::{Contents, KeyRange, Revision, Slice, Store};
 use crate::schema;
 
 /// A window takes this fraction of the memory.
@@ -390,6 +390,8 @@ impl Store {
                 Some(step) => return Ok(Some(step)),
                 None if is_due && may_begin && self.has_room_to_begin(SweepPurpose::Reclaim) => {
                     self.sweep.reclaims_all = false;
+                    // Only that pass frees the values that the compact revision itself has replaced or deleted.
+                    self.begin_erasing_base();
                 }
                 None => {}
             }
@@ -397,9 +399,17 @@ impl Store {
         if self.is_erasing_base() { self.begin_sweep_for(SweepPurpose::Erase) } else { Ok(None) }
     }
 
-    /// Whether [`Store::reclaim_base`] has work left.
+    /// Whether [`Store::reclaim_base`] has work left, for which the disk has room.
     pub fn is_reclaiming_base(&self) -> bool {
-        self.sweep.reclaims_all
+        (self.sweep.reclaims_all && !self.is_sweep_stuck(SweepPurpose::Reclaim))
+            || (self.is_erasing_base() && !self.is_sweep_stuck(SweepPurpose::Erase))
+    }
+
+    /// Whether the young layer deletes at least a fifth of the base's keys, and does not add as many.
+    pub fn has_lost_many_keys(&self) -> Result<bool, Error> {
+        let (live, shadowing) = Weight::split(self.tree.bucket(schema::KEYS).root.count);
+        let lost = shadowing.saturating_sub(live);
+        Ok(lost > 0 && 4 * lost >= self.contents().count_at_most(&KeyRange::all())?)
     }
 
     /// Whether a segment has deltas.

@@ -62,6 +62,9 @@ pub struct HashWalk {
     changes: Option<Hashed>,
     /// The records from `next` up to `compact`, once a view has had a sorted base.
     old_states: Option<Box<OldStates>>,
+    /// The records that the hashed changes make obsolete, without the tombstones of `revision`, and those.
+    obsolete_records: u64,
+    last_tombstones: u64,
 }
 
 impl fmt::Debug for HashWalk {
@@ -119,6 +122,12 @@ impl HashWalk {
     /// the compaction left.
     fn newest_at(&self) -> i64 {
         if self.any_kept { self.revision } else { self.compact }
+    }
+
+    /// For [`Contents::hash_begin_changes`]: the records that this compaction removes because of the changes, and the
+    /// tombstones that it leaves to the next one.
+    pub fn obsolete_records(&self) -> (u64, u64) {
+        (self.obsolete_records, self.last_tombstones)
     }
 
     /// The last revision that this walk reads.
@@ -218,6 +227,8 @@ impl Contents<'_> {
             bytes: 0,
             changes: None,
             old_states: None,
+            obsolete_records: 0,
+            last_tombstones: 0,
         })
     }
 
@@ -335,6 +346,14 @@ impl Contents<'_> {
         input: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let at = record.revision;
+        walk.obsolete_records += u64::from(!record.creates());
+        if record.is_tombstone() {
+            *(if at.main < walk.revision {
+                &mut walk.obsolete_records
+            } else {
+                &mut walk.last_tombstones
+            }) += 1;
+        }
         if at.main > walk.compact
             || (!record.is_tombstone() && self.is_last_change(record, walk.newest_at())?)
         {

@@ -4,6 +4,7 @@
 //! its request to `machine/execute.rs`.
 
 mod execute;
+mod free_space;
 mod install;
 
 use std::path::PathBuf;
@@ -96,6 +97,8 @@ pub struct StateMachine {
     executed: Executed,
     maintainer: Maintainer,
     spills: Spills,
+    /// The compact revision at the last call of [`StateMachine::free_space`].
+    freeing_to: i64,
     /// The last published batch has spilled, until the caller asks.
     has_changes_in_history: bool,
     leadership: Leadership,
@@ -137,6 +140,7 @@ impl StateMachine {
             host,
             executed: Executed::default(),
             maintainer,
+            freeing_to: 0,
             has_changes_in_history: false,
             leadership: Leadership::default(),
             had_leader: false,
@@ -374,7 +378,9 @@ impl StateMachine {
     ) -> Result<Report, engine::Error> {
         self.sizes.set(&self.store);
         let wants_checkpoint = wants_checkpoint(&self.store);
+        let data_bytes = self.store.data_bytes();
         let report = self.maintainer.step(&mut self.store, &self.sizes, wants_checkpoint);
+        self.publish_freed_space(data_bytes);
         self.spills.begin_batch(&self.store, &self.maintainer);
         report
     }
@@ -386,7 +392,7 @@ impl StateMachine {
 
     /// Whether a compaction still has records to remove.
     pub fn is_compacting(&self) -> bool {
-        self.store.compaction_pending() || self.maintainer.is_hashing()
+        self.store.compaction_pending() || self.maintainer.is_hashing() || self.is_folding()
     }
 
     /// The published state.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use base::files;
 use base::files::{COMPRESSED_FORMAT, FORMAT, LIBRARY_FORMAT, MarkerError, raise_marker};
+use base::threads::lock;
 use tracing::{info, warn};
 use wal::EarlierWriters;
 
@@ -20,6 +21,7 @@ impl DataDir {
     }
 
     fn raise_format_to(&self, format: u32) -> Result<(), DataDirError> {
+        let _changing = lock(&self.format_lock);
         for (file, marker) in &self.markers {
             raise_marker(&*self.disk, marker, format).map_err(failed("write", file))?;
         }
@@ -59,13 +61,15 @@ impl DataDir {
         self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
     }
 
-    /// Like [`DataDir::raise_format`], but to format 6. The library writes no entry before this returns.
-    pub fn raise_format_for_library(&self) -> Result<(), DataDirError> {
+    /// Like [`DataDir::raise_format`], but to format 6. Before this returns, no store gets a sorted base, and the
+    /// library writes no entry.
+    pub fn raise_format_for_base(&self) -> Result<(), DataDirError> {
         self.raise_format_to(LIBRARY_FORMAT)
     }
 
     /// Whether the format keeps out the releases that know no witness.
     pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
+        let _reading = lock(&self.format_lock);
         for marker in self.open_markers() {
             let format = stated_format(marker).map_err(failed("read the marker of", &self.path))?;
             if files::is_witness_format(format) {
@@ -77,6 +81,7 @@ impl DataDir {
 
     /// Raises the format for a witness, or lowers it. Lower it only after a checkpoint without the witness.
     pub fn set_witness_format(&self, has_witness: bool) -> Result<(), DataDirError> {
+        let _changing = lock(&self.format_lock);
         for marker in self.open_markers() {
             let set = files::set_witness_format(&*self.disk, marker, has_witness);
             set.map_err(failed("write the marker of", &self.path))?;

@@ -37,13 +37,13 @@
 //! | 2 | log entries use etcd's encoding (see `graven-entries`); entries of format 1 may precede them |
 //! | 3 | the log and the database may hold compressed data |
 //! | 4, 5 | like 2 and 3, while the member has a witness, and from the forcing of a learner to its next checkpoint |
-//! | 6 | like 3, and the library may have stored deadlines of keys, options, lost revisions and feeds |
+//! | 6 | like 3, with a sorted base; the library may have stored deadlines of keys, options, lost revisions and feeds |
 //! | 7 | like 6, with a witness |
 //!
 //! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
-//! version rejects the directory: the library to 6, and a server to 3 if it compresses, otherwise to 2. Only 4, 5 and 7 are
-//! ever lowered. An import, a takeover and a restore without `--compression` write nothing compressed, and create
-//! format 2.
+//! version rejects the directory: the library to 6, and a server to 3 if it compresses, otherwise to 2. A server raises it to 6
+//! once all members have this release. Only 4, 5 and 7 are ever lowered. An import, a takeover and a restore without
+//! `--compression` write nothing compressed, and create format 2.
 
 mod error;
 mod format;
@@ -61,7 +61,7 @@ use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use base::files;
@@ -91,6 +91,8 @@ pub struct DataDir {
     markers: Vec<(PathBuf, HeldLock)>,
     /// The marker in `member/`, if this process has created it.
     created_marker: OnceLock<HeldLock>,
+    /// Held while a marker is read or changed. A witness and a sorted base change the format on different threads.
+    format_lock: Mutex<()>,
     /// See [`files::outside_locks`].
     outside_locks: Vec<HeldLock>,
 }
@@ -203,6 +205,7 @@ impl DataDir {
             has_database: AtomicBool::new(false),
             markers,
             created_marker,
+            format_lock: Mutex::default(),
             outside_locks,
         };
         data_dir.check().map_err(failed("use data directory", path))?;

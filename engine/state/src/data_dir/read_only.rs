@@ -77,6 +77,7 @@ impl DataDir {
             has_database: AtomicBool::new(false),
             markers,
             created_marker: OnceLock::new(),
+            format_lock: Default::default(),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! `HashKV`, which compares members with each other and with etcd.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::Rejection;
 use base::threads::lock;
@@ -40,6 +41,9 @@ pub struct CompactionHashes {
     kept: Mutex<Vec<Compaction>>,
     /// Held while a requested hash is completed, so that concurrent requests read the store once.
     completing: Mutex<()>,
+    obsolete_records: AtomicU64,
+    /// The tombstones at the last compact revision, which the next compaction removes.
+    kept_tombstones: AtomicU64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +88,9 @@ impl CompactionHashes {
         let mut view = before;
         let Some(changes) = finish(&mut walk, &mut view, reader, i64::MAX)? else { return Ok(()) };
         let changed_bytes = walk.hashed_bytes();
+        let (obsolete, tombstones) = walk.obsolete_records();
+        let earlier_tombstones = self.kept_tombstones.swap(tombstones, Ordering::Relaxed);
+        self.obsolete_records.fetch_add(obsolete + earlier_tombstones, Ordering::Relaxed);
 
         // The older records are hashed at once only if that is cheap. The first compaction has none.
         let is_first = changes.compact_revision < 0;
@@ -134,6 +141,12 @@ impl CompactionHashes {
             kept.complete = Some(hash);
         }
         Ok(Some(hash))
+    }
+
+    /// The records that the compactions hashed since the last call remove. The sweep deletes most of them unread, so
+    /// only the hash can count them.
+    pub(crate) fn take_obsolete_records(&self) -> u64 {
+        self.obsolete_records.swap(0, Ordering::Relaxed)
     }
 
     /// Clears the hashes after a snapshot replaced the store.

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
 use engine::{CheckpointBacklog, Contents, KeyRange};
@@ -27,6 +27,9 @@ const MAX_DELETED_KEYS: usize = 1024;
 const FREED_DIVISOR: u64 = 16;
 const MIN_FREED_BYTES: u64 = 1 << 20;
 
+/// From this part of the quota on, each compaction frees its space at once.
+const FREEING_PERCENT: u64 = 75;
+
 /// The size at which this member rejects requests that add data. It applies only before a request is proposed: a
 /// committed entry is applied on every member.
 #[derive(Debug)]
@@ -36,12 +39,15 @@ pub struct Quota {
     is_enforced: bool,
     sizes: Arc<StoreSizes>,
     is_exceeded: AtomicBool,
+    /// A write waits for the space of the last compaction.
+    is_space_requested: AtomicBool,
 }
 
 impl Quota {
     /// `bytes` is the quota that `Status` reports; negative means no limit.
     pub fn new(bytes: i64, sizes: Arc<StoreSizes>) -> Quota {
-        Quota { bytes, is_enforced: bytes >= 0, sizes, is_exceeded: AtomicBool::new(false) }
+        let (is_exceeded, is_space_requested) = Default::default();
+        Quota { bytes, is_enforced: bytes >= 0, sizes, is_exceeded, is_space_requested }
     }
 
     /// A quota that is reported but not enforced.
@@ -83,6 +89,17 @@ impl Quota {
         let needed_bytes = self.sizes.in_use_bytes() + backlog.replaced_bytes;
         let margin = 2 * min_freed_bytes;
         needed_bytes + margin >= quota
+    }
+
+    /// Makes the next [`Quota::wants_space`] true.
+    pub fn request_space(&self) {
+        self.is_space_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the last compaction should [free its space](crate::apply::StateMachine::free_space) now.
+    pub fn wants_space(&self) -> bool {
+        let is_near = |quota| self.sizes.data_bytes() >= quota / 100 * FREEING_PERCENT;
+        self.is_space_requested.swap(false, Ordering::Relaxed) || self.enforced_bytes().is_some_and(is_near)
     }
 
     /// Records that data was applied, possibly proposed by a member that is under its quota.
@@ -308,6 +325,10 @@ pub struct StoreSizes {
     in_use: AtomicU64,
     /// The bytes that compression saves.
     saved: AtomicU64,
+    /// What the sweep has added to the data. A record exists twice until every segment has passed its extent.
+    copied: AtomicU64,
+    freed_to: AtomicI64,
+    unswept: AtomicU64,
 }
 
 /// Every put reads this value, so it must not share a cache line with values that change more often.
@@ -328,10 +349,40 @@ impl StoreSizes {
         self.saved.store(store.saved_bytes(), Ordering::Relaxed);
 
         // Storing the same value again would also take the cache line from the threads that read it.
-        let data = store.data_bytes();
+        let copied = if store.compaction_pending() { self.copied.load(Ordering::Relaxed) } else { 0 };
+        let data = store.data_bytes().saturating_sub(copied);
         if self.data_bytes() != data {
             self.data.0.store(data, Ordering::Relaxed);
         }
+    }
+
+    /// Like [`StoreSizes::set`], but what maintenance has added to the data does not count.
+    pub(crate) fn set_after_maintenance(&self, store: &engine::Store, data_bytes_before: u64) {
+        self.unswept.store(store.unswept_bytes(), Ordering::Relaxed);
+        let before = self.copied.load(Ordering::Relaxed);
+        let copied = (before + store.data_bytes()).saturating_sub(data_bytes_before);
+        let copied = if store.compaction_pending() { copied } else { 0 };
+        if copied != before || store.data_bytes() != data_bytes_before {
+            self.copied.store(copied, Ordering::Relaxed);
+            self.set(store);
+        }
+    }
+
+    pub(crate) fn set_after_snapshot(&self, store: &engine::Store) {
+        self.copied.store(0, Ordering::Relaxed);
+        self.set_freed_to(0);
+        self.set(store);
+    }
+
+    pub(crate) fn set_freed_to(&self, revision: i64) {
+        if self.freed_to.load(Ordering::Relaxed) != revision {
+            self.freed_to.store(revision, Ordering::Release);
+        }
+    }
+
+    /// Whether [`StoreSizes::data_bytes`] may still count what the last compaction of `view` has made obsolete.
+    pub fn may_shrink(&self, view: &engine::View) -> bool {
+        self.freed_to.load(Ordering::Acquire) < view.compact_revision() || !view.is_compacted()
     }
 
     /// The bytes that count against the quota: see [`engine::Store::data_bytes`].
@@ -349,6 +400,11 @@ impl StoreSizes {
     pub fn uncompressed_file_and_in_use_bytes(&self) -> (u64, u64) {
         let saved = self.saved.load(Ordering::Relaxed);
         (self.file_bytes().saturating_add(saved), self.in_use_bytes().saturating_add(saved))
+    }
+
+    /// See [`engine::Store::unswept_bytes`].
+    pub fn unswept_bytes(&self) -> u64 {
+        self.unswept.load(Ordering::Relaxed)
     }
 
     /// The file's length in bytes after the next checkpoint.

@@ -91,6 +91,8 @@ pub struct Maintainer {
     log_limit: Option<LogLimit>,
     /// The records that the pending compaction has removed so far.
     compacted_records: u64,
+    /// Those of the last call of [`Maintainer::hash`].
+    hashes: Option<Arc<CompactionHashes>>,
     /// The last step found that the file cannot grow.
     is_disk_full: bool,
     /// Replaces the threads in a simulation.
@@ -173,6 +175,7 @@ impl Maintainer {
             replay_size: None,
             log_limit: None,
             compacted_records: 0,
+            hashes: None,
             is_disk_full: false,
             #[cfg(feature = "testing")]
             inline: None,
@@ -245,6 +248,7 @@ impl Maintainer {
 
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
     pub fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
+        self.hashes = Some(Arc::clone(&hashes));
         #[cfg(feature = "testing")]
         if self.inline.is_some() {
             // The next step reports corruption.

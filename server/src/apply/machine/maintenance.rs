@@ -9,6 +9,7 @@ use api::etcdserverpb::{CompactionResponse, ResponseHeader};
 use bytes::BytesMut;
 use net::front::grpc::Frame;
 use replication::{Maintain, Maintenance};
+use state::data_dir::DataDirError;
 use state::maintenance::{Compacted, Maintainer, Options, Report};
 
 use super::{ARENA_CHUNK_BYTES, Applier};
@@ -55,6 +56,42 @@ fn record(report: &Report, metrics: &Metrics) {
     }
 }
 
+impl Applier {
+    /// Gives the store a sorted base, after which older releases reject the directory. If the format cannot be raised,
+    /// the member continues without one, and the next poll of the versions tries again.
+    pub(crate) fn add_base(&mut self) -> Result<(), engine::Error> {
+        if self.store().has_base() {
+            return Ok(());
+        }
+        if let Err(error) = self.raise_format_for_base() {
+            tracing::warn!(%error, "cannot raise the format of the data directory; retrying");
+            return Ok(());
+        }
+        tracing::info!("every member has this release, so the database gets a sorted base");
+        self.machine.add_base()
+    }
+
+    pub(super) fn raise_format_for_base(&self) -> Result<(), DataDirError> {
+        self.data_dir.as_ref().map_or(Ok(()), |data_dir| data_dir.raise_format_for_base())
+    }
+
+    /// Passes on what other threads want of the next step.
+    fn prepare_step(&mut self) -> Result<(), engine::Error> {
+        if !self.store().has_base() && self.handles.wants_base.swap(false, Relaxed) {
+            self.add_base()?;
+        }
+        self.defragment_calls.poll(self.machine.maintainer_mut());
+        let store = self.machine.store();
+        let has_compacted =
+            mem::replace(&mut self.compact_revision, store.compact_revision()) < store.compact_revision();
+        // An operator who deletes many keys and compacts expects the size to fall.
+        if self.handles.quota.wants_space() || (has_compacted && store.has_lost_many_keys()?) {
+            self.machine.free_space();
+        }
+        Ok(())
+    }
+}
+
 impl Maintain for Applier {
     fn run_maintenance(&mut self) -> Maintenance {
         if self.failed.get() {
@@ -64,7 +101,9 @@ impl Maintain for Applier {
             // The arena may still hold the allocation of a large response.
             self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
         }
-        self.defragment_calls.poll(self.machine.maintainer_mut());
+        if self.prepare_step().inspect_err(|error| self.fail(error)).is_err() {
+            return Maintenance::default();
+        }
         let Handles { quota, witness, metrics, .. } = &self.handles;
         let report = self.machine.run_maintenance(|store| {
             quota.wants_checkpoint(store.checkpoint_backlog()) || witness.wants_checkpoint()

@@ -93,6 +93,7 @@ impl Member {
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(in_use_bytes));
             families.db_file_bytes.set(signed(sizes.file_bytes()));
             families.db_in_use_bytes.set(signed(sizes.in_use_bytes()));
+            families.db_unswept_bytes.set(signed(sizes.unswept_bytes()));
             families.quota_used_bytes.set(signed(sizes.data_bytes()));
             families.db_compressed_bytes.set(signed(sizes.compressed_bytes()));
 

@@ -69,13 +69,27 @@ impl Member {
     }
 
     /// Whether a write that exceeds the quota should wait for [`Member::make_room`].
-    pub(crate) fn compacts_before_quota(&self) -> bool {
-        self.writes.quota_compaction.is_enabled.load(Ordering::Relaxed)
-            && self.is_voter()
-            && !self.handles.alarms.get().any(AlarmType::Nospace)
+    pub(crate) fn may_make_room(&self) -> bool {
+        self.compacts_before_quota() || (self.is_freeing_space() && !self.has_no_space_alarm())
     }
 
-    /// Compacts until the request fits or may exceed the quota. Otherwise raises NOSPACE and returns that error.
+    fn compacts_before_quota(&self) -> bool {
+        self.writes.quota_compaction.is_enabled.load(Ordering::Relaxed)
+            && self.is_voter()
+            && !self.has_no_space_alarm()
+    }
+
+    /// Whether the quota may still count what the last compaction has made obsolete. That must raise no alarm.
+    fn is_freeing_space(&self) -> bool {
+        self.handles.sizes.may_shrink(&self.reader().view())
+    }
+
+    fn has_no_space_alarm(&self) -> bool {
+        self.handles.alarms.get().any(AlarmType::Nospace)
+    }
+
+    /// Waits for the space of the last compaction, and with the flag compacts further, until the request fits or may
+    /// exceed the quota. Otherwise raises NOSPACE and returns that error.
     pub(crate) async fn make_room(
         &self,
         mut cost: u64,
@@ -84,12 +98,22 @@ impl Member {
         let _turn = self.writes.quota_compaction.turn.lock().await;
         let mut request = Some(request);
         while !self.handles.quota.has_capacity(cost) {
-            if !self.compacts_before_quota() {
+            if self.has_no_space_alarm() {
                 return Err(grpc::NO_SPACE);
             }
-            if !self.reader().view().is_compacted() {
+            if self.is_freeing_space() {
+                self.handles.quota.request_space();
+                self.writes.proposer.request_maintenance();
                 self.sleep(POLL_INTERVAL).await;
                 continue;
+            }
+            // The space may have become free since the loop's condition.
+            if self.handles.quota.has_capacity(cost) {
+                break;
+            }
+            if !self.compacts_before_quota() {
+                self.raise_no_space_and_wait().await;
+                return Err(grpc::NO_SPACE);
             }
             let Some(choice) = self.compact_oldest(cost).await? else { continue };
             if choice == Choice::WriteFirst {
@@ -114,7 +138,7 @@ impl Member {
     async fn raise_no_space_and_wait(&self) {
         self.raise_no_space();
         let raised = async {
-            while self.compacts_before_quota() {
+            while self.is_voter() && !self.has_no_space_alarm() {
                 self.sleep(POLL_INTERVAL).await;
             }
         };
@@ -139,7 +163,7 @@ impl Member {
                 next_at = start;
             } else if self.handles.quota.take_exceeded() {
                 let _ = self.make_room(AppliedWrite.cost(), AppliedWrite).await;
-            } else if used >= next_at && self.reader().view().is_compacted() {
+            } else if used >= next_at && !self.is_freeing_space() {
                 let _turn = self.writes.quota_compaction.turn.lock().await;
                 // The search reads all history, so repeat it only after the data has grown.
                 let is_too_little = matches!(self.compact_oldest(0).await, Ok(Some(_)));
@@ -157,7 +181,7 @@ impl Member {
         let compacted_before = view.compact_revision();
         let quota = self.handles.quota.bytes().unsigned_abs();
         let enough_below = if cost > 0 { quota } else { quota / 100 * START_PERCENT };
-        if !view.is_compacted() || used + cost < enough_below {
+        if self.handles.sizes.may_shrink(&view) || used + cost < enough_below {
             self.sleep(POLL_INTERVAL).await;
             return Ok(None);
         }

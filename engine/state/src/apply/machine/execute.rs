@@ -150,6 +150,9 @@ impl StateMachine {
             CompactError::Compacted => Rejection::Compacted,
             CompactError::Future => Rejection::FutureRevision,
         })?;
+        if physical {
+            self.free_space();
+        }
         // etcd reads an arbitrary key to learn the revision.
         self.executed.add(Operations { ranges: 1, ..Operations::default() });
 

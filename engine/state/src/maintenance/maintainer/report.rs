@@ -98,7 +98,7 @@ impl Maintainer {
             written,
             checkpoint_time: self.writer.take_checkpoint_time(),
             began_checkpoint,
-            compacted: self.count_compaction(&slices, store, sizes),
+            compacted: self.count_compaction(&slices, store, sizes, now),
             slices: slices.timed,
             defragmented: self
                 .defragmented
@@ -151,12 +151,24 @@ impl Maintainer {
         views.len() as u64
     }
 
-    fn count_compaction(&mut self, slices: &Slices, store: &Store, sizes: &StoreSizes) -> Option<Compacted> {
+    fn count_compaction(
+        &mut self,
+        slices: &Slices,
+        store: &Store,
+        sizes: &StoreSizes,
+        now: Instant,
+    ) -> Option<Compacted> {
+        // The steps of the sweep run on other threads.
+        let timed = slices.timed.iter().find(|slice| slice.work == SliceKind::Compact);
+        let (began, ended) = timed.map_or((now, now), |timed| (timed.began, timed.ended));
+        if slices.compacted.is_some() || store.compaction_pending() {
+            self.compacting_since.get_or_insert(began);
+        }
         let slice = slices.compacted?;
-        let timed = slices.timed.iter().find(|slice| slice.work == SliceKind::Compact)?;
-        self.compacted_records += slice.removed as u64;
-        let since = *self.compacting_since.get_or_insert(timed.began);
-        let total = slice.done.then(|| timed.ended - since);
+        let removed =
+            self.hashes.as_ref().map_or(slice.removed, |hashes| hashes.take_obsolete_records() as usize);
+        self.compacted_records += removed as u64;
+        let total = self.compacting_since.filter(|_| slice.done).map(|since| ended - since);
         if let Some(took) = total {
             self.compacting_since = None;
             let removed = std::mem::take(&mut self.compacted_records);
@@ -168,7 +180,7 @@ impl Maintainer {
                 sizes.in_use_bytes(),
             );
         }
-        Some(Compacted { removed: slice.removed, took: timed.ended - timed.began, total })
+        Some(Compacted { removed, took: ended - began, total })
     }
 }
 
