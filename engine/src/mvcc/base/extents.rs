@@ -59,7 +59,8 @@ impl Contents<'_> {
             return Ok(Some(pruning));
         }
 
-        let extent = records::extent(bucket, found)?;
+        // In an old file the extent may not be cached, and should not displace other pages.
+        let extent = records::extent(self.for_scan().bucket(schema::REVISIONS), found)?;
         for index in 0..extent.len() {
             let record = record_in(&extent, index)?;
             let is_needed = record.revision >= below || (has_kept && self.is_kept(record.revision)?);
