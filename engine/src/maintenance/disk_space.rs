@@ -91,7 +91,7 @@ pub(super) fn keep_reserve(store: &Store, is_growing: bool) -> Result<(), Error>
 }
 
 /// Whether the file cannot grow, and the dirty pages fill half of its free pages. Further changes might not fit.
-fn is_filling_up(store: &Store) -> bool {
+pub(super) fn is_filling_up(store: &Store) -> bool {
     let dirty = store.tree.bytes_to_write();
     !store.tree.disk_state().can_grow() && dirty > 0 && dirty >= store.tree.free_bytes() / 2
 }

@@ -9,66 +9,98 @@ use crate::schema;
 
 /// At least what the record of a deletion and its extent add to the key.
 const RECORD_OVERHEAD_BYTES: u64 = 256;
-/// A larger store with long keys reserves space for the longest possible one, instead of visiting its extents.
-const MAX_VISITED_BYTES: u64 = 4 << 30;
+
+/// The keys whose deletion needs the most consecutive pages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LongestKeys {
+    /// No key needs more.
+    pub(crate) pages: u64,
+    /// At least this many keys need as much.
+    pub(crate) count: u64,
+}
+
+impl LongestKeys {
+    pub(crate) fn new(pages: u64, count: u64) -> LongestKeys {
+        LongestKeys { pages: pages.min(record_run_pages(MAX_VALUE_BYTES as u64)), count }
+    }
+
+    /// `change` is 1 for a new key, 0 for one that may have existed, and -1 for a deleted one.
+    fn count(&mut self, key_bytes: u64, change: i64) {
+        let pages = record_run_pages(key_bytes);
+        if pages > self.pages {
+            *self = LongestKeys { pages, count: 0 };
+        }
+        if pages == self.pages && pages > 0 {
+            self.count = self.count.saturating_add_signed(change).max(u64::from(change >= 0));
+        }
+    }
+}
 
 /// The part of the reserve for the deletion of any one key.
 impl Store {
     /// From now on, the reserve holds the deletion of any one key, however long that is and however small the store.
     pub fn reserve_for_any_key(&mut self) -> Result<(), Error> {
-        let longest_bytes = if self.state.long_keys { self.longest_extent_bytes()? } else { 0 };
-        self.tree.reserve_mut().longest_key_pages = Some(record_run_pages(longest_bytes));
+        self.tree.reserve_mut().longest_key_pages = Some(self.longest_keys()?.pages);
         Ok(())
     }
 
-    /// A long key is in a record, so this is a bound for its length.
-    fn longest_extent_bytes(&self) -> Result<u64, Error> {
-        if self.tree.in_use_bytes() > MAX_VISITED_BYTES {
-            return Ok(MAX_VALUE_BYTES as u64);
+    /// A store without a base does not remember them. But a key is in a record, so its longest extent is a bound.
+    pub(super) fn longest_keys(&mut self) -> Result<LongestKeys, Error> {
+        if let Some(known) = self.known_longest_keys() {
+            return Ok(known);
         }
         let mut longest = 0;
         let mut cursor = self.contents().cursor(schema::REVISIONS);
-        let mut found = cursor.first()?;
+        let mut found = self.state.long_keys && cursor.first()?;
         while found {
-            longest = longest.max(cursor.value_len());
+            longest = longest.max(cursor.value_len() as u64);
             found = cursor.next()?;
         }
-        Ok((longest as u64).saturating_sub(RECORD_OVERHEAD_BYTES))
+        drop(cursor);
+        let bound = LongestKeys::new(record_run_pages(longest.saturating_sub(RECORD_OVERHEAD_BYTES)), 0);
+        Ok(*self.sweep.longest_keys.insert(bound))
+    }
+
+    fn known_longest_keys(&self) -> Option<LongestKeys> {
+        self.sweep.longest_keys.or(self.state.base.map(|base| base.longest_keys))
+    }
+
+    /// See [`LongestKeys::count`].
+    #[cold]
+    pub(super) fn count_long_key(&mut self, key_bytes: u64, change: i64) {
+        let Some(mut longest) = self.known_longest_keys() else { return };
+        longest.count(key_bytes, change);
+        self.sweep.longest_keys = Some(longest);
+        if let Some(base) = &mut self.state.base {
+            base.longest_keys = longest;
+        }
     }
 
     #[cold]
     pub(super) fn reserve_for_key(&mut self, key_bytes: u64) {
-        let reserve = self.tree.reserve_mut();
-        if let Some(pages) = &mut reserve.longest_key_pages
-            && record_run_pages(key_bytes) > *pages
-        {
-            *pages = record_run_pages(key_bytes);
-            reserve.exact_at = None;
+        if let Some(pages) = &mut self.tree.reserve_mut().longest_key_pages {
+            *pages = record_run_pages(key_bytes).max(*pages);
         }
     }
 
-    /// Call it when a write is refused. The longest key may be deleted by now, which only a visit of all keys shows.
+    /// Call it when a write is refused. If all of the longest keys may be deleted by now, it visits the keys.
     pub fn reduce_reserve(&mut self) -> Result<(), Error> {
-        let revision = Some(self.revision());
-        if !self.reserves_for_long_keys() || self.tree.reserve_mut().exact_at == revision {
+        if !self.reserves_for_long_keys() {
             return Ok(());
         }
-        let all = KeyRange::all();
-        let mut longest = 0;
-        let mut found = self.contents().range(&all, 0).heads_only();
-        while let Some(item) = found.try_next()? {
-            longest = longest.max(item.key.len());
+        let mut longest = self.longest_keys()?;
+        if longest.pages > 0 && longest.count == 0 {
+            longest = LongestKeys::default();
+            let all = KeyRange::all();
+            let mut found = self.contents().range(&all, 0).heads_only();
+            while let Some(item) = found.try_next()? {
+                longest.count(item.key.len() as u64, 1);
+            }
+            drop(found);
+            self.sweep.longest_keys = Some(longest);
         }
-        drop(found);
-        let reserve = self.tree.reserve_mut();
-        reserve.longest_key_pages = Some(record_run_pages(longest as u64));
-        reserve.exact_at = revision;
+        self.tree.reserve_mut().longest_key_pages = Some(longest.pages);
         Ok(())
-    }
-
-    /// Like [`Store::reduce_reserve`], but only if the length of the longest key is an estimate.
-    pub fn reduce_estimated_reserve(&mut self) -> Result<(), Error> {
-        if self.tree.reserve_mut().exact_at.is_none() { self.reduce_reserve() } else { Ok(()) }
     }
 
     /// Whether the deletion of a stored key may need consecutive pages. Counting pages then proves no room.
@@ -194,4 +226,43 @@ fn pages(bytes: u64) -> u64 {
 
 fn bytes(pages: u64) -> u64 {
     pages.saturating_mul(PAGE_BYTES as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    /// A visit of the keys happens only while the count is 0, and an opening needs none.
+    #[test]
+    fn a_store_remembers_its_longest_keys() {
+        let file = Arc::new(crate::tests::memory_file());
+        let open = || Store::open(file.clone(), crate::Options::default()).unwrap();
+        let change = |store: &mut Store, key: &[u8], is_put: bool| {
+            let mut write = store.begin();
+            if is_put {
+                _ = write.put(key, &[0; 200_000], 0).unwrap()
+            } else {
+                _ = write.delete(key).unwrap()
+            }
+            write.finish().unwrap();
+            store.known_longest_keys().map(|longest| (longest.pages, longest.count)).unwrap()
+        };
+        let mut store = open();
+        store.add_base().unwrap();
+        assert_eq!(change(&mut store, &[1; 5000], true), (2, 1));
+        assert_eq!([2, 3, 3].map(|byte| change(&mut store, &[byte; 10_000], true)), [(3, 1), (3, 2), (3, 2)]);
+        assert_eq!(change(&mut store, &[2; 10_000], false), (3, 1));
+        store.checkpoint_now().unwrap();
+        drop(store);
+
+        let mut store = open();
+        store.reserve_for_any_key().unwrap();
+        assert_eq!(store.known_longest_keys(), Some(LongestKeys::new(3, 1)));
+        assert_eq!(change(&mut store, &[3; 10_000], false), (3, 0));
+        store.tree.keep_reserve();
+        store.reduce_reserve().unwrap();
+        assert_eq!(store.known_longest_keys(), Some(LongestKeys::new(2, 1)));
+    }
 }

@@ -23,6 +23,7 @@ use base::mutants::fault;
 use bytes::Bytes;
 
 use super::base::Numbers;
+use super::base::copied_key_bytes;
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use super::layout::head::{BaseLink, StoredHead};
 use super::layout::long_keys::is_long;
@@ -325,6 +326,19 @@ impl<'s> Write<'s> {
         }
         next.location = store.append_record(revision, &record)?;
         store.compressor.note_record(revision, value);
+        if is_long(key) {
+            let existed = previous.head.is_some() || previous.link.is_blind;
+            store.count_long_key(key.len() as u64, i64::from(!is_deletion) - i64::from(existed));
+            if let Some(base) = &mut store.state.base {
+                let bytes_of =
+                    |of: &StoredHead| copied_key_bytes(key, of.deleted, of.head.lease, of.location.len);
+                base.copied_key_bytes = base
+                    .copied_key_bytes
+                    .saturating_add(bytes_of(&next))
+                    .saturating_sub(stored.as_ref().map_or(0, bytes_of));
+                store.tree.reserve_mut().copied_key_bytes = base.copied_key_bytes;
+            }
+        }
 
         next.link = BaseLink { checksum: store.checksum_for_sweep(next.location), ..previous.link };
         store.writes.scratch.clear();

@@ -11,7 +11,9 @@ use crate::io::Access;
 use crate::maintenance::{Failure, Preallocated, republish};
 use crate::recovery::SegmentInfo;
 use crate::segment::header::SegmentHeader;
+use crate::segment::sector::BLOCK;
 use crate::sync::lock;
+use crate::tail::Tail;
 
 /// The end of the segment that a rotation has left.
 pub(super) struct SegmentEnd {
@@ -36,15 +38,15 @@ impl Wal {
             return Ok(None);
         }
         self.extend_next_segment(frame_bytes)?;
-        self.rotate().map(Some)
+        self.rotate(frame_bytes).map(Some)
     }
 
     /// Switches to the preallocated segment, and returns the end of the previous one. Writes nothing: the header goes
     /// out with the next frame.
-    fn rotate(&mut self) -> Result<SegmentEnd, Error> {
+    fn rotate(&mut self, frame_bytes: u64) -> Result<SegmentEnd, Error> {
         // The header describes the durable frames, so no other frame may follow them in the previous segment.
         assert!(self.in_flight.is_empty(), "the write that starts a segment runs alone");
-        let next = self.take_next_segment()?;
+        let next = self.take_segment_for(frame_bytes)?;
         let previous =
             SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.usage.end };
         let header = SegmentHeader {
@@ -101,17 +103,21 @@ impl Wal {
 
     /// Takes the next segment from maintenance, and waits for it if necessary. Its file is open.
     pub(super) fn take_next_segment(&mut self) -> Result<Preallocated, Error> {
+        self.take_segment_for(0)
+    }
+
+    fn take_segment_for(&mut self, frame_bytes: u64) -> Result<Preallocated, Error> {
         // The watchdog for a stalled device sees this wait too.
         self.options.watch.begin((self.options.clock)());
-        let taken = self.take_and_open(self.tail.id + 1);
+        let taken = self.take_and_open(self.tail.id + 1, frame_bytes);
         self.options.watch.end(Duration::ZERO);
         taken.map_err(|failure| self.fail_for_next_segment(failure))
     }
 
-    fn take_and_open(&mut self, id: u64) -> Result<Preallocated, Failure> {
+    fn take_and_open(&mut self, id: u64, frame_bytes: u64) -> Result<Preallocated, Failure> {
         let (next, has_waited) = self.maintainer.take(id)?;
         self.republish_adopted(id)?;
-        let next = self.open_next_segment(next)?;
+        let next = self.open_next_segment(next, frame_bytes)?;
         if has_waited {
             self.counters.waits += 1;
         }
@@ -129,15 +135,27 @@ impl Wal {
         republished
     }
 
-    /// Opens the file if it was closed, unless it exceeds `ulimit -f`. After a failure the segment stays ready.
-    fn open_next_segment(&mut self, mut next: Preallocated) -> Result<Preallocated, Failure> {
-        let opened = base::files::check_file_size(next.file_bytes).and_then(|()| match next.file.take() {
+    /// Opens the file if it was closed. One that exceeds `ulimit -f` is shortened, unless that leaves less than the
+    /// configured length or the frame. After a failure to open it, the segment stays ready.
+    fn open_next_segment(
+        &mut self,
+        mut next: Preallocated,
+        frame_bytes: u64,
+    ) -> Result<Preallocated, Failure> {
+        let allowed = base::files::max_file_bytes() / BLOCK as u64 * BLOCK as u64;
+        let must_shorten = (self.options.segment_bytes..next.file_bytes).contains(&allowed)
+            && frame_bytes <= Tail::max_frame_bytes(allowed);
+        let file_bytes = if must_shorten { allowed } else { next.file_bytes };
+        let opened = base::files::check_file_size(file_bytes).and_then(|()| match next.file.take() {
             Some(file) => Ok(file),
             None => self.io.open(&next.path, Access::Write, self.options.method),
         });
         match opened {
             Ok(file) => {
                 next.file = Some(file);
+                if must_shorten {
+                    next.resize("truncate", file_bytes).inspect_err(|_| self.maintainer.recreate(next.id))?;
+                }
                 Ok(next)
             }
             Err(source) => {

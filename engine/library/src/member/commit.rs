@@ -67,6 +67,8 @@ pub(super) struct Committer {
     opened_at: u64,
     /// Whether the opening could wait for the lock, so that other processes probably wait now.
     takes_turns: bool,
+    /// See [`Settings::base_shape`].
+    adds_base: bool,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
     is_log_corrupt: bool,
     /// See `table_types.rs`.
@@ -284,6 +286,7 @@ impl Committer {
             last_directory_check: now,
             last_stats: now,
             takes_turns: options.takes_turns(),
+            adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,
             types_epoch: table_types::new_epoch(),
         });

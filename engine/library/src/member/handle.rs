@@ -133,7 +133,14 @@ impl Member {
     pub fn wait_for_compaction(&self) -> Result<(), Error> {
         self.shared.check_process()?;
         let revision = self.reader().view().compact_revision();
-        self.wait_until(|status| status.compacted_revision >= revision)
+        // The step that is running may have begun too early to see that compaction, or new space.
+        let stale_steps = self.shared.status().steps + 1;
+        let is_stuck = |status: &MaintenanceStatus| status.is_compaction_stuck && status.steps > stale_steps;
+        self.wait_until(|status| status.compacted_revision >= revision || is_stuck(status))?;
+        if self.shared.status().compacted_revision < revision {
+            return Err(Error::NoSpace { path: self.shared.paths.database.clone() });
+        }
+        Ok(())
     }
 
     /// Writes all changes so far to the database, and waits for that.

@@ -41,6 +41,8 @@ pub struct MaintenanceStatus {
     pub is_disk_full: bool,
     /// The last checkpoint found no space.
     pub(super) is_out_of_space: bool,
+    /// The sweep has no room for its next step.
+    pub(super) is_compaction_stuck: bool,
     /// The requests for a checkpoint that are served.
     pub(super) served_checkpoints: u64,
     pub(super) served_shrinks: u64,

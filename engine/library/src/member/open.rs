@@ -320,9 +320,10 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
     store.set_grow_bytes(SMALL_GROWTH_BYTES);
     store.set_cores(options.core_count());
     store.set_process_memory((options.read_memory)());
-    if !is_read_only {
-        store.add_base().map_err(|error| paths.of_engine(error))?;
-        store.allow_blind_puts();
+    if let Some(shape) = options.base_shape.filter(|_| !is_read_only) {
+        store.add_base_if_room().map_err(|error| paths.of_engine(error))?;
+        store.set_base_shape(shape);
+        if options.forces_blind_puts { store.set_blind_puts(true) } else { store.allow_blind_puts() }
     }
     let settings = store.write_settings_mut();
     settings.reads_back = options.reads_back;

@@ -114,6 +114,7 @@ impl Progress {
         status.is_disk_full = state.store().room_on_full_disk().is_some();
         status.is_compressing = state.store().has_compression_backlog();
         status.is_out_of_space = maintainer.is_out_of_space();
+        status.is_compaction_stuck = state.store().is_compaction_stuck();
         status.is_defragmenting = maintainer.is_defragmenting();
         if !status.is_defragmenting {
             status.served_shrinks = self.started_shrinks;

@@ -73,6 +73,10 @@ pub struct Settings {
     pub buffer_bytes: Option<usize>,
     /// The history that watchers and feeds may hold.
     pub max_held_bytes: u64,
+    /// The sizes in the sorted base. With `None` a store gets no base, as in earlier releases.
+    pub base_shape: Option<engine::BaseShape>,
+    /// Whether puts are blind also in a store that fits into the memory.
+    pub forces_blind_puts: bool,
     /// Whether the database is defragmented without a call.
     pub auto_defragment: bool,
     /// The interval of scrub passes, if scrubbing is on.
@@ -133,6 +137,8 @@ impl Settings {
             wal_dir: None,
             compression: Compression::default().only_in_large_store(),
             max_held_bytes: crate::MAX_HELD_BYTES,
+            base_shape: Some(engine::BaseShape::default()),
+            forces_blind_puts: false,
             auto_defragment: true,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             checkpoints: CheckpointPolicy {

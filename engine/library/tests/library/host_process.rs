@@ -93,6 +93,40 @@ fn a_limit_on_file_size_acts_like_a_full_disk() {
     });
 }
 
+/// The store is copied while it is open, so its log has long files too.
+#[test]
+fn a_limit_below_the_size_of_the_files_blocks_no_deletion() {
+    in_own_process("a_limit_below_the_size_of_the_files_blocks_no_deletion", |dir| {
+        let value = harness::test_support::incompressible(20_000);
+        let store = graven::Store::open(dir.join("closed")).unwrap();
+        (0..200_u8).for_each(|key| _ = store.put([key], &value).unwrap());
+        store.member().checkpoint().unwrap();
+        let copy = || Command::new("cp").current_dir(dir).args(["-rT", "closed", "killed"]).status().unwrap();
+        harness::test_support::wait_until("no file is renamed during the copy", || {
+            let _ = fs::remove_dir_all(dir.join("killed"));
+            copy().success()
+        });
+        store.close().unwrap();
+
+        let limit = getrlimit(Resource::Fsize);
+        for name in ["closed", "killed"] {
+            setrlimit(Resource::Fsize, Rlimit { current: Some(200_000), ..limit }).unwrap();
+            let store = graven::Store::open(dir.join(name)).unwrap();
+            (0..100_u8).for_each(|key| assert_eq!(store.delete([key]), Ok(true), "{name}"));
+            assert_eq!(store.clear_range(..[199_u8]), Ok(99), "{name}");
+            store.compact(store.revision().unwrap()).unwrap();
+            store.close().unwrap();
+            let store = graven::Store::open(dir.join(name)).unwrap();
+            assert_eq!(store.view().unwrap().count(..), Ok(1), "{name}");
+
+            setrlimit(Resource::Fsize, limit).unwrap();
+            harness::test_support::wait_until("a put succeeds", || store.put("key", &value).is_ok());
+            store.defragment().unwrap();
+            assert_eq!(store.get([199]).unwrap().unwrap(), value);
+        }
+    });
+}
+
 #[test]
 fn corruption_is_returned() {
     assert_process_unchanged("host_process::corruption_is_returned", &[], || {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use graven::{Batch, Error, LeaseId, Options, Store};
+use graven::{Batch, Error, LeaseId, Options, Retention, Store};
 use harness::fake_disk::FailingFile;
 use harness::test_support::{incompressible, memory_dir, wait_until};
 use tempfile::TempDir;
@@ -131,12 +131,24 @@ fn a_lease_whose_deletions_do_not_fit_ends_after_its_keys() {
 fn a_store_opens_while_an_expired_lease_waits_for_room() {
     for memory_bytes in MEMORY_LIMITS {
         let clock = Clock::default();
-        let options = clock.options().memory_bytes(memory_bytes);
+        let options = clock.options().memory_bytes(memory_bytes).retention(Retention::All);
         let full = NearlyFull::with(options, 0, |_| ()).reopen_after_expiry();
         assert_eq!(full.store.member().leases(), [full.lease.get()]);
         assert_eq!((full.store.view().unwrap().count(..), full.store.leases()), (Ok(0), Ok(vec![])));
-        full.assert_is_unchanged_and_can_free_space();
+        full.assert_can_free_space();
         wait_until_no_lease(&full.store, &clock);
+    }
+}
+
+#[test]
+fn a_large_lease_expires_in_pieces_on_a_full_disk_and_frees_its_space() {
+    for memory_bytes in MEMORY_LIMITS {
+        let clock = Clock::default();
+        let full = NearlyFull::with(clock.options().memory_bytes(memory_bytes), 0, |_| ());
+        clock.advance(2 * TTL.as_secs());
+        wait_until_no_lease(&full.store, &clock);
+        wait_until("a put succeeds", || full.store.put("file", incompressible(MIB)).is_ok());
+        assert_eq!(stored_keys(&full.store), 1);
     }
 }
 
@@ -144,7 +156,7 @@ fn a_store_opens_while_an_expired_lease_waits_for_room() {
 fn many_small_expired_leases_take_their_turn_on_a_full_disk() {
     for memory_bytes in MEMORY_LIMITS {
         let clock = Clock::default();
-        let options = clock.options().memory_bytes(memory_bytes).sync_writes(false);
+        let options = clock.options().memory_bytes(memory_bytes).sync_writes(false).retention(Retention::All);
         let put_tokens = |store: &Store| {
             (0..2000).for_each(|_| _ = store.put_with_ttl(incompressible(600), "", TTL / 2).unwrap());
         };
@@ -162,9 +174,15 @@ fn an_expired_lease_that_waits_for_room_delays_no_other_and_ends_when_it_has_roo
     for memory_bytes in MEMORY_LIMITS {
         let clock = Clock::default();
         let put_token = |store: &Store| _ = store.put_with_ttl("token", "", 2 * TTL).unwrap();
-        let full = NearlyFull::with(clock.options().memory_bytes(memory_bytes), 0, put_token);
+        let options = clock.options().memory_bytes(memory_bytes).retention(Retention::All);
+        let full = NearlyFull::with(options, 0, put_token);
         clock.advance(3 * TTL.as_secs());
-        wait_until("the token expires", || stored_keys(&full.store) == KEYS);
+        // The pieces of the large lease use up the room, so the token needs the space that a compaction frees.
+        wait_until("the token expires", || {
+            clock.advance(1);
+            full.store.compact(full.store.revision().unwrap()).unwrap();
+            full.store.member().leases().iter().all(|lease| *lease == full.lease.get())
+        });
         assert_eq!(full.store.view().unwrap().count(..), Ok(0));
 
         full.file.max_bytes.store(u64::MAX, Ordering::SeqCst);

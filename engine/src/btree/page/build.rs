@@ -150,13 +150,13 @@ pub(crate) fn split_index(shape: Shape, entries: &[Entry<'_>], preferred: Option
     unreachable!("a full page and one entry make two pages")
 }
 
-/// The index of the entry with which half of all bytes are reached.
+/// The index of the first entry whose middle is beyond half of all bytes.
 fn middle_by_size(entries: &[Entry<'_>]) -> usize {
     let total: usize = entries.iter().map(Entry::stored_bytes).sum();
     let mut sum = 0;
     for (index, entry) in entries.iter().enumerate() {
         sum += entry.stored_bytes();
-        if 2 * sum >= total {
+        if 2 * sum - entry.stored_bytes() > total {
             return index;
         }
     }

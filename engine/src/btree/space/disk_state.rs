@@ -59,7 +59,7 @@ pub enum Room {
 }
 
 impl Room {
-    fn found_if(is_found: bool) -> Room {
+    pub(super) fn found_if(is_found: bool) -> Room {
         if is_found { Room::Found } else { Room::Lacking }
     }
 }
@@ -205,7 +205,7 @@ impl Tree {
         let reserve = self.reserve_pages();
         let needed_now = self.allocated_and_dirty_pages() + reserve;
         let needed = needed_now + more_pages;
-        if reserve == 0 || needed - (reserve - self.key_run_pages()) / 4 <= pager.file_pages() {
+        if reserve == 0 || needed - (reserve - self.dedicated_pages()) / 4 <= pager.file_pages() {
             return Ok(true);
         }
         if self.disk_state() == DiskState::Full {

@@ -5,7 +5,7 @@
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
-use super::disk_state::{DiskState, EXTENT_PAGES, UNKNOWN};
+use super::disk_state::{DiskState, EXTENT_PAGES, Room, UNKNOWN};
 use crate::btree::Tree;
 use crate::btree::pager::Pager;
 
@@ -49,6 +49,9 @@ fn min_reserve_for(used: u64) -> u64 {
 /// lie in the middle of their run.
 const RECORDS_IN_KEY_RUN: u64 = 3;
 
+/// The index of a run and the unused ends of its pages take about this fraction of its entries.
+const RUN_OVERHEAD_DIVISOR: u64 = 8;
+
 /// The reserve of a closed file: a 64th, but at least 2 MiB. It needs no share for changes in flight, because the file
 /// grows again before the first one is accepted.
 fn closed_reserve_for(used: u64) -> u64 {
@@ -65,8 +68,10 @@ pub(crate) struct Reserve {
     /// Set if the reserve holds the deletion of any one key: at least the consecutive pages for the record of the
     /// longest, or 0 if one page is enough.
     pub(crate) longest_key_pages: Option<u64>,
-    /// The revision at which that number was last found to be exact.
-    pub(crate) exact_at: Option<i64>,
+    /// Set if the tree has a sorted base: the size of its largest segment.
+    pub(crate) segment_bytes: Option<u64>,
+    /// What the long keys will take more when they are in the base.
+    pub(crate) copied_key_bytes: u64,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -143,9 +148,26 @@ impl Tree {
             Size::Full => reserve_for(used),
         };
         match self.reserve.longest_key_pages {
-            Some(_) => for_data.max(min_reserve_for(used)) + self.key_run_pages(),
-            None => for_data,
+            Some(_) => for_data.max(min_reserve_for(used)) + self.dedicated_pages(),
+            None if for_data > 0 => for_data + self.dedicated_pages(),
+            None => 0,
         }
+    }
+
+    /// The part of the reserve that only the sweep may use: for the fold of any segment, and the records of one extent.
+    #[inline]
+    fn sweep_pages(&self) -> u64 {
+        let Some(bytes) = self.reserve.segment_bytes else { return 0 };
+        let bytes = bytes.saturating_add(self.reserve.copied_key_bytes);
+        // The least reserve is already as large as a very small tree.
+        let for_extent = self.pages.file.in_use().saturating_sub(2 * PATH_PAGES).min(EXTENT_PAGES.into());
+        bytes.saturating_add(bytes / RUN_OVERHEAD_DIVISOR) / PAGE_BYTES as u64 + for_extent
+    }
+
+    /// The parts of the reserve that neither puts nor the deletions of several keys may use.
+    #[inline]
+    pub(super) fn dedicated_pages(&self) -> u64 {
+        self.key_run_pages() + self.sweep_pages()
     }
 
     /// The part of the reserve that is one run of pages, and that only the deletion of a single long key may use.
@@ -258,6 +280,44 @@ impl Tree {
         self.pages.file.freelist().is_some_and(|freelist| freelist.missing_in_runs(pages, run_pages) == 0)
     }
 
+    /// Whether the next checkpoint fits with `single_pages` more pages, and with new `values` of these lengths in pages.
+    pub(crate) fn room_for_values(&mut self, single_pages: u64, values: &[u64]) -> Room {
+        while self.pages.sweep() {}
+        let pages = single_pages + values.iter().sum::<u64>();
+        if pages > self.deletion_room_pages() {
+            return Room::Lacking;
+        }
+        let longest = values.iter().copied().max().unwrap_or(0);
+        let has_earlier_values = self.early_bytes() > 0;
+        if longest <= 1 && !has_earlier_values {
+            return Room::Found;
+        }
+        let Some(freelist) = self.pages.file.freelist() else { return Room::Unknown };
+        let mut holes: Vec<u64> = freelist.runs().map(|run| run.pages.into()).collect();
+        // The file may be longer than the freelist.
+        let unlisted = self.pager.file_pages().saturating_sub(freelist.pages());
+        match holes.last_mut() {
+            Some(last) if freelist.used_end() < freelist.pages() => *last += unlisted,
+            _ => holes.push(unlisted),
+        }
+
+        // A checkpoint takes the lowest pages that fit, in any order. So the single pages may come first.
+        let long_values = values.iter().copied().filter(|pages| *pages > 1);
+        let all_pages = self.checkpoint_pages() + pages;
+        if has_earlier_values {
+            // Their lengths are not known.
+            return Room::found_if(holes.iter().any(|hole| *hole >= all_pages));
+        }
+        let mut singles = all_pages - long_values.clone().sum::<u64>();
+        holes.retain_mut(|hole| {
+            let taken = singles.min(*hole);
+            (singles, *hole) = (singles - taken, *hole - taken);
+            *hole > 1
+        });
+        let mut take = |pages| holes.iter_mut().find(|hole| **hole >= pages).map(|hole| *hole -= pages);
+        Room::found_if({ long_values }.all(|pages| take(pages).is_some()))
+    }
+
     /// Whether the disk could hold the file once more, and a log. It is as of the last background write, and true if
     /// the file system does not report its space.
     pub(crate) fn has_ample_disk_space(&self) -> bool {
@@ -310,16 +370,17 @@ impl Tree {
     pub(super) fn pages_needed_before_deletions(&self) -> u64 {
         let for_checkpoint = self.checkpoint_pages();
         let divisor = if self.reserves_for_any_key() { 2 } else { 4 };
+        let reserve = self.reserve_pages();
         let for_compaction =
-            ((self.reserve_pages() - self.key_run_pages()) / divisor).min(MAX_COMPACTION_PAGES);
-        self.pages.file.allocated() + for_checkpoint + for_compaction
+            (reserve.saturating_sub(self.dedicated_pages()) / divisor).min(MAX_COMPACTION_PAGES);
+        self.pages.file.allocated() + for_checkpoint + for_compaction + self.sweep_pages().min(reserve)
     }
 
     /// Whether three quarters of the reserve are free after `pages` further dirty pages.
     #[inline]
     pub(crate) fn has_room_to_add(&self, pages: u64) -> bool {
         let reserve = self.reserve_pages_with(pages);
-        let usable = (reserve - self.key_run_pages()) / 4;
+        let usable = reserve.saturating_sub(self.dedicated_pages()) / 4;
         let needed = self.allocated_and_dirty_pages() + pages + reserve - usable;
         reserve == 0 || needed <= self.pager.file_pages()
     }

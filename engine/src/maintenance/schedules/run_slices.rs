@@ -64,7 +64,10 @@ impl Schedules {
         store.tree.set_prefers_short_file(self.defragmenter.is_running());
         if store.has_base() {
             self.sweep.observe(store, now)?;
-            if !holds_compaction {
+            store.reserve_for_fold()?;
+            store.sweep.shortage.is_overfull = self.checkpoints.is_out_of_space();
+            let awaits_checkpoint = disk_space::is_filling_up(store) && !self.checkpoints.is_out_of_space();
+            if !holds_compaction && !awaits_checkpoint {
                 self.remove_swept_extents(store, now, &mut done)?;
             }
         }

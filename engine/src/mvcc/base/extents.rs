@@ -6,7 +6,7 @@ use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
 use crate::mvcc::compression::Usage;
-use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, ExtentBuilder, REPACKED};
+use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, ExtentBuilder, Length, REPACKED};
 use crate::mvcc::read::records::{self, record_in, revision_of};
 use crate::mvcc::{Contents, Revision, Store};
 use crate::schema;
@@ -17,8 +17,8 @@ const RECENT_RECORDS: usize = 4096;
 /// The change of one extent.
 #[derive(Default)]
 struct Pruning {
-    /// The records that stay.
-    rest: ExtentBuilder,
+    /// The records that stay. On a full disk they are divided, so that they fit into single free pages.
+    rest: Vec<ExtentBuilder>,
     /// The records that go, unless compaction has dropped them before: their size before compression, and what that saves.
     data_bytes: u64,
     saved_bytes: u64,
@@ -42,6 +42,7 @@ impl Contents<'_> {
         first: Revision,
         end: Revision,
         below: Revision,
+        length: Length,
     ) -> Result<Option<Pruning>, Error> {
         let bucket = self.bucket(schema::REVISIONS);
         let found = bucket.floor(first.to_number())?.ok_or_else(|| records::missing(first))?;
@@ -66,7 +67,16 @@ impl Contents<'_> {
             let is_needed = record.revision >= below || (has_kept && self.is_kept(record.revision)?);
             if is_needed && !dropped.has(index) {
                 let (revision, bytes) = records::encoded_record_in(&extent, index)?;
-                pruning.rest.push(revision, bytes);
+                if pruning
+                    .rest
+                    .last()
+                    .is_none_or(|last| length != Length::Normal && !last.accepts(revision, bytes))
+                {
+                    let mut next = ExtentBuilder::default();
+                    next.length = length;
+                    pruning.rest.push(next);
+                }
+                pruning.rest.last_mut().expect("one was just added").push(revision, bytes);
                 continue;
             }
             pruning.dictionaries.count(record.as_stored(), -1)?;
@@ -75,7 +85,8 @@ impl Contents<'_> {
                 pruning.saved_bytes += record.as_stored().saved_bytes()? as u64;
             }
         }
-        Ok(Some(pruning).filter(|pruning| pruning.rest.len() < extent.len()))
+        Ok(Some(pruning)
+            .filter(|pruning| pruning.rest.iter().map(ExtentBuilder::len).sum::<usize>() < extent.len()))
     }
 }
 
@@ -135,7 +146,9 @@ impl Store {
             self.close_tail_or_poison()?;
         }
         let contents = self.contents();
-        let Some(mut pruning) = contents.plan_pruning(first, end, below)? else { return Ok(()) };
+        let Some(mut pruning) = contents.plan_pruning(first, end, below, self.extent_length())? else {
+            return Ok(());
+        };
         let dropped = contents.dropped(first)?;
         if let Some(found) = contents.bucket(schema::REVISIONS).floor(first.to_number())? {
             self.tree.evict_later(found.value());
@@ -147,9 +160,9 @@ impl Store {
             self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
             self.tree.delete(schema::DROPPED, &first.to_key())?;
         }
-        if pruning.rest.len() > 0 {
-            let key = pruning.rest.first.to_key();
-            self.tree.put(schema::REVISIONS, &key, &pruning.rest.take(), REPACKED)?;
+        for rest in &mut pruning.rest {
+            let key = rest.first.to_key();
+            self.tree.put(schema::REVISIONS, &key, &rest.take(), REPACKED)?;
         }
         self.state.history_bytes = self.state.history_bytes.saturating_sub(pruning.data_bytes);
         self.state.saved_bytes = self.state.saved_bytes.saturating_sub(pruning.saved_bytes);

@@ -3,6 +3,7 @@
 use base::mutants::fault;
 
 use super::SweepPurpose;
+use super::room::copied_key_bytes;
 use super::run::{index_key, part_key};
 use super::segment::RunInfo;
 use super::step::{ChangedKeys, Output, Plan, Swept};
@@ -83,6 +84,7 @@ impl Store {
         let moved_bytes = output.moved_bytes;
         // The layers would not fit each other after a failure in between.
         self.change_layers(plan, output).inspect_err(|_| self.tree.poison())?;
+        self.reserve_for_fold()?;
         Ok(moved_bytes)
     }
 
@@ -159,12 +161,18 @@ impl Store {
             let is_last_leaf = indexes.end < leaf.len();
 
             removed.clear();
+            let mut copied_bytes = 0;
             for index in indexes {
                 let bytes = contents.value(leaf.value(index))?;
                 let (newest, rest) =
                     Newest::decode(bytes).ok_or_else(|| malformed_head(leaf.suffix(index)))?;
                 if newest.head.revision() < swept {
                     removed.push(index);
+                    if self.state.long_keys && !newest.deleted {
+                        leaf.key(index, &mut key);
+                        let key = contents.full_key(&key, bytes)?;
+                        copied_bytes += copied_key_bytes(key, false, newest.head.lease, newest.location.len);
+                    }
                 } else if !Newest::is_only_record(rest) {
                     leaf.key(index, &mut key);
                     if let Some(is_in_base) = changed_keys.get(contents.full_key(&key, bytes)?) {
@@ -178,6 +186,8 @@ impl Store {
             leaf.key(leaf.len() - 1, &mut from);
             from.push(0);
             drop(cursor);
+            let base = self.base_mut();
+            base.copied_key_bytes = base.copied_key_bytes.saturating_sub(copied_bytes);
 
             if !removed.is_empty() {
                 self.tree.remove_cells(schema::KEYS, &first_key, &removed)?;

@@ -74,11 +74,13 @@ mod young;
 pub(super) use count::BaseCount;
 pub(super) use install::Recoded;
 pub(crate) use lookup::Numbers;
+pub(super) use room::copied_key_bytes;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;
 pub(crate) use sweep::{Sweep, SweepPurpose};
 
 use crate::mvcc::Revision;
+use crate::mvcc::reserve::LongestKeys;
 
 /// A record of this length stays in its extent, and its entry only refers to it. So it is never copied.
 pub(super) const KEPT_RECORD_BYTES: usize = 32 << 10;
@@ -93,6 +95,9 @@ pub(crate) struct BaseState {
     /// The main revision of the last blind put, or 0.
     pub(crate) last_blind_put: i64,
     pub(crate) next_run: u64,
+    pub(crate) longest_keys: LongestKeys,
+    /// The sum of [`copied_key_bytes`] over the heads.
+    pub(crate) copied_key_bytes: u64,
     /// The size of all entries before compression. A key counts in each run that has it.
     pub(crate) data_bytes: u64,
     /// The part of `data_bytes` that compression saves.

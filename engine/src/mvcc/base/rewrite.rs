@@ -11,6 +11,7 @@
 use bytes::Bytes;
 
 use super::cursor::BaseCursor;
+use super::entry::Entry;
 use super::segment::{NewSegment, Segment};
 use super::step::{Output, Plan, StepBuffers};
 use super::young::Young;
@@ -32,6 +33,14 @@ impl<'v> Contents<'v> {
     fn entries_in(start: &[u8], end: Option<&[u8]>) -> BaseCursor<'v> {
         let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
         BaseCursor::new(KeyRange { start: Bytes::copy_from_slice(start), end }, Direction::Forward)
+    }
+}
+
+impl Entry<'_> {
+    pub(super) fn has_value(&self) -> bool {
+        self.kept_bytes().is_some()
+            || KeyValue::parse(self.as_record().event).is_some_and(|event| !event.value.is_empty())
+            || self.as_record().plain().is_none()
     }
 }
 
@@ -61,10 +70,7 @@ impl Plan {
                 && let Some(entry) = contents.base_entry(key, Numbers::Exact)?
             {
                 let head = entry.head()?;
-                let has_value = entry.kept_bytes().is_some()
-                    || KeyValue::parse(entry.as_record().event).is_some_and(|event| !event.value.is_empty())
-                    || entry.as_record().plain().is_none();
-                if head.revision() < revision && has_value {
+                if head.revision() < revision && entry.has_value() {
                     event.clear();
                     record::put_event(key, &head, b"", &mut event);
                     young.push(&entry.replacement(&event))?;

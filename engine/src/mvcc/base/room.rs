@@ -1,23 +1,32 @@
 //! The sweep on a full disk. A step needs free pages before it frees any, and the next checkpoint must still fit.
 //!
-//! - A segment is a small part of the data, so that the reserve holds its fold.
-//! - A window is a part of the free pages, because its records exist twice until the rotation ends.
-//! - Only folds free the space of deleted keys. They come first, where most is deleted.
-//! - One step runs at a time. A result that does not fit is *refused*, and that kind of step waits for its pages.
+//! - A segment is a small part of the data, and the reserve has a part for the fold of the largest one.
+//! - The reserve also has the long keys that the sweep will store a second time. Nothing else makes the data grow.
+//! - A window is a part of the free pages, because its records exist twice until the rotation ends. So only a step that
+//!   was planned for a full disk may use the reserve.
+//! - Only folds free the space of deleted keys. They come first, where most is deleted. The sweep does not move the
+//!   records *at* the compact revision, so a fold also takes the values from the entries that those hide.
+//! - One step runs at a time. A result that does not fit is *refused*. The step is repeated after a checkpoint, and then
+//!   in smaller forms. If the smallest is refused too, that kind of step is *stuck* until there is more room.
+//! - If the checkpoint does not fit anyway, only the sweep can make it smaller, so no step is refused.
 
 use super::segment::Segment;
 use super::step::{Output, Plan};
-use super::{BaseShape, SweepPurpose};
-use crate::btree::{Cursor, Direction, DiskState, NewValue, Skip, pages_of};
+use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
+use crate::btree::{Cursor, Direction, DiskState, NewValue, Room, Skip, pages_of};
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
-use crate::mvcc::Store;
-use crate::mvcc::inconsistencies::malformed_head;
+use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
 use crate::mvcc::layout::head::Newest;
+use crate::mvcc::layout::long_keys::MAX_SHORT_KEY_BYTES;
+use crate::mvcc::layout::state::FIRST_REVISION;
+use crate::mvcc::{Revision, Store};
 use crate::schema;
 
 /// The usual segment has at most this fraction of the data. With its deltas it can become three times as large.
 const SEGMENT_DIVISOR: u64 = 64;
+/// On a full disk it also has at most this fraction of the free pages.
+const FREE_SEGMENT_DIVISOR: u64 = 16;
 const MIN_SEGMENT_BYTES: u64 = 64 << 10;
 /// What an entry counts at least toward the size of a smaller segment.
 const ENTRY_BYTES: usize = 128;
@@ -25,15 +34,42 @@ const ENTRY_BYTES: usize = 128;
 const WINDOW_DIVISOR: u64 = 4;
 /// While the file has its reserve, a fold must remove this fraction of the entries.
 const DEAD_DIVISOR: u64 = 8;
-/// The leaves and branches that a step changes beside those of the heads.
+/// The leaves and branches that a step changes beside those of the heads. A very small tree has fewer.
 const OTHER_PAGES: u64 = 16;
+const MIN_OTHER_PAGES: u64 = 4;
+/// Each smaller form of a step has a quarter of the size.
+const SMALLER_FORMS: u32 = 3;
+const MIN_STEP_ENTRIES: usize = 8;
+/// [`Store::sweep_for_room`] stops at this many dirty bytes.
+const MAX_DIRTY_BYTES: u64 = 1 << 20;
+const REMOVED_EXTENTS: usize = 16;
 
-/// The pages that the last refused step of each purpose has needed.
+/// What the sweep knows about a full disk.
 #[derive(Default)]
-pub(super) struct Refusals {
-    pages: [u64; SweepPurpose::COUNT],
+pub(crate) struct Shortage {
+    /// By purpose, until a step is admitted.
+    refusals: [Option<Refusal>; SweepPurpose::COUNT],
+    /// The records at the compact revision below this one hide no value.
+    blanked_to: Revision,
+    /// The last checkpoint has found no space.
+    pub(crate) is_overfull: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Refusal {
     /// After another compaction, a step may need less.
     compact_revision: i64,
+    room_pages: u64,
+    /// The attempts that were refused although a checkpoint would have freed nothing.
+    attempts: u32,
+    awaits_checkpoint: bool,
+}
+
+/// What the store grows by when the sweep moves a head with this `lease` and record. A long key whose record stays in its
+/// extent is then stored twice.
+pub(in crate::mvcc) fn copied_key_bytes(key: &[u8], is_deleted: bool, lease: i64, record_bytes: u32) -> u64 {
+    let is_kept = !is_deleted && (lease != 0 || record_bytes as usize >= KEPT_RECORD_BYTES);
+    if is_kept { key.len().saturating_sub(MAX_SHORT_KEY_BYTES) as u64 } else { 0 }
 }
 
 impl Segment<'_> {
@@ -51,7 +87,8 @@ impl Store {
     pub(super) fn fitted_shape(&self) -> BaseShape {
         let shape = self.sweep.shape;
         let data_bytes = self.tree.in_use_bytes() + self.tree.dirty_bytes() as u64;
-        match usize::try_from((data_bytes / SEGMENT_DIVISOR).max(MIN_SEGMENT_BYTES)) {
+        let by_room = self.later_free_bytes() / FREE_SEGMENT_DIVISOR;
+        match usize::try_from((data_bytes / SEGMENT_DIVISOR).min(by_room).max(MIN_SEGMENT_BYTES)) {
             Ok(segment_bytes) if segment_bytes < shape.segment_bytes => {
                 let segment_entries = shape.segment_entries.min(segment_bytes / ENTRY_BYTES);
                 BaseShape { segment_bytes, segment_entries, ..shape }
@@ -60,11 +97,18 @@ impl Store {
         }
     }
 
+    /// Whether the free pages limit a step.
+    fn is_short_of_room(&self) -> bool {
+        !self.tree.disk_state().can_grow() && !self.sweep.shortage.is_overfull
+    }
+
+    /// About the free pages after the next checkpoint, if they limit a step.
+    fn later_free_bytes(&self) -> u64 {
+        if self.is_short_of_room() { self.tree.free_bytes() + self.tree.replaced_bytes() } else { u64::MAX }
+    }
+
     pub(super) fn max_window_bytes(&self) -> u64 {
-        if self.tree.disk_state().can_grow() {
-            return u64::MAX;
-        }
-        (self.tree.free_bytes() + self.tree.replaced_bytes()) / WINDOW_DIVISOR
+        self.later_free_bytes() / WINDOW_DIVISOR
     }
 
     /// Lets a step on a full disk add a delta instead of a large fold, and write parts that fit into the holes.
@@ -72,13 +116,25 @@ impl Store {
         if self.tree.disk_state().can_grow() {
             return;
         }
+        plan.is_fitted = true;
+        let attempts = self.refusal(plan.purpose).map_or(0, |refusal| refusal.attempts.min(SMALLER_FORMS));
+        let shape = &mut plan.shape;
+        shape.segment_bytes = (shape.segment_bytes >> (2 * attempts)).max(PAGE_BYTES);
+        shape.segment_entries = (shape.segment_entries >> (2 * attempts)).max(MIN_STEP_ENTRIES);
+
         let bytes: u64 = plan.segments.iter().map(|bytes| Plan::decode(bytes).stored_bytes()).sum();
         let pages = (bytes + plan.shape.segment_bytes as u64).div_ceil(PAGE_BYTES as u64);
-        plan.defers_fold = pages > self.tree.deletion_room_pages();
-        let longest = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
+        let room = self.tree.deletion_room_pages();
+        // A delta would make the segment's fold larger still, so it is only for one that no checkpoint makes room for.
+        plan.defers_fold = attempts > 0 || pages > self.later_free_bytes() / PAGE_BYTES as u64;
+        let longest = ((EXTENT_MAX_BYTES / PAGE_BYTES) as u32 >> (2 * attempts)).max(1);
         let mut lengths = (0..=longest.ilog2()).map(|halvings| longest >> halvings);
-        let pages = pages.min(self.tree.deletion_room_pages() / 2);
+        let pages = pages.min(room / 2);
         plan.writer.max_pages = lengths.find(|len| self.tree.fits_in_runs(pages, *len)).unwrap_or(1);
+    }
+
+    fn wants_space(&self) -> bool {
+        !self.tree.disk_state().can_grow() || self.sweep.reclaims_all
     }
 
     /// Whether folds should free space now, and if so the segment where one frees most.
@@ -86,11 +142,12 @@ impl Store {
         &self,
         with_deltas: impl Iterator<Item = &'s Vec<u8>>,
     ) -> Result<Option<&'s Vec<u8>>, Error> {
-        let state = self.tree.disk_state();
-        if state.can_grow() && !self.sweep.reclaims_all {
+        if !self.wants_space() {
             return Ok(None);
         }
-        let takes_any = state == DiskState::Full || self.sweep.reclaims_all;
+        // Otherwise each window would be followed by the folds of all segments.
+        let takes_any = (self.tree.disk_state() == DiskState::Full || self.sweep.reclaims_all)
+            && self.is_rotation_at_end();
         let mut best: Option<(&Vec<u8>, u64, u64)> = None;
         for start in with_deltas {
             let (dead, entries) = self.contents().segment_of(start)?.count_dead();
@@ -102,6 +159,86 @@ impl Store {
         Ok(best.map(|(start, ..)| start))
     }
 
+    fn is_rotation_at_end(&self) -> bool {
+        !self.compaction_pending() || self.is_sweep_stuck(SweepPurpose::Rotation)
+    }
+
+    /// If folds should free space now: a key whose value in the base is hidden by a record at the compact revision.
+    pub(super) fn hidden_key(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let compact = self.state.compact;
+        let from = self.sweep.shortage.blanked_to.max(Revision::new(compact.max(0), 0));
+        if from.main > compact || !self.wants_space() || !self.is_rotation_at_end() {
+            return Ok(None);
+        }
+        let contents = self.contents();
+        let mut records = contents.records(from);
+        let mut found = None;
+        while found.is_none()
+            && let Some(record) = records.try_next()?.filter(|record| record.revision.main == compact)
+        {
+            let key = record.key().ok_or_else(|| malformed_record(record.revision))?;
+            if let Some(entry) = contents.base_entry(key, Numbers::Unused)?
+                && entry.has_value()
+                && entry.head()?.revision() < record.revision
+            {
+                found = Some((record.revision, key.to_vec()));
+            }
+        }
+        drop(records);
+        let (revision, key) = found.unzip();
+        self.sweep.shortage.blanked_to = revision.unwrap_or(Revision::new(compact + 1, 0));
+        // The first fold may restore the reserve, and the others must still follow.
+        self.sweep.reclaims_all |= key.is_some();
+        Ok(key)
+    }
+
+    /// For a deletion that waits for room: sweeps on this thread, until a checkpoint should follow. Returns whether it
+    /// has changed anything. All changes must be published, and are so afterwards.
+    pub fn sweep_for_room(&mut self) -> Result<bool, Error> {
+        let was_reclaiming = std::mem::replace(&mut self.sweep.reclaims_all, true);
+        let mut has_swept = false;
+        while self.tree.bytes_to_write() <= (self.tree.free_bytes() / 2).min(MAX_DIRTY_BYTES) {
+            let before = self.state;
+            self.remove_swept_extents(REMOVED_EXTENTS)?;
+            let has_worked = self.state != before
+                || self.sweep_if_room(SweepPurpose::Reclaim)?
+                || self.sweep_if_room(SweepPurpose::Rotation)?;
+            self.publish();
+            if !has_worked {
+                break;
+            }
+            has_swept = true;
+        }
+        self.sweep.reclaims_all = was_reclaiming;
+        Ok(has_swept)
+    }
+
+    fn sweep_if_room(&mut self, purpose: SweepPurpose) -> Result<bool, Error> {
+        match self.sweep_here(purpose) {
+            Err(Error::NoSpace { .. }) => Ok(false),
+            swept => swept,
+        }
+    }
+
+    /// Like [`Store::add_base`], unless the disk is nearly full and the file lacks its reserve. A compaction without a
+    /// base frees space in place, so such a store needs less room to recover.
+    pub fn add_base_if_room(&mut self) -> Result<(), Error> {
+        if self.has_base() {
+            return Ok(());
+        }
+        let tree = &self.tree;
+        let has_reserve = tree.reserve_bytes() > 0
+            && !tree.is_reserve_deferred()
+            && tree.disk_state() != DiskState::Full
+            && tree.has_room_to_add(0);
+        let is_new = self.state.revision == FIRST_REVISION;
+        if is_new || (has_reserve && !self.compaction_pending()) || tree.ample_pages() > 0 {
+            self.add_base()?;
+            self.publish();
+        }
+        Ok(())
+    }
+
     /// Lets maintenance fold each segment that has replaced or deleted entries, once the sweep is finished. Until then
     /// these count in [`Store::data_bytes`].
     pub fn reclaim_base(&mut self) {
@@ -111,65 +248,129 @@ impl Store {
 
 /// Refusing a step.
 impl Store {
-    fn refused_pages(&self, purpose: SweepPurpose) -> u64 {
-        let Refusals { pages, compact_revision } = &self.sweep.refusals;
-        let is_current = *compact_revision == self.state.compact && !self.tree.disk_state().can_grow();
-        if is_current { pages[purpose as usize] } else { 0 }
+    /// The last one, unless there is a reason to start again.
+    fn refusal(&self, purpose: SweepPurpose) -> Option<Refusal> {
+        self.sweep.shortage.refusals[purpose as usize].filter(|refusal| {
+            let has_more_room =
+                !refusal.awaits_checkpoint && self.tree.deletion_room_pages() > refusal.room_pages;
+            self.is_short_of_room() && refusal.compact_revision == self.state.compact && !has_more_room
+        })
+    }
+
+    fn would_checkpoint_make_room(&self) -> bool {
+        self.tree.bytes_to_write() > 0 || self.tree.replaced_bytes() > 0
+    }
+
+    fn awaits_checkpoint(&self, purpose: SweepPurpose) -> bool {
+        self.refusal(purpose).is_some() && self.would_checkpoint_make_room()
+    }
+
+    fn has_tried_all_forms(&self, purpose: SweepPurpose) -> bool {
+        self.refusal(purpose).is_some_and(|refusal| refusal.attempts > SMALLER_FORMS)
+    }
+
+    /// Whether a step that was just refused has another form to try at once.
+    pub(super) fn can_repeat(&self, plan: &Plan) -> bool {
+        let purpose = plan.purpose;
+        let may_differ =
+            self.refusal(purpose).is_some() || (!plan.is_fitted && !self.tree.disk_state().can_grow());
+        may_differ
+            && !self.tree.is_writing()
+            && !self.awaits_checkpoint(purpose)
+            && !self.has_tried_all_forms(purpose)
     }
 
     /// Whether the disk allows a step to begin in the background.
     pub(super) fn has_room_to_begin(&self, purpose: SweepPurpose) -> bool {
         self.tree.disk_state().can_grow()
-            || (self.sweep.running.is_empty()
-                && !self.tree.is_writing()
-                && self.refused_pages(purpose) <= self.tree.deletion_room_pages())
+            || (self.is_sweep_quiet()
+                && !self.awaits_checkpoint(purpose)
+                && !self.has_tried_all_forms(purpose))
     }
 
-    /// Whether a refused step would fit after a checkpoint.
+    fn is_sweep_quiet(&self) -> bool {
+        self.sweep.running.is_empty() && !self.tree.is_writing()
+    }
+
+    /// Whether a refused step may fit after a checkpoint.
     pub(crate) fn sweep_needs_checkpoint(&self) -> bool {
-        let room = self.tree.deletion_room_pages();
-        let later = room + self.tree.replaced_bytes() / PAGE_BYTES as u64;
-        SweepPurpose::ALL.into_iter().any(|purpose| (room + 1..=later).contains(&self.refused_pages(purpose)))
+        SweepPurpose::ALL.into_iter().any(|purpose| self.awaits_checkpoint(purpose))
     }
 
-    /// Whether a refused step would not even fit after a checkpoint and the end of all views.
+    /// Whether such a step needs more free space, or the end of a view.
     pub(crate) fn is_sweep_stuck(&self, purpose: SweepPurpose) -> bool {
-        let is_quiet = self.sweep.running.is_empty() && !self.tree.is_writing();
-        is_quiet && self.refused_pages(purpose) > self.tree.deletion_room_pages() + self.tree.retired_pages()
+        self.has_tried_all_forms(purpose)
+            && self.is_sweep_quiet()
+            && !self.would_checkpoint_make_room()
+            && !self.tree.is_reclaiming()
     }
 
-    /// Whether the next checkpoint fits with the result of a step. If not, the step counts as refused.
+    /// Whether the last compaction cannot end before the disk has more space, or a view ends.
+    pub fn is_compaction_stuck(&self) -> bool {
+        self.compaction_pending() && self.is_sweep_stuck(SweepPurpose::Rotation)
+    }
+
+    /// Whether the next checkpoint fits with the result of a step.
     pub(super) fn admit_step(&mut self, plan: &Plan, output: &Output) -> Result<bool, Error> {
-        if self.sweep.refusals.compact_revision != self.state.compact {
-            self.sweep.refusals = Refusals { compact_revision: self.state.compact, ..Refusals::default() };
+        let purpose = plan.purpose;
+        let fits = self.room_for_step(plan, output)?;
+        match fits {
+            Room::Found => self.sweep.shortage.refusals[purpose as usize] = None,
+            // The rewrite of values suspends itself.
+            Room::Lacking if purpose != SweepPurpose::Recode => {
+                let awaits_checkpoint = self.would_checkpoint_make_room();
+                let attempts = self.refusal(purpose).map_or(0, |refusal| refusal.attempts);
+                self.sweep.shortage.refusals[purpose as usize] = Some(Refusal {
+                    compact_revision: self.state.compact,
+                    room_pages: self.tree.deletion_room_pages(),
+                    attempts: attempts + u32::from(!awaits_checkpoint),
+                    awaits_checkpoint,
+                });
+            }
+            Room::Lacking | Room::Unknown => {}
         }
-        self.sweep.refusals.pages[plan.purpose as usize] = 0;
-
-        let runs = output.segments.iter().filter_map(|(_, run)| run.as_ref());
-        let in_memory = |(_, part): &(usize, NewValue)| match part {
-            NewValue::InMemory(bytes) => pages_of(bytes.len()),
-            NewValue::Written(_) => 0,
-        };
-        let run_pages: usize =
-            runs.map(|run| pages_of(run.index.len()) + run.parts.iter().map(in_memory).sum::<usize>()).sum();
-        let pages = run_pages as u64 + OTHER_PAGES;
-        // The heads of a step take less than a segment.
-        let at_most = pages + (plan.shape.segment_bytes / PAGE_BYTES) as u64;
-        let tree = &self.tree;
-        if tree.has_room_to_add(at_most) || tree.ample_pages() >= at_most {
-            return Ok(true);
-        }
-
-        let pages = pages + self.count_changed_leaves(plan, output)?;
-        let may_use_reserve = plan.purpose != SweepPurpose::Recode || self.compressor.may_use_reserve();
-        if tree.secure_reserve(pages)? || (may_use_reserve && pages <= tree.deletion_room_pages()) {
-            return Ok(true);
-        }
-        self.sweep.refusals.pages[plan.purpose as usize] = pages;
-        Ok(false)
+        Ok(fits == Room::Found)
     }
 
-    /// The leaves that lose some of their heads, and keep others.
+    fn room_for_step(&mut self, plan: &Plan, output: &Output) -> Result<Room, Error> {
+        let mut values = Vec::new();
+        for run in output.segments.iter().filter_map(|(_, run)| run.as_ref()) {
+            values.push(pages_of(run.index.len()) as u64);
+            values.extend(run.parts.iter().filter_map(|(_, part)| match part {
+                NewValue::InMemory(bytes) => Some(pages_of(bytes.len()) as u64),
+                NewValue::Written(_) => None,
+            }));
+        }
+        let value_pages: u64 = values.iter().sum();
+        let other_pages =
+            OTHER_PAGES.min(MIN_OTHER_PAGES + self.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);
+        // The heads of a step take less than a segment.
+        let at_most = value_pages + other_pages + (plan.shape.segment_bytes / PAGE_BYTES) as u64;
+        let can_grow = self.tree.disk_state().can_grow();
+        if can_grow && (self.tree.has_room_to_add(at_most) || self.tree.ample_pages() >= at_most) {
+            return Ok(Room::Found);
+        }
+
+        let single_pages = other_pages + self.count_changed_leaves(plan, output)?;
+        let has_kept_reserve = self.tree.secure_reserve(value_pages + single_pages)?;
+        if has_kept_reserve && can_grow {
+            return Ok(Room::Found);
+        }
+        if !plan.is_fitted {
+            return Ok(Room::Unknown);
+        }
+        let is_recoding = plan.purpose == SweepPurpose::Recode;
+        if is_recoding && !has_kept_reserve && !self.compressor.may_use_reserve() {
+            return Ok(Room::Lacking);
+        }
+        let frees_memory = matches!(plan.purpose, SweepPurpose::Rotation | SweepPurpose::Reclaim);
+        if self.sweep.shortage.is_overfull && frees_memory {
+            return Ok(Room::Found);
+        }
+        Ok(self.tree.room_for_values(single_pages, &values))
+    }
+
+    /// The leaves that lose or change some of their heads, and keep others.
     fn count_changed_leaves(&self, plan: &Plan, output: &Output) -> Result<u64, Error> {
         let contents = self.contents();
         let (start, end) = plan.span();
@@ -178,15 +379,18 @@ impl Store {
         let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));
         cursor.seek(start)?;
         let mut leaves = 0;
+        let mut changeable = output.changed_keys.len();
         while let Some((leaf, first)) = cursor.leaf() {
             let indexes = first..end.map_or(leaf.len(), |end| leaf.lower_bound(end));
-            let mut removed = 0;
+            let (mut removed, mut may_change) = (0, false);
             for index in indexes.clone() {
                 let head = Newest::decode(contents.value(leaf.value(index))?);
-                let (newest, _) = head.ok_or_else(|| malformed_head(leaf.suffix(index)))?;
+                let (newest, rest) = head.ok_or_else(|| malformed_head(leaf.suffix(index)))?;
                 removed += usize::from(newest.head.revision() < plan.swept);
+                may_change |= newest.head.revision() >= plan.swept && !Newest::is_only_record(rest);
             }
-            leaves += u64::from((1..leaf.len()).contains(&removed));
+            leaves += u64::from((1..leaf.len()).contains(&removed) || (may_change && changeable > 0));
+            changeable = changeable.saturating_sub(usize::from(may_change));
             if indexes.end < leaf.len() {
                 break;
             }

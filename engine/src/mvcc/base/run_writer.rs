@@ -39,7 +39,8 @@ pub(super) fn write_run(
     buffers: &mut RunBuffers,
 ) -> Result<NewRun, Error> {
     let first_key = entries[0].key;
-    let prefix = &first_key[..common_bytes(first_key, entries[entries.len() - 1].key)];
+    // The key of a single entry may be long, and no fence would get shorter.
+    let prefix = &first_key[..entries[1..].last().map_or(0, |last| common_bytes(first_key, last.key))];
     let mut index = NewIndex::new(prefix, if has_filter { entries.len() } else { 0 });
     let mut info =
         RunInfo { generation: writer.generation(), entries: entries.len() as u32, ..RunInfo::default() };

@@ -57,6 +57,8 @@ pub(super) struct Plan {
     pub(super) must_fold: bool,
     /// The disk has no room for a fold.
     pub(super) defers_fold: bool,
+    /// It was planned for a full disk.
+    pub(super) is_fitted: bool,
     pub(super) shape: BaseShape,
     pub(super) writer: ValueWriter,
 }
@@ -108,6 +110,10 @@ impl ChangedKeys {
         self.list.push((start, self.keys.len() as u32, is_live));
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.list.len()
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<bool> {
         let key_at = |&(start, end, _): &(u32, u32, bool)| &self.keys[start as usize..end as usize];
         self.list.binary_search_by_key(&key, key_at).ok().map(|index| self.list[index].2)
@@ -149,7 +155,7 @@ impl Plan {
     ) -> Result<Output, Error> {
         buffers.young.clear();
         let mut cut = None;
-        if self.purpose == SweepPurpose::Erase {
+        if matches!(self.purpose, SweepPurpose::Erase | SweepPurpose::Reclaim) {
             self.blank_hidden_entries(contents, &mut buffers.young)?;
         } else if self.swept_before() < self.swept {
             cut = buffers.young.collect(

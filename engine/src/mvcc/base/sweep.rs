@@ -11,12 +11,13 @@ use rustix::io::Errno;
 
 use super::BaseState;
 use super::load::WaitingPuts;
-use super::room::Refusals;
+use super::room::Shortage;
 use super::segment::{NewSegment, Segment};
 use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::read::records::revision_of;
+use crate::mvcc::reserve::LongestKeys;
 use crate::mvcc::{Contents, KeyRange, Revision, Slice, Store};
 use crate::schema;
 
@@ -99,7 +100,9 @@ pub(crate) struct Sweep {
     pub(super) running: BTreeSet<Vec<u8>>,
     /// The result of a step from an earlier round is discarded.
     pub(super) round: u64,
-    pub(super) refusals: Refusals,
+    pub(crate) shortage: Shortage,
+    /// More exact than the number in the state, if it is set.
+    pub(in crate::mvcc) longest_keys: Option<LongestKeys>,
     /// See [`Store::reclaim_base`].
     pub(super) reclaims_all: bool,
     /// The key at which an erasure continues.
@@ -118,6 +121,7 @@ pub(crate) struct Sweep {
 struct SegmentLists {
     by_age: BTreeSet<(Revision, Vec<u8>)>,
     with_deltas: BTreeSet<Vec<u8>>,
+    by_size: BTreeSet<(u64, Vec<u8>)>,
 }
 
 /// The size of the extents that begin below a revision, counted from any start.
@@ -131,6 +135,7 @@ impl Sweep {
     pub(super) fn note_segment(&mut self, segment: &Segment<'_>) {
         let Some(lists) = &mut self.segments else { return };
         lists.by_age.insert((segment.swept, segment.start.to_vec()));
+        lists.by_size.insert((segment.stored_bytes(), segment.start.to_vec()));
         if segment.has_deltas() {
             lists.with_deltas.insert(segment.start.to_vec());
         }
@@ -140,12 +145,14 @@ impl Sweep {
         let Some(lists) = &mut self.segments else { return };
         lists.by_age.remove(&(segment.swept, segment.start.to_vec()));
         lists.with_deltas.remove(segment.start);
+        lists.by_size.remove(&(segment.stored_bytes(), segment.start.to_vec()));
     }
 
     /// Call it when the tree has returned to an earlier state.
     pub(in crate::mvcc) fn roll_back(&mut self) {
         self.waiting_puts.clear();
         self.segments = None;
+        self.longest_keys = None;
     }
 
     pub(in crate::mvcc) fn discard_running_steps(&mut self) {
@@ -183,7 +190,8 @@ impl Store {
         }
         self.put_segment(&NewSegment::default())?;
         let history_from = self.state.compact.max(0);
-        self.state.base = Some(BaseState { history_from, ..BaseState::default() });
+        let longest_keys = self.longest_keys()?;
+        self.state.base = Some(BaseState { history_from, longest_keys, ..BaseState::default() });
         self.abandon_dropping();
         self.compressor.include_base();
         Ok(())
@@ -245,6 +253,15 @@ impl Store {
             self.sweep.segments = sweep.segments;
         }
         Ok(self.sweep.segments.get_or_insert_default())
+    }
+
+    /// Lets the reserve hold the fold of the largest segment.
+    pub(crate) fn reserve_for_fold(&mut self) -> Result<(), Error> {
+        let bytes = self.segment_lists()?.by_size.last().map_or(0, |(bytes, _)| *bytes);
+        let copied_key_bytes = self.base_mut().copied_key_bytes.min(self.state.history_bytes);
+        let reserve = self.tree.reserve_mut();
+        (reserve.segment_bytes, reserve.copied_key_bytes) = (Some(bytes), copied_key_bytes);
+        Ok(())
     }
 
     /// The revision that every segment has reached.
@@ -310,6 +327,7 @@ impl Store {
             _ => Some(oldest),
         };
         let Some(window_end) = window_end else { return Ok(None) };
+        let hidden_key = if purpose == SweepPurpose::Reclaim { self.hidden_key()? } else { None };
 
         let Sweep { segments, running, folded, erased_to, .. } = &self.sweep;
         let lists = segments.as_ref().expect("the lists were just read");
@@ -326,6 +344,7 @@ impl Store {
                     lists.with_deltas.range::<[u8], _>((Bound::Excluded(&folded[..]), Bound::Unbounded));
                 after.chain(&lists.with_deltas).find(|start| is_free(start))
             }
+            SweepPurpose::Reclaim if hidden_key.is_some() => hidden_key.as_ref(),
             SweepPurpose::Reclaim => {
                 self.segment_to_reclaim(lists.with_deltas.iter().filter(|start| is_free(start)))?
             }
@@ -357,7 +376,17 @@ impl Store {
         let writer = self.tree.value_writer(self.base_exceeds_memory());
         let (round, shape, must_fold) =
             (self.sweep.round, self.fitted_shape(), purpose != SweepPurpose::Rotation);
-        let mut plan = Plan { segments, swept, purpose, round, must_fold, defers_fold: false, shape, writer };
+        let mut plan = Plan {
+            segments,
+            swept,
+            purpose,
+            round,
+            must_fold,
+            defers_fold: false,
+            is_fitted: false,
+            shape,
+            writer,
+        };
         self.fit_to_disk(&mut plan);
         plan
     }
@@ -390,8 +419,6 @@ impl Store {
                 Some(step) => return Ok(Some(step)),
                 None if is_due && may_begin && self.has_room_to_begin(SweepPurpose::Reclaim) => {
                     self.sweep.reclaims_all = false;
-                    // Only that pass frees the values that the compact revision itself has replaced or deleted.
-                    self.begin_erasing_base();
                 }
                 None => {}
             }
@@ -401,8 +428,7 @@ impl Store {
 
     /// Whether [`Store::reclaim_base`] has work left, for which the disk has room.
     pub fn is_reclaiming_base(&self) -> bool {
-        (self.sweep.reclaims_all && !self.is_sweep_stuck(SweepPurpose::Reclaim))
-            || (self.is_erasing_base() && !self.is_sweep_stuck(SweepPurpose::Erase))
+        self.sweep.reclaims_all && !self.is_sweep_stuck(SweepPurpose::Reclaim)
     }
 
     /// Whether the young layer deletes at least a fifth of the base's keys, and does not add as many.
@@ -419,16 +445,20 @@ impl Store {
 
     /// Runs a step on this thread. Returns whether there was one.
     pub(crate) fn sweep_here(&mut self, purpose: SweepPurpose) -> Result<bool, Error> {
-        let Some(mut plan) = self.plan_step(purpose, false)? else { return Ok(false) };
-        let mut buffers = self.sweep.spare_buffers.take();
-        let output = plan.sweep(&self.contents(), &mut buffers)?;
-        self.sweep.spare_buffers.keep(buffers);
-        if !self.admit_step(&plan, &output)? {
-            let name = self.tree.pager().name();
-            return Err(Error::growing(name, 0, plan.shape.segment_bytes as u64, Errno::NOSPC.into()));
+        while let Some(mut plan) = self.plan_step(purpose, false)? {
+            let mut buffers = self.sweep.spare_buffers.take();
+            let output = plan.sweep(&self.contents(), &mut buffers)?;
+            self.sweep.spare_buffers.keep(buffers);
+            if self.admit_step(&plan, &output)? {
+                self.install_step(&plan, output)?;
+                return Ok(true);
+            }
+            if !self.can_repeat(&plan) {
+                let name = self.tree.pager().name();
+                return Err(Error::growing(name, 0, plan.shape.segment_bytes as u64, Errno::NOSPC.into()));
+            }
         }
-        self.install_step(&plan, output)?;
-        Ok(true)
+        Ok(false)
     }
 
     /// [`Store::compact_slice`] in a store with a base.

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::KEPT_RECORD_BYTES;
 use super::entry::{Entry, Older};
+use super::run_writer::separator;
 use super::sweep::BaseShape;
 use crate::btree::{Cursor, Direction, Page, Skip};
 use crate::error::Error;
@@ -67,6 +68,7 @@ impl Young {
         let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));
         cursor.seek(start)?;
         let mut heads = 0;
+        let mut previous_key = Vec::new();
         let mut candidates = Vec::new();
         while let Some((leaf, first)) = cursor.leaf() {
             let indexes = first..end.map_or(leaf.len(), |end| leaf.lower_bound(end));
@@ -80,6 +82,14 @@ impl Young {
             for index in indexes.clone() {
                 if is_full(self, heads) {
                     leaf.key(index, &mut self.key);
+                    if index > first {
+                        leaf.key(index - 1, &mut previous_key);
+                    }
+                    // The bound of a segment is stored several times, so it is as short as possible.
+                    let cut = separator(&previous_key, &self.key);
+                    if !is_long(cut) {
+                        return Ok(Some(cut.to_vec()));
+                    }
                     return Ok(Some(
                         contents.full_key(&self.key, contents.value(leaf.value(index))?)?.to_vec(),
                     ));
@@ -93,6 +103,7 @@ impl Young {
             if indexes.end < leaf.len() {
                 break;
             }
+            leaf.key(leaf.len() - 1, &mut previous_key);
             cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
         }
         Ok(None)

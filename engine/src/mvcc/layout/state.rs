@@ -15,6 +15,7 @@
 //! | 100 | 8 + 8 + 8 | recent records: main and sub revision of the first, and their bytes |
 //! | 124 | 4 x 8 | progress of compression: main and sub revision, pass, minimum dictionary |
 //! | 156 | 7 x 8 | sorted base: start of the history, the floor (2 x 8), last blind put, next run, bytes, saved bytes |
+//! | 212 | 3 x 8 | with a base: pages of the longest key, least number of such keys, bytes of keys to copy |
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero.
 //!
@@ -36,6 +37,7 @@ use crate::mvcc::base::BaseState;
 use crate::mvcc::compression::Progress;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::read::data_bytes::Recent;
+use crate::mvcc::reserve::LongestKeys;
 
 /// How far the log has been applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +86,9 @@ const LAST_BLIND_PUT_AT: usize = 180;
 const NEXT_RUN_AT: usize = 188;
 const BASE_BYTES_AT: usize = 196;
 const BASE_SAVED_BYTES_AT: usize = 204;
+const LONGEST_KEY_PAGES_AT: usize = 212;
+const LONGEST_KEYS_AT: usize = 220;
+const COPIED_KEY_BYTES_AT: usize = 228;
 
 // The bits of the flags.
 const HAS_LONG_KEYS: u64 = 1;
@@ -188,6 +193,9 @@ impl State {
             put_revision(&mut meta, FLOOR_AT, base.floor);
             put_word(&mut meta, LAST_BLIND_PUT_AT, base.last_blind_put as u64);
             put_word(&mut meta, NEXT_RUN_AT, base.next_run);
+            put_word(&mut meta, LONGEST_KEY_PAGES_AT, base.longest_keys.pages);
+            put_word(&mut meta, LONGEST_KEYS_AT, base.longest_keys.count);
+            put_word(&mut meta, COPIED_KEY_BYTES_AT, base.copied_key_bytes);
             put_word(&mut meta, BASE_BYTES_AT, base.data_bytes);
             put_word(&mut meta, BASE_SAVED_BYTES_AT, base.saved_bytes);
         }
@@ -247,6 +255,11 @@ impl State {
             floor: revision_at(meta, FLOOR_AT),
             last_blind_put: word_at(meta, LAST_BLIND_PUT_AT) as i64,
             next_run: word_at(meta, NEXT_RUN_AT),
+            longest_keys: LongestKeys::new(
+                word_at(meta, LONGEST_KEY_PAGES_AT),
+                word_at(meta, LONGEST_KEYS_AT),
+            ),
+            copied_key_bytes: word_at(meta, COPIED_KEY_BYTES_AT),
             data_bytes: word_at(meta, BASE_BYTES_AT),
             saved_bytes: word_at(meta, BASE_SAVED_BYTES_AT),
         });

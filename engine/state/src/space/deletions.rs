@@ -20,7 +20,7 @@ const MAX_SLICE_RECORDS: u64 = 8;
 /// The free space for each of those records.
 const SLICE_ROOM_BYTES: u64 = 16 * LEAF_BYTES;
 
-/// The checkpoints that one deletion waits for. All other writes wait meanwhile.
+/// The checkpoints that a deletion of several keys waits for. All other writes wait meanwhile.
 const MAX_CHECKPOINTS: usize = 256;
 /// Older views count as keeping the room if they pin more than this multiple of it.
 const PINNED_FACTOR: u64 = 4;
@@ -34,7 +34,7 @@ pub enum Decision {
     Checkpoint,
     /// The reason begins with [`DISK_TOO_FULL`], and has advice for the caller.
     Reject(String),
-    /// Old views keep the freed pages, or too many checkpoints were needed.
+    /// Old views keep the freed pages.
     NoSpace,
 }
 
@@ -136,7 +136,7 @@ impl WaitingDeletion {
             Room::Unknown if !std::mem::replace(&mut self.has_waited, true) => {
                 return Ok(Decision::FinishWrite);
             }
-            Room::Unknown | Room::Lacking => store.reduce_estimated_reserve()?,
+            Room::Unknown | Room::Lacking => store.reduce_reserve()?,
         }
         if self.checkpoints > 0 {
             if is_room_pinned(store) {
@@ -147,7 +147,10 @@ impl WaitingDeletion {
             }
         }
         self.checkpoints += 1;
-        Ok(if self.checkpoints > MAX_CHECKPOINTS { Decision::NoSpace } else { Decision::Checkpoint })
+        if self.checkpoints > MAX_CHECKPOINTS && !self.is_smallest() {
+            return self.reject(store);
+        }
+        Ok(Decision::Checkpoint)
     }
 
     /// Whether it would not help to delete fewer keys.
@@ -210,6 +213,9 @@ fn is_room_pinned(store: &Store) -> bool {
 /// Continues a compaction until its changes fill half of the free pages. Returns false if there is none, or if the last
 /// checkpoint has failed.
 fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
+    if store.is_checkpointed() && store.has_base() {
+        return store.sweep_for_room();
+    }
     if !store.compaction_pending() || !store.is_checkpointed() {
         return Ok(false);
     }

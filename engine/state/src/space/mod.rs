@@ -24,6 +24,9 @@
 //!
 //! - The database's reserve is never below 64 KiB. For keys beyond a page it also has one run of free pages, three times
 //!   as long as the longest key, which only the deletion of a single key may use.
+//! - With a sorted base, a further part is only for the sweep: the fold of the largest segment, one extent, and the long
+//!   keys that the base will store a second time (`mvcc/base/room.rs`). An older store gets its base when it has its
+//!   reserve, and until then compacts in place.
 //! - The log has two files, which take turns. A deletion whose entry fits into neither is written without one.
 //! - Deletions may use up the reserve. A compaction and its checkpoint then restore it.
 //!
@@ -83,7 +86,7 @@
 //! | Has a quorum room? | the followers' reports of their room | `raft_core/quorum_space.rs` | |
 //!
 //! A leader appends an entry that needs space only if a quorum has room for it, so a quorum always keeps its reserve. A
-//! deleted key takes about 100 bytes and twice its name until a compaction, and a scattered one about 8 KiB until a
+//! deleted key takes about 100 bytes and two or three times its name until a compaction, and a scattered one about 8 KiB until a
 //! checkpoint.
 //!
 //! The library checks every deletion, also of single keys and by the end of a lease. One of its writes may delete a

@@ -293,6 +293,14 @@ impl<'v> Counter<'v> {
         self.sum = self.sum + WriteCost::of_keys(1, key.len() as u64);
     }
 
+    /// A key of the base gets a new head, in a leaf that may be only half full.
+    fn add_deleted_key(&mut self, key: &[u8]) {
+        self.add_key(key);
+        if self.contents.has_base() {
+            self.add_pages(index_entry_bytes(key.len() as u64));
+        }
+    }
+
     fn add_leased_key(&mut self, key: &[u8]) {
         self.changed_leased_keys += 1;
         self.changed_lease_bytes += index_entry_bytes(key.len() as u64);
@@ -327,7 +335,7 @@ impl<'v> Counter<'v> {
         for range in ranges {
             let mut found = self.contents.range(range, 0).heads_only();
             while let Some(item) = found.try_next()? {
-                self.add_key(item.key);
+                self.add_deleted_key(item.key);
                 if item.head.lease != 0 {
                     self.add_leased_key(item.key);
                 }
@@ -347,7 +355,7 @@ impl<'v> Counter<'v> {
         let mut chunk = Vec::new();
         let mut result = Ok(());
         contents.visit_lease_keys(id, |key| {
-            self.add_key(key);
+            self.add_deleted_key(key);
             // The keys of one lease are neighbors in the index of leases.
             self.add_pages(index_entry_bytes(key.len() as u64));
             chunk.push(key.to_vec());

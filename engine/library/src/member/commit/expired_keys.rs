@@ -1,7 +1,7 @@
 //! Deletes the keys of expired leases, and ends the key leases that have lost their keys.
 //!
 //! Reads hide both already, so neither is urgent. Their revocations follow the requests of a round, and share its sync.
-//! On a full disk they need room like any other deletion, and the first refusal ends the attempt.
+//! On a full disk they need room like any other deletion. A lease that finds none loses its keys in pieces.
 //!
 //! A put of an expired key must create it anew, or a condition on its old create revision would hold again. So the key is
 //! deleted first, at a revision of its own. A write through the log deletes only its own keys, and so never waits for a
@@ -18,6 +18,7 @@ use state::space::write_cost::{KeyChange, key_range};
 
 use super::Committer;
 use super::key_leases::{OLDEST_READING, RECENT_READING};
+use super::without_log::KeysToDelete;
 use crate::member::request::{NewEntry, Request};
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Expired};
@@ -199,6 +200,10 @@ impl Committer {
             let has_expired = lease.is_some_and(|lease| moment.has_expired(&lease));
             let is_revoked = has_expired && self.add_revocation(due.id(), self.expiry_ticket())?;
 
+            if has_expired && !is_revoked && keys > 1 && self.delete_first_keys(due.id())? {
+                break;
+            }
+
             let expiry = &mut self.key_leases.expiry;
             if !is_revoked {
                 expiry.back_off(due, began.elapsed(), moment.micros);
@@ -301,6 +306,20 @@ impl Committer {
             self.checkpoint_now()?;
         }
         Ok(())
+    }
+
+    /// Deletes as many keys of an expired lease as the disk has room for. Returns false if that is none.
+    #[cold]
+    fn delete_first_keys(&mut self, id: i64) -> Result<bool, Error> {
+        self.apply_group()?;
+        let mut keys = self.read(|contents| KeysToDelete::first_of_lease(id, contents))?.keys;
+        while !keys.is_empty() {
+            if self.add_own_entry(Request::deletions(&keys), self.expiry_ticket())?.is_none() {
+                return Ok(true);
+            }
+            keys.truncate(keys.len() / 2);
+        }
+        Ok(false)
     }
 
     /// Returns false after a refusal.

@@ -241,6 +241,8 @@ impl Committer {
                 return Ok(None);
             }
         }
+        // The file may have its reserve, and still lack the room for this write.
+        self.machine.state_mut().store_mut().reclaim_base();
         Ok(Some(self.no_space_in_database()))
     }
 

@@ -283,7 +283,7 @@ impl Committer {
 /// One part of the keys that a write deletes. They are collected first, because the search for them borrows the store.
 #[derive(Default)]
 pub(super) struct KeysToDelete {
-    keys: Vec<Vec<u8>>,
+    pub(super) keys: Vec<Vec<u8>>,
     bytes: usize,
 }
 

@@ -161,6 +161,11 @@ impl Compactor {
     pub(super) fn run(&self) -> Option<Duration> {
         for revision in self.proposals.shared.take_expired() {
             self.compact_if(self.count_deletion(revision), Origin::Task);
+            // On a full disk the next expired keys need the space of these, and no caller may be there to compact.
+            let is_needed = || self.names_history() || self.has_earlier_history(&self.view());
+            if self.proposals.shared.status().is_disk_full && !is_needed() {
+                let _ = self.compact_to(revision, Origin::Task);
+            }
         }
         self.compact_if(self.check_without_write(), Origin::Task);
         if self.holds.is_retry_due(WATCHER_INTERVAL) {

@@ -6,6 +6,7 @@
 use std::io::ErrorKind;
 use std::sync::atomic::AtomicBool;
 
+use engine::BaseShape;
 use harness::fake_disk::{FailingFile, Hooked, Operation};
 use harness::test_size::{seeds, sized};
 use harness::test_support::memory_dir;
@@ -51,6 +52,12 @@ impl History {
         settings.wall_clock = Arc::new(move || Duration::from_secs(1_800_000_000) + boot_clock());
         settings.memory_bytes = *[None, Some(4 << 20)].choose(&mut random).unwrap();
         settings.tick = Duration::from_millis(1);
+        // The windows of the tiny shape would need thousands of rotations. A full disk has small ones anyway.
+        if random.random_ratio(1, 3) {
+            settings.base_shape = Some(BaseShape { window_bytes: 256 << 10, ..BaseShape::TINY });
+        }
+        settings.forces_blind_puts = random.random();
+        println!("{:?}, blind: {}", settings.base_shape, settings.forces_blind_puts);
         let options = Options::new().member_options(|options| *options = settings);
         let key_lengths = key_lengths.to_vec();
         History { random, key_lengths, keys: Vec::new(), options, file, is_log_full, advance, dir }
@@ -58,6 +65,12 @@ impl History {
 
     fn open(&self) -> Store {
         self.options.open(self.dir.path().join("store")).unwrap()
+    }
+
+    /// Until the next opening, the store has no base.
+    fn create_as_earlier_release(&self) -> Store {
+        let options = self.options.clone().member_options(|settings| settings.base_shape = None);
+        options.open(self.dir.path().join("store")).unwrap()
     }
 
     fn reopen(&self, store: Store) -> Store {
@@ -98,7 +111,7 @@ impl History {
     }
 
     fn step(&mut self, store: Store) -> Store {
-        let kind = self.random.random_range(0..20);
+        let kind = self.random.random_range(0..23);
         let queue = store.member().proposals.queue().unwrap();
         let sizes = queue.with_committer(|committer| Ok(committer.store().sizes())).unwrap();
         println!("step {kind}: {sizes:?}");
@@ -119,7 +132,21 @@ impl History {
                 let deleted = store.write(&batch);
                 assert!(matches!(deleted, Ok(_) | Err(Error::Rejected { .. })), "{deleted:?}");
             }
-            12 => store.compact(store.revision().unwrap()).unwrap(),
+            12 | 20 | 21 => {
+                store.compact(store.revision().unwrap()).unwrap();
+                if kind > 12 {
+                    let swept = store.member().wait_for_compaction();
+                    assert!(matches!(swept, Ok(()) | Err(Error::NoSpace { .. })), "{swept:?}");
+                }
+            }
+            22 => {
+                let mut batch = Batch::new();
+                for key in self.keys.clone().sample(&mut self.random, 50) {
+                    batch.put(key, self.bytes(100));
+                }
+                let replaced = store.write(&batch);
+                assert!(matches!(replaced, Ok(_) | Err(Error::NoSpace { .. })), "{replaced:?}");
+            }
             13 => store.member().checkpoint().unwrap(),
             14 => (self.advance)(TTL_SECONDS / 2 + 1),
             15 | 16 => return self.reopen(store),
@@ -173,7 +200,7 @@ fn no_history_with_a_full_disk_ends_blocked() {
     for seed in seeds(sized(0..12, 0..2000)) {
         println!("seed {seed}");
         let mut history = History::new(seed, KEY_LENGTHS[seed as usize % KEY_LENGTHS.len()]);
-        let mut store = history.open();
+        let mut store = if seed % 5 == 4 { history.create_as_earlier_release() } else { history.open() };
         for _ in 0..history.random.random_range(1..30) {
             store = history.step(store);
         }
@@ -203,5 +230,68 @@ fn tiny_stores_and_long_keys_recover_also_after_closing() {
             history.fill_disk(0);
             history.recover(&store);
         }
+    }
+}
+
+#[test]
+fn a_store_without_a_base_opens_on_a_full_disk_and_converts_when_deletions_have_made_room() {
+    for (is_killed, lacks_reserve) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut history = History::new(1, &[]);
+        let store = history.create_as_earlier_release();
+        (0..25).for_each(|_| history.put(&store, 200, 1000, 16, false));
+        history.fill_disk(0);
+        (0..30).for_each(|_| history.put(&store, 50, 1000, 16, false));
+        if lacks_reserve {
+            assert!(matches!(store.clear_range(..), Err(Error::Rejected { .. })));
+        }
+        let entries = |store: &Store| Vec::from_iter(store.range(..).unwrap().map(Result::unwrap));
+        let mut expected = entries(&store);
+        if is_killed {
+            store.member().read_failed(engine::Error::Poisoned);
+        }
+        drop(store);
+
+        let store = history.open();
+        assert!(entries(&store) == expected);
+        assert!(!lacks_reserve || !inspect(&store, engine::Store::has_base));
+        let kept = expected.split_off(expected.len() / 2);
+        while let Err(error) = store.clear_range(..&kept[0].key[..]) {
+            assert!(matches!(error, Error::Rejected { .. }), "{error}");
+            store.compact(store.revision().unwrap()).unwrap();
+        }
+        store.compact(store.revision().unwrap()).unwrap();
+        wait_until("the store is converted", || {
+            (history.advance)(1);
+            inspect(&store, |store| store.has_base() && !store.compaction_pending())
+        });
+        wait_until("a put succeeds", || {
+            (history.advance)(1);
+            store.put("later", "value").is_ok()
+        });
+        store.delete("later").unwrap();
+
+        let store = history.reopen(store);
+        assert!(entries(&store) == kept && inspect(&store, engine::Store::has_base));
+        assert!(inspect(&store, |store| store.contents().audit().unwrap().is_empty()));
+    }
+}
+
+/// The sweep does not move the deletions of the compact revision.
+#[test]
+fn one_deletion_and_its_compaction_free_the_values_of_the_base() {
+    for value_bytes in [3000, 80_000] {
+        let mut history = History::new(2, &[]);
+        let store = history.open();
+        (0..8).for_each(|_| history.put(&store, 1_000_000 / value_bytes, 16, value_bytes, false));
+        store.compact(store.put("last", "").unwrap()).unwrap();
+        store.defragment().unwrap();
+        history.fill_disk(0);
+        (0..40).for_each(|_| history.put(&store, 1, 16, 80_000, false));
+        store.delete_range(..).unwrap();
+        store.compact(store.revision().unwrap()).unwrap();
+        wait_until("the values are freed", || {
+            (history.advance)(1);
+            store.member().sizes().in_use_bytes < 1 << 20
+        });
     }
 }

@@ -48,6 +48,9 @@ pub(super) struct Settings {
     uncompressed_prefix: bool,
     /// The file is then larger than the memory, so it is read and written in another way.
     is_cold: bool,
+    /// A few keys then fill several segments of the base, with deltas and windows.
+    has_tiny_segments: bool,
+    forces_blind_puts: bool,
 }
 
 /// The directories of a store.
@@ -135,6 +138,8 @@ impl Settings {
             compression: one_of(rng, &[None, Some(true), Some(true), Some(false)]),
             uncompressed_prefix: rng.random(),
             is_cold: rng.random(),
+            has_tiny_segments: rng.random_ratio(2, 3),
+            forces_blind_puts: rng.random(),
         }
     }
 
@@ -158,7 +163,13 @@ impl Settings {
             .sync_writes(self.sync_writes)
             .buffer_writes(self.buffer_writes)
             .read_back(self.read_back)
-            .cores(self.cores);
+            .cores(self.cores)
+            .member_options(|member| {
+                member.forces_blind_puts = self.forces_blind_puts;
+                if self.has_tiny_segments {
+                    member.base_shape = Some(engine::BaseShape::TINY);
+                }
+            });
         options = self.file_mode.into_iter().fold(options, Options::file_mode);
         options = self.memory_bytes.into_iter().fold(options, Options::memory_bytes);
         options = self.compression.into_iter().fold(options, Options::compression);

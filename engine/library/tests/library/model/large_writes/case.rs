@@ -66,18 +66,19 @@ pub(super) fn run(seed: u64, dir: &Path) -> Checked {
     };
     println!("{limits:?}");
 
-    let mut case = Case::open(rng, limits, dir);
+    let mut case = Case::open(rng, limits, seed % 4 == 1, dir);
     (0..WRITES).try_for_each(|number| case.step(number))?;
     case.free_all_space().map_err(|reason| vec![format!("space: {reason}")])
 }
 
 impl Case {
-    fn open(rng: ChaCha8Rng, limits: Limits, dir: &Path) -> Case {
+    fn open(rng: ChaCha8Rng, limits: Limits, puts_blindly: bool, dir: &Path) -> Case {
         let disk = SmallDisk::mount(dir, limits.disk_bytes);
         let peak_changed_bytes = Arc::<AtomicUsize>::default();
         let peak = Arc::clone(&peak_changed_bytes);
         let options = Options::new().memory_bytes(limits.memory_bytes).retention(limits.retention);
         let options = options.member_options(|member| {
+            member.forces_blind_puts = puts_blindly;
             member.observer =
                 Some(Arc::new(move |step| _ = peak.fetch_max(step.changed_bytes, Ordering::Relaxed)));
         });
