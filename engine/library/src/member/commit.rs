@@ -236,6 +236,7 @@ impl Committer {
         if self.group.entry_bytes() > 0 {
             self.machine.publish()?;
             self.last_request = now;
+            base::threads::record_request();
         }
         Ok(())
     }

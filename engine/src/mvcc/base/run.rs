@@ -441,6 +441,7 @@ pub(super) fn decode_part<'a>(id: u64, part: &'a [u8], entries: &mut Vec<Entry<'
         let bytes =
             Entry::stored_len(rest).and_then(|len| rest.get(..len)).ok_or_else(|| malformed_run(id))?;
         entries.push(Entry::decode(bytes).ok_or_else(|| malformed_run(id))?);
+        base::threads::pace(bytes.len());
         at += bytes.len();
     }
     Ok(())

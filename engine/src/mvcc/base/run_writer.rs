@@ -80,6 +80,7 @@ pub(super) fn write_run(
             index.add_row(u32::try_from(position).map_err(too_long)?, &info, fence);
             page_of_last_row = Some(position / PAGE_BYTES);
         }
+        base::threads::pace_item(encoded.len());
         encoded.append_to(part);
         index.add_entry(entry);
         info.add(entry, encoded.len())?;

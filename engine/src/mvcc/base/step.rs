@@ -188,8 +188,15 @@ impl Plan {
         let has_dictionaries = contents.has_compressed_values() || *purpose == SweepPurpose::Recode;
         let segments: Vec<_> = segments.iter().map(|bytes| Plan::decode(bytes)).collect();
         let mut whole = NewSegment { swept: *swept, start, end, ..NewSegment::default() };
-        let mut step =
-            Step { contents, shape, writer, has_dictionaries, buffers: &mut buffers.new_run, output };
+        let mut step = Step {
+            contents,
+            shape,
+            writer,
+            has_dictionaries,
+            is_forced: *must_fold,
+            buffers: &mut buffers.new_run,
+            output,
+        };
 
         if let [segment] = segments[..]
             && step.output.cut.is_none()
@@ -252,6 +259,8 @@ struct Step<'s, 'v> {
     shape: &'s BaseShape,
     writer: &'s mut ValueWriter,
     has_dictionaries: bool,
+    /// A fold need not be due.
+    is_forced: bool,
     buffers: &'s mut RunBuffers,
     output: Output,
 }
@@ -330,12 +339,14 @@ impl Step<'_, '_> {
             let piece = entries.split_off(..len).expect("the lengths add up");
             let next_start = entries.first().map(|next| separator(piece[len - 1].key, next.key).to_vec());
             let run = self.write(piece, false)?;
-            // Segments that fill at the same rate must not all be folded in the same rotation.
+            // Segments that fill at the same rate must not all be folded in the same rotation, also after readers or an
+            // erasure have folded them together.
             let fold_at = run.as_ref().map_or(0, |run| u64::from(run.info.stored_bytes) / FOLD_DIVISOR);
-            let is_new = !self.output.segments.is_empty()
+            let needs_phase = self.is_forced
+                || !self.output.segments.is_empty()
                 || next_start.is_some()
                 || self.output.replaced_runs.is_empty();
-            let arrived = if is_new { KeyHash::of(&start).0 % fold_at.max(1) } else { 0 };
+            let arrived = if needs_phase { KeyHash::of(&start).0 % fold_at.max(1) } else { 0 };
             let end = next_start.clone().or_else(|| end.clone());
             let start = std::mem::replace(&mut start, next_start.unwrap_or_default());
             self.output.segments.push((NewSegment { swept, arrived, start, end, runs: Vec::new() }, run));
@@ -400,6 +411,7 @@ impl Step<'_, '_> {
 fn merge<'a>(mut newer: &[Entry<'a>], mut older: &[Entry<'a>]) -> Result<Vec<Entry<'a>>, Error> {
     let mut merged = Vec::with_capacity(newer.len() + older.len());
     while let ([new, later_new @ ..], [old, later_old @ ..]) = (newer, older) {
+        base::threads::pace_item(0);
         let order = new.key.cmp(old.key);
         merged.push(match order {
             std::cmp::Ordering::Less => *new,

@@ -7,6 +7,8 @@
 
 use std::ops::Range;
 
+use base::threads;
+
 use super::KEPT_RECORD_BYTES;
 use super::entry::{Entry, Older};
 use super::run_writer::separator;
@@ -95,6 +97,7 @@ impl Young {
                     ));
                 }
                 heads += 1;
+                threads::pace_item(0);
                 if let Some(candidate) = candidates.next_if(|candidate| candidate.index == index) {
                     leaf.key(index, &mut self.key);
                     self.add(contents, candidate, revisions)?;
@@ -206,6 +209,7 @@ impl Young {
     }
 
     pub(super) fn push(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+        threads::pace_item(entry.bytes());
         entry.encode()?.append_to(&mut self.entries);
         self.count += 1;
         Ok(())
