@@ -48,9 +48,9 @@ pub trait Value: Sized {
     /// The reverse of [`Value::encode`]. After an error, the read fails with [`Error::Decode`](crate::Error::Decode).
     fn decode(bytes: &[u8]) -> Result<Self, ValueError>;
 
-    /// The name that a table records, such as `Json<crate::User>`. The default has only those modules that name a
-    /// version other than the first, like `v2` or `schema_v3`. So a type may move, and `v1::User` differs from
-    /// `v2::User`. Return the old name if you rename the type, and a new one if you change its format.
+    /// The name that a table records. The default is the type's path within its crate, such as
+    /// `Json<crate::v1::User>`. Return the old name if you rename or move the type, and a new one if you change its
+    /// format.
     fn recorded_name() -> String {
         type_path::<Self>()
     }
@@ -85,30 +85,14 @@ impl BorrowedValue for Vec<u8> {
 /// The crates whose modules may change with a release of Rust or of Graven.
 const CRATES_WITHOUT_PATHS: [&str; 4] = ["alloc", "core", "std", "graven"];
 
-/// The name of a type without lifetimes, and without the modules that [name no version](is_later_version). Its crate is
-/// `crate`, because that name differs between the programs that use one store.
+/// The name of a type without lifetimes, and with `crate` for the name of its crate, which differs between the programs
+/// that use one store.
 pub(super) fn type_path<T>() -> String {
     let name = std::any::type_name::<T>().replace("'_, ", "").replace("<'_>", "");
     map_paths(&name, |path| match path.split_once("::") {
         Some((first, _)) if CRATES_WITHOUT_PATHS.contains(&first) => without_modules(path),
-        Some((first, rest)) if !first.is_empty() => {
-            let (modules, name) = rest.rsplit_once("::").unwrap_or(("", rest));
-            let versions = modules.split("::").filter(|module| is_later_version(module));
-            Vec::from_iter(["crate"].into_iter().chain(versions).chain([name])).join("::")
-        }
+        Some((first, rest)) if !first.is_empty() => format!("crate::{rest}"),
         _ => path.to_owned(),
-    })
-}
-
-/// A type is often moved to `v1` only when it gets a successor, and must then still match its record.
-fn is_later_version(module: &str) -> bool {
-    let is_version = |word: &str| {
-        let number = word.strip_prefix("version").or_else(|| word.strip_prefix('v'));
-        number.is_some_and(|number| number.starts_with(|letter: char| letter.is_ascii_digit()))
-    };
-    let mut from_version = module.split('_').skip_while(|word| !is_version(word));
-    from_version.next().is_some_and(|word| {
-        !matches!(word, "v1" | "version1") || from_version.any(|minor| minor.parse::<u32>().is_ok())
     })
 }
 

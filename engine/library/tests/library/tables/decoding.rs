@@ -297,7 +297,10 @@ fn a_recursive_type_has_a_limit_for_its_depth_and_a_name() {
     assert_eq!(lists.range(..).unwrap().next_back(), Some(Ok((nested(64), nested(64)))));
     let error = table::<u8, u8>(&store).get(0).unwrap_err();
     assert!(
-        error.to_string().replace("crate::", "").contains("<List as (Option<List>,), List as"),
+        error
+            .to_string()
+            .replace("crate::tables::decoding::", "")
+            .contains("<List as (Option<List>,), List as"),
         "{error}"
     );
 }

@@ -286,7 +286,7 @@ impl<T> Value for Wrapper<'_, T> {
 
 #[test]
 fn the_recorded_names_do_not_change() {
-    const ID: &str = "crate::UserId";
+    const ID: &str = "crate::tables::own_types::UserId";
     fn names<K: Key, V: Value>(store: &Store) -> String {
         match store.table(TableDefinition::<K, V>::new("counts")) {
             Err(Error::WrongType { given, .. }) => given.into(),
@@ -302,7 +302,7 @@ fn the_recorded_names_do_not_change() {
     assert_eq!(names::<UserId, (UserId, f64)>(&store), format!("<{ID} as u64, ({ID} as u64, f64)>"));
     assert_eq!(
         names::<i8, Wrapper<'_, (String, Vec<UserId>)>>(&store),
-        format!("<i8, crate::Wrapper<(String, Vec<{ID}>)>>")
+        format!("<i8, crate::tables::recorded_types::Wrapper<(String, Vec<{ID}>)>>")
     );
 }
 
@@ -437,25 +437,7 @@ mod v2 {
 }
 
 #[test]
-fn a_type_may_move_except_between_versions() {
-    macro_rules! name_in {
-        ($($module:ident)::+) => {{
-            name_in!(@define $($module)+);
-            Wrapper::<$($module)::+::User>::recorded_name().replace("crate::", "")
-        }};
-        (@define) => { pub(crate) struct User; };
-        (@define $first:ident $($rest:ident)*) => { pub(crate) mod $first { name_in!(@define $($rest)*); } };
-    }
-    for name in [name_in!(model), name_in!(value::ipv4), name_in!(v1), name_in!(schema_v1::users)] {
-        assert_eq!(name, "Wrapper<User>");
-    }
-    assert_eq!(name_in!(app::v2::users), "Wrapper<v2::User>");
-    assert_eq!(name_in!(schema_v10), "Wrapper<schema_v10::User>");
-    assert_eq!(name_in!(v1_1), "Wrapper<v1_1::User>");
-}
-
-#[test]
-fn types_of_different_versions_differ_and_a_record_of_an_older_store_fits_until_the_first_put() {
+fn types_of_different_modules_differ_and_a_record_of_an_older_store_fits_until_the_first_put() {
     type Users<T> = Table<u8, Wrapper<'static, T>>;
     /// It has the name that release 0.6.0 has recorded for both.
     struct Released;
