@@ -172,7 +172,7 @@ fn a_witness_raises_the_format_until_it_is_removed() {
 #[test]
 fn the_librarys_format_outlasts_a_server_and_its_witness() {
     let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
-    DataDir::open(tmp.path(), None).unwrap().raise_format_for_library().unwrap();
+    DataDir::open(tmp.path(), None).unwrap().raise_format_for_base().unwrap();
     for (has_witness, format) in [(false, 6), (true, 7), (true, 7), (false, 6)] {
         let dir = DataDir::open(tmp.path(), None).unwrap();
         dir.set_witness_format(has_witness).unwrap();
