@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The revision is raised as by `--bump-revision`, so snapshots and etcd keep it. But the earlier history stays. A record
-//! of the library lists the skipped ranges instead.
+//! of the library lists the skipped ranges instead. A server reports a revision in them as compacted, but never while it
+//! applies an entry: a peer of another release may not know the ranges.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
@@ -45,6 +46,11 @@ impl LostRevisions {
         self.0.iter().find(|range| range.contains(&revision)).map(|range| range.start - 1)
     }
 
+    /// If `revision` is lost, the first one after it that the store has.
+    pub fn first_kept_after(&self, revision: i64) -> Option<i64> {
+        self.0.iter().find(|range| range.contains(&revision)).map(|range| range.end)
+    }
+
     /// The revision that precedes `revision` by `count` writes.
     pub fn count_back(&self, revision: i64, count: i64) -> i64 {
         let mut target = revision.saturating_sub(count);
@@ -56,6 +62,13 @@ impl LostRevisions {
         }
         target
     }
+}
+
+/// Whether a recovery has skipped this revision. It reads nothing for the current one, or for 0.
+#[inline]
+pub fn is_lost(contents: Contents<'_>, revision: i64) -> Result<bool, engine::Error> {
+    let is_past = 0 < revision && revision < contents.revision();
+    Ok(is_past && LostRevisions::load(contents)?.first_kept_after(revision).is_some())
 }
 
 /// Raises the revision to `next`, and records those in between as lost. The caller makes that durable.

@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use engine::{Contents, Head};
 use net::front::grpc::{self, Status};
 use state::kv::has_revision_filters;
+use state::lost_revisions::is_lost;
 
 use super::Failure;
 use super::allowance::Allowance;
@@ -61,13 +62,13 @@ pub(crate) fn append_within(
 }
 
 /// The revision to read at. 0 and below mean the current revision.
-pub(crate) fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status> {
+pub(crate) fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Failure> {
     let current = view.revision();
     if wanted > current {
-        return Err(grpc::FUTURE_REV);
+        return Err(grpc::FUTURE_REV.into());
     }
     let at = if wanted <= 0 { current } else { wanted };
-    if at < view.compact_revision() { Err(grpc::COMPACTED) } else { Ok(at) }
+    if at < view.compact_revision() || is_lost(view, at)? { Err(grpc::COMPACTED.into()) } else { Ok(at) }
 }
 
 /// The fields that follow the keys.

@@ -27,9 +27,11 @@ const SINGLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A learner whose snapshot arrives sooner lets its clients wait, so that they see no error.
 const EARLY_CLIENTS_DELAY: Duration = Duration::from_secs(2);
 
-/// How long the start waits for the entry that converts the library's lease deadlines. With a full disk the member
+/// How long the start waits for the next entry that converts the library's lease deadlines. With a full disk the member
 /// cannot write that entry, and must serve clients so that they can delete data.
 const DEADLINES_TIMEOUT: Duration = Duration::from_secs(10);
+/// An expired lease waits longer than this only behind many others.
+const BACKLOG_AGE: Duration = Duration::from_secs(1);
 
 /// The polling interval is a tenth of the time waited so far, within these bounds.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -58,6 +60,7 @@ pub(super) fn wait(
     let check_is_due = config.cluster.initial_corrupt_check && !check_hashes_before_raft(config, member)?;
     let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
     let (mut warned, mut has_compared_urls) = (started, false);
+    let mut timer = WaitTimer::new(member);
     loop {
         links.check()?;
         // A member that has moved may never get ready, so this does not wait until then.
@@ -75,7 +78,7 @@ pub(super) fn wait(
             break;
         }
         ensure!(
-            !is_single_member(member) || started.elapsed() < SINGLE_MEMBER_TIMEOUT,
+            !is_single_member(member) || timer.elapsed(member) < SINGLE_MEMBER_TIMEOUT,
             "{not_ready_reason} after {SINGLE_MEMBER_TIMEOUT:?}"
         );
         if let Some(accept) =
@@ -113,19 +116,39 @@ pub(super) fn wait(
 /// Waits until the library's lease deadlines are converted, and those that have passed are revoked. Before that,
 /// clients would see each lease's full TTL, and expired keys.
 fn wait_for_deadlines_of_library(member: &Member, links: &PeerLinks) -> Result<()> {
-    let started = Instant::now();
+    let mut timer = WaitTimer::new(member);
     let lessor = &member.handles.lessor;
     let has_expired =
         || lessor.time_to_next_expiry() == Some(Duration::ZERO) || lessor.revocations_in_flight() > 0;
     while has_clock_of_library(member) || has_expired() {
         links.check()?;
-        if started.elapsed() >= DEADLINES_TIMEOUT {
+        if timer.elapsed(member) >= DEADLINES_TIMEOUT {
             warn!("the library's lease deadlines are not all applied yet, so leases may live longer");
             break;
         }
         std::thread::sleep(MIN_POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// The time of a wait. It begins again while the member makes progress with the library's deadlines, of any number.
+struct WaitTimer {
+    since: Instant,
+    applied: u64,
+}
+
+impl WaitTimer {
+    fn new(member: &Member) -> WaitTimer {
+        WaitTimer { since: Instant::now(), applied: member.status.applied() }
+    }
+
+    fn elapsed(&mut self, member: &Member) -> Duration {
+        let has_applied = member.status.applied() > self.applied;
+        if has_applied && (has_clock_of_library(member) || member.handles.lessor.has_backlog(BACKLOG_AGE)) {
+            *self = WaitTimer::new(member);
+        }
+        self.since.elapsed()
+    }
 }
 
 /// A member publishes its name only once it has caught up, so this state is one that it could serve before.

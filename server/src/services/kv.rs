@@ -11,13 +11,14 @@ use net::front::grpc::{self, Call, Outcome, Status, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Canonical, Operation, Txn, check_kept_keys};
+use state::lost_revisions::is_lost;
 use state::space::Deletions;
 
 use super::admission::{Admitted, Attempt};
 use super::auth_retry::retry_of;
 use super::tracing_spans;
 use crate::Member;
-use crate::kv::KeyRead;
+use crate::kv::{Failure, KeyRead};
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::{AdmittedRead, Consistency, LimitedCall, ReadLimits};
 use crate::metrics::Request;
@@ -93,6 +94,9 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
         if let Err(failure) = request.check_room(|| member.reader().view()) {
             return member.status_of(failure).into();
         }
+        if let Err(failure) = check_not_lost(member, &request) {
+            return member.status_of(failure).into();
+        }
         if let Err(status) = member.admit_write(&call, &caller, &request) {
             return status.into();
         }
@@ -103,6 +107,16 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
     let consistency = consistency(request.is_serializable());
     let read = AdmittedRead { kind: Request::ReadonlyTxn, consistency, request, caller, limits };
     member.read_keys(&mut call, read, identity::<Txn>)
+}
+
+/// Rejects a write that reads at a lost revision in any of its branches. Apply does not check that.
+fn check_not_lost(member: &Member, request: &Txn) -> Result<(), Failure> {
+    for range in request.all_ranges().filter(|range| range.revision > 0) {
+        if is_lost(member.reader().view().contents(), range.revision)? {
+            return Err(grpc::COMPACTED.into());
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn compact(

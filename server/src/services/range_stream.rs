@@ -284,7 +284,7 @@ impl Cursor {
         Ok(Chunk { frame: frame.with_reservation(reservation), last })
     }
 
-    fn pin(&mut self, view: Contents<'_>) -> Result<(i64, i64), Status> {
+    fn pin(&mut self, view: Contents<'_>) -> Result<(i64, i64), Failure> {
         match self.pinned {
             Some(pinned) => Ok(pinned),
             None => {

@@ -142,7 +142,7 @@ fn term_with_checkpoints(member: &Member) -> Option<u64> {
         .filter(|_| !is_gate_on && !member.handles.lessor.outdated(CheckpointMode::Cleared).is_empty())
 }
 
-fn batch_size(member: &Member) -> usize {
+pub(super) fn batch_size(member: &Member) -> usize {
     (member.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS)
 }
 

@@ -12,6 +12,7 @@
 
 mod corruption_check;
 mod leases;
+mod library_deadlines;
 mod limit_counters;
 mod versions;
 mod witness_requests;
@@ -23,22 +24,22 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
 use api::graven::MemberRecord;
-use api::membershippb::Attributes;
+use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use base::threads::{Kind, Pool};
 pub(crate) use corruption_check::{
     CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
 };
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
-use engine::SystemBucket;
 use leases::{LeaseExpiry, checkpoint_leases};
 pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
+pub(crate) use library_deadlines::has_clock_of_library;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use net::front::grpc;
 use prost::Message;
 use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
 use state::kv::{Operation, Proposal};
-use state::lease::{CLOCK_KEY, ClockReading, LeaseClock, Lessor, Publication, SystemClocks};
+use state::lease::Lessor;
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
@@ -235,7 +236,7 @@ async fn monitor_descriptors() {
     }
 }
 
-/// How often to check whether a compaction in flight has finished.
+/// How often to check whether a compaction in flight, or the leader's conversion of deadlines, has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The delay to return when auto-compaction is off.
@@ -301,19 +302,20 @@ async fn publish(member: &Member, attributes: Attributes) {
         member.wait_until_available().await;
         let attempt = async {
             // Unapplied entries may contain other attributes, from an earlier run.
-            member.catch_up().await?;
+            member.with_timeout(member.catch_up()).await?;
+            library_deadlines::convert(member).await;
             if is_known() && !has_clock_of_library(member) {
-                Ok(())
-            } else {
-                let request = Publication {
-                    member_id: member.member_id(),
-                    member_attributes: Some(attributes.clone()),
-                    clock_micros: time_of_library(member).unwrap_or(0),
-                };
-                member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
+                return Ok(());
             }
+            let request = ClusterMemberAttrSetRequest {
+                member_id: member.member_id(),
+                member_attributes: Some(attributes.clone()),
+            };
+            member
+                .with_timeout(member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None))
+                .await
         };
-        match member.with_timeout(attempt).await {
+        match attempt.await {
             Ok(()) => return,
             Err(status) => {
                 tracing::warn!(
@@ -325,22 +327,6 @@ async fn publish(member: &Member, attributes: Attributes) {
         }
         member.sleep(member.election_timeout() / 2).await;
     }
-}
-
-/// The library has written last. Only the entry that publishes a member gives its leases the time that they have left.
-pub(crate) fn has_clock_of_library(member: &Member) -> bool {
-    let view = member.reader().view();
-    matches!(view.contents().system_get(SystemBucket::Meta, CLOCK_KEY), Ok(Some(_)))
-}
-
-/// The time on the library's lease clock, which has continued since the library closed the store.
-///
-/// `None` for the clock of an earlier release. A peer of 0.6.0 converts those deadlines at the stored reading, and all
-/// members must store the same remaining TTLs.
-fn time_of_library(member: &Member) -> Option<u64> {
-    // Apply reads the same page, and handles an error.
-    let reading = ClockReading::stored(member.reader().view().contents()).ok()??;
-    reading.continues.then(|| LeaseClock::resume(Some(&reading), SystemClocks::real()).now_micros())
 }
 
 /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,

@@ -10,6 +10,7 @@ use base::mutants::fault;
 use bytes::Bytes;
 use engine::{ChangeKind, Contents, Revision, View};
 use net::front::grpc::{Claim, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
+use state::lost_revisions::LostRevisions;
 use state::watch_index::Index;
 
 use super::events::StoredEvent;
@@ -63,6 +64,7 @@ pub(super) fn slice(
     out: &mut StreamOut<'_>,
 ) -> Result<(), engine::Error> {
     let view = hub.reader.view();
+    cancel_lost(hub, view.contents(), stream, index, out)?;
     cancel_compacted(hub, view.contents().oldest_change(), stream, index, out);
     if !out.ready() || stream.is_fetching() {
         return Ok(());
@@ -286,6 +288,29 @@ fn send(
             watcher.active = true;
         }
         watcher.next = watcher.next.max(selection.reached + 1);
+    }
+    Ok(())
+}
+
+/// Cancels the watchers that start at a revision which a restore has lost, because their clients know another history.
+/// A watcher from an earlier revision passes over the lost ones.
+fn cancel_lost(
+    hub: &Hub,
+    view: Contents<'_>,
+    stream: &mut StreamState,
+    index: &mut Index<(u64, i64)>,
+    out: &mut StreamOut<'_>,
+) -> Result<(), engine::Error> {
+    let at_start = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next == watcher.start);
+    let at_start: Vec<(i64, i64)> = at_start.map(|(id, watcher)| (id, watcher.start)).collect();
+    if at_start.is_empty() {
+        return Ok(());
+    }
+    let lost = LostRevisions::load(view)?;
+    for (watch_id, start) in at_start {
+        if let Some(kept) = lost.first_kept_after(start) {
+            cancel_as_compacted(hub, kept.max(view.oldest_change()), watch_id, stream, index, out);
+        }
     }
     Ok(())
 }

@@ -2,15 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use api::etcdserverpb::{
-    LeaseGrantRequest, LeaseTimeToLiveRequest, MemberUpdateRequest, PutRequest, RangeRequest,
-};
+use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
 use cluster_tests::{Member, Plan, Role, eventually};
-use graven::{Batch, Condition, Error, KeyRange, Options, Store, TableDefinition};
+use graven::{Batch, Condition, Error, KeyRange, Store, TableDefinition};
 use harness::test_support::{
     Process, Server, TestCommand, binary, child_argument, child_command, memory_dir, server_binary,
 };
@@ -18,10 +15,10 @@ use tests::{dir_contents, enable_auth, visible_state};
 
 use super::contents::Contents;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Writes of every kind, of which some are compacted.
-fn fill(store: &Store, prefix: &str) -> Result<()> {
+pub(super) fn fill(store: &Store, prefix: &str) -> Result<()> {
     let key = |name: &str| format!("{prefix}/{name}");
     store.put(key("a"), "compacted")?;
     let compacted = store.put(key("a"), "old")?;
@@ -90,34 +87,6 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_server_shows_the_deadline_of_a_key_as_a_lease_with_the_time_that_is_left() -> Result<()> {
-    let mut server = Server::start(&[])?;
-    server.kill()?;
-    // The store was written two days ago, before a restart of the machine.
-    let options = Options::new().member_options(|options| {
-        let now = Arc::clone(&options.wall_clock);
-        options.wall_clock = Arc::new(move || now() - 2 * DAY);
-        options.boot_id = 0;
-    });
-    let store = options.open(server.data_dir())?;
-    store.write(Batch::new().put_with_ttl("token", "", 3 * DAY))?;
-    let id = store.leases()?[0].get();
-    store.put_with_ttl("expired", "", DAY)?;
-    store.close()?;
-
-    server.restart()?;
-    let client = cluster_tests::Client::at(server.endpoint().parse()?);
-    let lease =
-        client.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await?.into_inner();
-    let day_seconds = DAY.as_secs().cast_signed();
-    assert_eq!(lease.keys, ["token"]);
-    ensure!(client.get("expired").await?.is_none());
-    assert_eq!(lease.granted_ttl, 3 * day_seconds);
-    ensure!(lease.ttl.abs_diff(day_seconds) < 3600, "{lease:?}");
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() -> Result<()> {
     const JOBS: TableDefinition<(String, i32), u64> = TableDefinition::new("jobs");
     let mut server = Server::start(&[])?;
@@ -151,28 +120,6 @@ async fn a_table_keeps_its_types_in_a_server_and_gravenutl_shows_it() -> Result<
 
     let wrong = Store::open(server.data_dir())?.table(TableDefinition::<u8, u64>::new("jobs"));
     assert!(matches!(wrong, Err(Error::WrongType { .. })), "{wrong:?}");
-    Ok(())
-}
-
-#[tokio::test]
-async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
-    let dir = memory_dir();
-    let store = graven::Options::new().retention(graven::Retention::All).open(dir.path().join("source"))?;
-    let file = dir.path().join("snapshot");
-    fill(&store, "library")?;
-    let written = Contents::of_store(&store)?;
-    store.snapshot(&file)?;
-    store.put("later", "is not in the snapshot")?;
-
-    let server = Server::start_prepared(server_binary(), &[], |restored| {
-        let mut command = Command::for_test(binary("gravenutl"));
-        let output =
-            command.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(restored).output()?;
-        ensure!(output.status.success(), "{output:?}");
-        assert_eq!(Contents::of_dir(restored)?, written);
-        Ok(())
-    })?;
-    assert_eq!(Contents::of_server(&server.endpoint()).await?, written);
     Ok(())
 }
 

@@ -42,8 +42,8 @@ fn check(store: &Store, expected: &[Vec<String>]) -> Result<i64> {
     for line in numbers(expected, "lease") {
         let lease = LeaseId::new(line[0]).unwrap();
         assert_eq!(
-            (store.keep_alive(lease)?.as_secs(), store.lease_keys(lease)?),
-            (1_000_000, vec!["fix/leased".into()])
+            (store.keep_alive(lease)?.as_secs().cast_signed(), store.lease_keys(lease)?),
+            (line[1], vec!["fix/leased".into()])
         );
     }
     Ok(store.view()?.count(..)?.cast_signed())

@@ -298,7 +298,8 @@ impl Committer {
     /// If the log has entries that the database lacks, this commits them with an empty entry, as a new leader does.
     pub(super) fn commit_replayed(&mut self) -> Result<(), Error> {
         let has_replayed = self.log.durable_index() > self.opened_at;
-        if has_replayed && self.log_has_space(0, SpaceEffect::Frees)? {
+        let is_committed = self.machine.state().last_applied().term == self.log.term();
+        if has_replayed && !is_committed && self.log_has_space(0, SpaceEffect::Frees)? {
             let at = self.log.push(Bytes::new(), Instant::now());
             self.log.append_and_sync(&self.shared, None)?;
             self.machine.state_mut().advance(at);

@@ -2,14 +2,14 @@
 //!
 //! Each lease has its deadline in its record and in an index by time (`lease/stored.rs`), so an open store keeps nothing
 //! in memory for it, and opening visits none. A key has expired once the lease clock (`lease/clock.rs`) has reached that
-//! deadline. The clock never goes back, so this needs no write, and holds in every process and after a crash.
+//! deadline. The clock never goes back, so this holds in every process, and after a crash (`leases/seen_time.rs`).
 //!
 //! `leases/expired.rs` hides such keys from reads. The committer deletes them later (`commit/expired_keys.rs`), and
 //! grants the leases of puts with a TTL (`commit/key_leases.rs`).
 
 mod deadlines;
 mod expired;
-mod snapshots;
+mod seen_time;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -28,7 +28,6 @@ use super::request::{Origin, Request};
 
 pub(super) use deadlines::Deadlines;
 pub(crate) use expired::Expired;
-pub(crate) use snapshots::restore_deadlines;
 
 pub(crate) struct Leases {
     pub(super) deadlines: Arc<Deadlines>,
@@ -78,6 +77,14 @@ impl Leases {
     pub(crate) fn revoke(&self, id: i64) -> Result<i64, Error> {
         let response = self.proposals.propose(Request::end_lease(id))?;
         Ok(response.revision)
+    }
+
+    /// The deadlines of the leases in a view that was just taken, as records for a snapshot.
+    pub(crate) fn save_deadlines(&self, view: &engine::View) -> Result<Vec<Vec<u8>>, engine::Error> {
+        let now = self.deadlines.now();
+        state::snapshot::save_deadlines(view.contents(), self.deadlines.clock.read(), |lease| {
+            now.deadline_of(lease)
+        })
     }
 
     /// The time until the deadline, rounded down to milliseconds.

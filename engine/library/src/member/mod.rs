@@ -72,7 +72,7 @@ pub(crate) use directory::check_platform;
 pub(crate) use exclusive_handle::Exclusive;
 pub(crate) use handle::Member;
 pub(crate) use hold::Hold;
-pub(crate) use leases::{Expired, restore_deadlines};
+pub(crate) use leases::Expired;
 pub(crate) use member_state::{MaintenanceStatus, MemberState, now_millis};
 pub use offline::erase_log;
 pub(crate) use open::{Recovery, open};

@@ -177,10 +177,11 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         let key_leases =
             KeyLeases::new(Arc::clone(&deadlines), ids.clone(), own_user(&shared)?, options.tick);
         let mut committer = Committer::new(machine, log, key_leases, Arc::clone(&shared), options);
+        // The clock of an earlier release stops at any later entry, so the first one must be a new reading.
+        committer.continue_leases()?;
         if !saves_empty_entry {
             committer.commit_replayed()?;
         }
-        committer.continue_leases()?;
         (Some(Queue::new(Arc::clone(&shared), committer)), entries)
     };
 
@@ -219,7 +220,7 @@ fn resume_deadlines(
     identity: Identity,
     options: &Settings,
 ) -> Result<Arc<Deadlines>, Error> {
-    let deadlines = Deadlines::resume(&shared.reader.view(), identity.member_id, options);
+    let deadlines = Deadlines::resume(&shared.reader.view(), &shared.data_dir, identity.member_id, options);
     deadlines.map(Arc::new).map_err(|error| shared.read_failed(error))
 }
 

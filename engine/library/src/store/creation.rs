@@ -9,7 +9,7 @@ use state::snapshot;
 
 use super::Store;
 use crate::file_modes::FileModes;
-use crate::member::{Provenance, StoredOptions, check_platform, on_own_stack, restore_deadlines};
+use crate::member::{Provenance, StoredOptions, check_platform, on_own_stack};
 use crate::{Error, Options, Result, directories};
 
 impl Options {
@@ -37,7 +37,7 @@ impl Options {
             let provenance = if is_servers { Provenance::Server } else { Provenance::Unknown };
             StoredOptions::resolve(store.contents(), &settings, provenance)?.put(store)
         };
-        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_options, restore_deadlines);
+        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_options);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
         restored.map_err(|error| failure(error, snapshot, &dir))?;
         ownership.apply();

@@ -4,11 +4,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::files;
-use graven::{Error, KeyRange, Options, Retention, Store, TableDefinition};
+use engine::{BaseShape, OsFile};
+use graven::{Batch, Error, KeyRange, Options, Retention, Store, TableDefinition};
 use harness::test_support::memory_dir;
+use sha2::{Digest as _, Sha256};
 
 use crate::setup::with_small_segments;
 
@@ -18,7 +21,9 @@ const OTHER_TYPES: TableDefinition<(String, u32), u64> = TableDefinition::new("p
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The revision that the feed has acknowledged.
 const ACKNOWLEDGED: i64 = 30;
-const LOADED_KEYS: u32 = 3000;
+const LOADED_KEYS: u32 = 600;
+/// The base has the history before this revision.
+const COMPACTED: i64 = 6;
 
 fn options() -> Options {
     with_small_segments()
@@ -28,6 +33,54 @@ fn options() -> Options {
         .file_mode(0o640)
 }
 
+fn loaded_key(number: u32) -> String {
+    format!("load/{number:05}")
+}
+
+fn loaded_value(number: u32) -> String {
+    format!("a text that repeats, {number}; ").repeat(20)
+}
+
+/// It does not compress, and the sweep leaves its 33 KiB in their extent.
+fn large_value() -> Vec<u8> {
+    (0..33 * 32_u32).flat_map(|number| Sha256::digest(number.to_be_bytes())).collect()
+}
+
+/// The part that goes to the base runs.
+fn write_oldest_part(store: &Store) {
+    store.table(PRICES).unwrap().put(("tea", 1), 12.5).unwrap();
+    let mut batch = Batch::new();
+    batch.put_with_ttl("fix/leased", "kept", 50 * YEAR).put("large", large_value());
+    batch.put("long/".repeat(600), "a long key").put("secret/old", "a secret; ".repeat(20));
+    for number in 0..LOADED_KEYS {
+        batch.put(loaded_key(number), loaded_value(number));
+    }
+    store.write(&batch).unwrap();
+}
+
+/// Gives a closed store a base with many segments, which the library does only for far more data. The deltas get blind
+/// puts and tombstones, and further blind puts stay in the young layer.
+fn shape_base(dir: &Path) {
+    let file = OsFile::open(&files::database(dir)).unwrap();
+    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    store.set_compression(Some(engine::Compression::except(["secret/"])));
+    store.set_base_shape(BaseShape { window_bytes: 1 << 20, ..BaseShape::TINY });
+    store.set_blind_puts(true);
+    for round in 0..3 {
+        let mut write = store.begin();
+        for number in (round..LOADED_KEYS).step_by(20) {
+            write.put(loaded_key(number).as_bytes(), loaded_value(number).as_bytes(), 0).unwrap();
+        }
+        write.delete(loaded_key(LOADED_KEYS - 1 - round).as_bytes()).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        store.compact(store.revision()).unwrap();
+        while !store.compact_slice(1000).unwrap().done {}
+    }
+    assert_eq!((store.compact_revision(), store.has_deltas().unwrap()), (COMPACTED, true));
+    store.checkpoint_now().unwrap();
+}
+
 /// The part that a killed store has in its database.
 fn write_first_part(store: &Store) {
     let feed = store.feed("mirror", KeyRange::prefix("fix/a/")).unwrap();
@@ -35,15 +88,6 @@ fn write_first_part(store: &Store) {
         store.put(format!("fix/a/{}", number % 7), format!("value {number}")).unwrap();
     }
     feed.acknowledge(ACKNOWLEDGED - 10).unwrap();
-    store.put_with_ttl("ttl/first", "kept", 50 * YEAR).unwrap();
-    store.table(PRICES).unwrap().put(("tea", 1), 12.5).unwrap();
-    let mut loader = store.loader();
-    for number in 0..LOADED_KEYS {
-        loader
-            .put(format!("load/{number:05}"), format!("a text that repeats, {number}; ").repeat(20))
-            .unwrap();
-    }
-    loader.finish().unwrap();
     store.member().checkpoint().unwrap();
 }
 
@@ -63,7 +107,9 @@ fn write_stores(top: &Path) {
     let [closed, killed, restored] = NAMES.map(|name| top.join(name).with_extension("graven"));
     let backup = top.join("backup");
     for dir in [&closed, &killed] {
-        let store = options().open(dir).unwrap();
+        write_oldest_part(&options().open(dir).unwrap());
+        shape_base(dir);
+        let store = with_small_segments().open(dir).unwrap();
         write_first_part(&store);
         store.snapshot(&backup).unwrap();
         write_second_part(&store);
@@ -74,11 +120,27 @@ fn write_stores(top: &Path) {
     write_second_part(&with_small_segments().restore(&backup, restored).unwrap());
 }
 
+fn check_keys(store: &Store) {
+    assert_eq!(store.view_at(COMPACTED + 1).unwrap().get("fix/a/0"), Ok(Some(&b"value 0"[..])));
+    let view = store.view().unwrap();
+    assert_eq!(view.count(KeyRange::prefix("load/")), Ok(u64::from(LOADED_KEYS) - 103));
+    for number in 100..LOADED_KEYS - 3 {
+        let entry = view.entry(loaded_key(number)).unwrap().unwrap();
+        let version = if number % 20 < 3 { 2 } else { 1 };
+        assert_eq!(
+            (entry.value, entry.create_revision, entry.version),
+            (loaded_value(number).as_bytes(), 3, version)
+        );
+    }
+    assert_eq!(view.get("large"), Ok(Some(&large_value()[..])));
+    assert_eq!(view.get("long/".repeat(600)), Ok(Some(&b"a long key"[..])));
+}
+
 fn check(top: &Path, name: &str) {
     let store = Store::open(top.join(name).with_extension("graven")).unwrap();
+    check_keys(&store);
     store.defragment().unwrap();
-    assert_eq!(store.view_at(2).unwrap().get("fix/a/0"), Ok(Some(&b"value 0"[..])));
-    assert_eq!(store.view().unwrap().count(KeyRange::prefix("load/")), Ok(u64::from(LOADED_KEYS) - 100));
+    check_keys(&store);
     let mode = fs::metadata(files::database(store.path())).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o640);
 
@@ -86,9 +148,10 @@ fn check(top: &Path, name: &str) {
         let lease = store.view().unwrap().entry(key).unwrap().unwrap().lease.unwrap();
         store.time_to_live(lease).unwrap()
     };
-    let difference = time_left("ttl/second") - time_left("ttl/first");
+    let difference = time_left("ttl/second") - time_left("fix/leased");
     assert!(difference.abs_diff(10 * YEAR) < YEAR / 365, "{difference:?}");
 
+    assert_eq!(store.table(PRICES).unwrap().get(("tea", 1)), Ok(Some(12.5)));
     assert_eq!(store.table(PRICES).unwrap().get(("tea", 2)), Ok(Some(0.5)));
     assert!(matches!(store.table(OTHER_TYPES), Err(Error::WrongType { .. })));
     let feed = store.feed("mirror", KeyRange::prefix("fix/a/"));

@@ -439,7 +439,8 @@ impl Store {
     }
 
     /// Whether a segment has deltas.
-    pub(crate) fn has_deltas(&mut self) -> Result<bool, Error> {
+    /// Whether a segment has a delta run.
+    pub fn has_deltas(&mut self) -> Result<bool, Error> {
         Ok(self.has_base() && !self.segment_lists()?.with_deltas.is_empty())
     }
 

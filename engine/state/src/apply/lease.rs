@@ -13,8 +13,8 @@ use super::spills::Spiller;
 use super::{ApplyResult, Host};
 use crate::kv::Failure;
 use crate::lease::{
-    CLOCK_KEY, CheckpointTimes, ClockReading, Grant, GrantTimes, Lessor, MAX_TTL_SECONDS, Publication,
-    StoredLease, lease_exists, seconds_rounded_up,
+    CLOCK_KEY, CheckpointTimes, ClockReading, Grant, GrantTimes, Lessor, MAX_TTL_SECONDS, StoredLease,
+    lease_exists,
 };
 use crate::metrics::Operations;
 
@@ -107,29 +107,26 @@ pub(super) fn checkpoint(store: &mut Store, lessor: &Lessor, body: Bytes) -> Res
     Ok(())
 }
 
-/// Replaces the library's deadlines with remaining TTLs once a server publishes itself, and removes their clock. A
-/// snapshot in etcd's format lacks both, so the members' hashes could differ.
-pub(super) fn remove_clock(
-    store: &mut Store,
-    lessor: &Lessor,
-    publication: Bytes,
-) -> Result<(), engine::Error> {
+/// Removes the library's clock once a server publishes itself. A snapshot in etcd's format lacks it, so the members'
+/// hashes could differ.
+///
+/// The leader has replaced the deadlines with lease checkpoints before, unless it is of 0.6.0. Those that are left get the
+/// time that they had at the stored reading, as in that release.
+pub(super) fn remove_clock(store: &mut Store, lessor: &Lessor) -> Result<(), engine::Error> {
     let Some(reading) = ClockReading::stored(store.contents())? else { return Ok(()) };
-    let now_micros =
-        Publication::decode(publication).unwrap_or_default().clock_micros.max(reading.elapsed_micros);
     store.system_delete(SystemBucket::Meta, CLOCK_KEY)?;
 
-    for (_, record) in store.contents().system_range(SystemBucket::Lease)? {
-        let Ok(old) = StoredLease::decode(record) else { continue };
-        let indexed = Some(old.deadline_micros).filter(|deadline| *deadline != 0);
-        let Some(deadline_micros) = indexed.or(old.old_deadline(&reading)) else { continue };
-        let left = Duration::from_micros(deadline_micros.saturating_sub(now_micros)).min(old.exact_ttl());
-        // The value 0 would mean the full TTL.
-        let remaining_ttl = seconds_rounded_up(left).max(1);
-        if indexed.is_some() || remaining_ttl < old.remaining_ttl {
+    let mut with_deadline = Vec::new();
+    StoredLease::for_each(store.contents(), |lease| {
+        with_deadline.extend(lease.deadline(&reading).map(|deadline_micros| (lease, deadline_micros)));
+        Ok(())
+    })?;
+    for (old, deadline_micros) in with_deadline {
+        let left = Duration::from_micros(deadline_micros.saturating_sub(reading.elapsed_micros));
+        let remaining_ttl = lessor.continue_from(old.id, left.min(old.exact_ttl()));
+        if old.deadline_micros != 0 || remaining_ttl < old.remaining_ttl {
             old.without_deadline(remaining_ttl).replace(&old, store)?;
             lessor.checkpointed(old.id, remaining_ttl);
-            lessor.continue_from(old.id, left);
         }
     }
     Ok(())

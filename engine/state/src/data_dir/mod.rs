@@ -15,6 +15,7 @@
 //!   member/replica       the age of a replica's data, and whether its hash has differed
 //!   member/record        figures and events of the last 48 hours; safe to delete
 //!   member/unsynced      writes of the library that are not yet in the log (see `storage::unsynced`)
+//!   member/lease-clock   when a read of the library last hid an expired key (see `lease::ClockFile`)
 //!   member/witness       the last record of the witness that this member has seen
 //!   member/two-copies    with a witness: the peer has every committed entry; safe to delete
 //!   member/wal/          WAL segments (unless --wal-dir is set)

@@ -67,6 +67,8 @@ pub struct ClockReading {
     pub continues: bool,
     /// Every lease has a deadline in the index (`stored.rs`).
     pub has_all_deadlines: bool,
+    /// Reads may hide the keys up to this deadline, so after a restart of the machine the clock shows at least this time.
+    pub min_after_restart_micros: u64,
 }
 
 api::message!(ClockReading {
@@ -80,6 +82,7 @@ api::message!(ClockReading {
     8 => min_wall_micros: packed uint64,
     10 => continues: bool,
     11 => has_all_deadlines: bool,
+    12 => min_after_restart_micros: uint64,
 });
 
 /// The lease clock of an open store.
@@ -129,6 +132,20 @@ impl ClockReading {
         let stored = contents.system_get(SystemBucket::Meta, CLOCK_KEY)?;
         let reading = stored.and_then(|stored| ClockReading::decode(stored).ok());
         Ok(reading.filter(|reading| reading.clock_id != 0))
+    }
+
+    /// Like [`ClockReading::stored`], for a store in which no other program has written after the term `last_term`.
+    ///
+    /// After the reading of an earlier release, such a program may have renewed leases only in its memory. Otherwise
+    /// that clock continues too.
+    pub fn stored_until(
+        contents: Contents<'_>,
+        last_term: u64,
+    ) -> Result<Option<ClockReading>, engine::Error> {
+        Ok(ClockReading::stored(contents)?.map(|reading| ClockReading {
+            continues: reading.continues || reading.term == last_term,
+            ..reading
+        }))
     }
 
     pub fn store(&self, store: &mut Store) -> Result<(), engine::Error> {
@@ -188,7 +205,9 @@ impl LeaseClock {
 fn offset_after(reading: Option<&ClockReading>, now: Sample) -> (u64, WallTimes) {
     let (passed_micros, wall_times) = WallTimes::after(reading, now);
     let elapsed_micros = reading.map_or(0, |reading| {
-        reading.elapsed_micros.saturating_add(if reading.continues { passed_micros } else { 0 })
+        let passed_micros = if reading.continues { passed_micros } else { 0 };
+        let min_micros = if reading.boot_id == now.boot_id { 0 } else { reading.min_after_restart_micros };
+        reading.elapsed_micros.saturating_add(passed_micros).max(min_micros)
     });
     (elapsed_micros.clamp(FIRST_MICROS, LAST_MICROS).wrapping_sub(now.boot_micros), wall_times)
 }

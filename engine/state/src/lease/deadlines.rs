@@ -289,11 +289,21 @@ impl Deadlines {
         found
     }
 
-    /// Moves a lease's deadline, unless it is earlier already.
+    /// Moves a lease's deadline, unless it is earlier already or a client has renewed the lease.
     pub(super) fn shorten(&mut self, id: i64, at: Instant) {
-        if self.leases.get(&id).and_then(|lease| *lease.expiry()).is_some_and(|deadline| at < deadline) {
+        let lease = self.leases.get(&id).filter(|lease| !lease.checkpoint.renewed);
+        if lease.and_then(|lease| *lease.expiry()).is_some_and(|deadline| at < deadline) {
             self.set(id, at);
         }
+    }
+
+    /// Like `begin_checkpoint`, for a checkpoint that is needed in any case. That of a renewed lease is cleared.
+    pub(super) fn begin_takeover(&mut self, id: i64, remaining_ttl: i64) -> Option<LeaseCheckpoint> {
+        let Lease { ttl, checkpoint, .. } = self.leases.get_mut(&id)?;
+        checkpoint.proposed = true;
+        let remaining_ttl =
+            if checkpoint.renewed { 0 } else { remaining_ttl.min(checkpoint.remaining_ttl(*ttl)) };
+        Some(LeaseCheckpoint { id, remaining_ttl })
     }
 
     /// Sets a lease's deadline, and moves its check to the same time.

@@ -123,10 +123,25 @@ impl Lessor {
     }
 
     /// Makes a primary continue from the time that a lease has left, as after an election. An expired lease gets none.
-    pub(crate) fn continue_from(&self, id: i64, left: Duration) {
+    /// Returns the remaining TTL for its checkpoint.
+    pub(crate) fn continue_from(&self, id: i64, left: Duration) -> i64 {
         let extension = if left.is_zero() { Duration::ZERO } else { self.election_timeout };
         let at = self.now() + left + extension;
         self.deadlines_mut().shorten(id, at);
+        // The value 0 would mean the full TTL.
+        super::seconds_rounded_up(left).max(1)
+    }
+
+    /// Takes over a deadline of the library, which is `left` from now, and returns the checkpoint that replaces it. That
+    /// is handled like one of [`Lessor::begin_checkpoints`]. `None` if the lease has ended.
+    pub fn begin_takeover(&self, id: i64, left: Duration) -> Option<LeaseCheckpoint> {
+        let remaining_ttl = self.continue_from(id, left);
+        self.deadlines_mut().begin_takeover(id, remaining_ttl)
+    }
+
+    /// Whether an expired lease has waited longer than `limit` for the first attempt to revoke it.
+    pub fn has_backlog(&self, limit: Duration) -> bool {
+        self.deadlines().next_check().is_some_and(|due| due + limit < self.now())
     }
 
     /// This member is leader in `term`, and has applied all entries of earlier terms.
@@ -338,6 +353,20 @@ mod tests {
         assert_eq!([1, 2].map(|id| lessor.renew(id)), [Renewal::Expiring, Renewal::Renewed(4)]);
         advance(2);
         assert_eq!(lessor.renew(3), Renewal::Expiring);
+    }
+
+    #[test]
+    fn a_takeover_shortens_a_lease_unless_it_was_renewed() {
+        let (lessor, clock) = lessor();
+        (1..=3).for_each(|id| lessor.granted(id, 60));
+        lessor.renew(3);
+        let take = |(id, left)| Some(lessor.begin_takeover(id, Duration::from_millis(left))?.remaining_ttl);
+        assert_eq!([(1, 0), (2, 9500), (3, 0), (4, 0)].map(take), [Some(1), Some(10), Some(0), None]);
+        assert_eq!([1, 2, 3].map(|id| lessor.remaining(id).unwrap().seconds), [0, 10, 60]);
+        assert_eq!(lessor.renew(2), Renewal::Checkpointed { term: 1 });
+
+        *clock.lock().unwrap() += Duration::from_secs(2);
+        assert_eq!([1, 2].map(|limit| lessor.has_backlog(Duration::from_secs(limit))), [true, false]);
     }
 
     #[test]

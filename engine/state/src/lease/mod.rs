@@ -17,6 +17,7 @@
 
 mod checkpoint;
 mod clock;
+mod clock_file;
 mod deadlines;
 mod lessor;
 mod pacer;
@@ -28,10 +29,11 @@ use std::time::Duration;
 
 pub use checkpoint::{CheckpointMode, checkpoint_interval};
 pub use clock::{BOOT_ID, CLOCK_KEY, ClockReading, LeaseClock, SystemClock, SystemClocks, micros};
+pub use clock_file::ClockFile;
 pub use deadlines::{Remaining, Renewal};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
-pub use stored::{CheckpointTimes, Due, GrantTimes, Publication, StoredLease};
+pub use stored::{CheckpointTimes, Due, GrantTimes, StoredLease};
 
 /// The maximum TTL in seconds: 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;

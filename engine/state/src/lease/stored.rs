@@ -11,7 +11,6 @@
 
 use std::time::Duration;
 
-use api::membershippb::Attributes;
 use engine::{Contents, Error, Store, SystemBucket};
 use prost::Message as _;
 
@@ -69,21 +68,6 @@ api::message!(CheckpointTimes {
     20003 => deadlines_micros: packed uint64,
 });
 
-/// A `ClusterMemberAttrSetRequest`, with which a server also takes over the library's deadlines.
-#[derive(Clone, Debug, Default)]
-pub struct Publication {
-    pub member_id: u64,
-    pub member_attributes: Option<Attributes>,
-    /// The time on the lease clock. It is 0 if the store has none.
-    pub clock_micros: u64,
-}
-
-api::message!(Publication {
-    1 => member_id: uint64,
-    2 => member_attributes: optional message,
-    20001 => clock_micros: uint64,
-});
-
 /// A place in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due {
@@ -123,6 +107,11 @@ impl StoredLease {
     /// The deadline of an earlier release, if it is on the clock of this reading.
     pub fn old_deadline(&self, reading: &ClockReading) -> Option<u64> {
         (self.old_clock_id == reading.clock_id).then_some(self.old_deadline_micros)
+    }
+
+    /// The deadline of any release, if it is on the clock of this reading.
+    pub fn deadline(&self, reading: &ClockReading) -> Option<u64> {
+        Some(self.deadline_micros).filter(|deadline| *deadline != 0).or(self.old_deadline(reading))
     }
 
     /// The record is verified like a key of `contents`.

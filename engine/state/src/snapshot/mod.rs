@@ -29,9 +29,11 @@ use crate::bolt;
 use crate::bolt::{Entry, Reader, Source};
 
 pub use auth::name_key;
-pub use leases::LeaseTimes;
+pub use leases::{LeaseTimes, save_deadlines};
 pub use membership::{Membership, cluster_id, decode_member, encode_member, member_id};
-pub use new_member::{InitialLog, NewMember, default_identity, default_member, restore_sole_member};
+pub use new_member::{
+    InitialLog, NewMember, default_identity, default_member, is_of_library, restore_sole_member,
+};
 pub use restore::{Compacted, compact, restore, restore_stored, restore_stream};
 pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
 pub use save::{SnapshotMeta, SnapshotWriter};

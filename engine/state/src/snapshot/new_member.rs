@@ -14,7 +14,8 @@ use entries::{Bootstrap, Config, FailStop, Identity, InitialMember, LogOpener, P
 use sha2::{Digest as _, Sha256};
 
 use super::leases::saved_deadlines;
-use super::{Compacted, VERSION_KEY, cluster_id, each_record, encode_member, member_id, restore};
+use super::{Compacted, Membership, VERSION_KEY, cluster_id, each_record, encode_member, member_id, restore};
+use crate::bolt::{Reader, Source};
 use crate::snapshot::new_directory::{NewDirectory, at};
 use crate::snapshot::{Error, leases};
 use crate::{bolt, lost_revisions};
@@ -25,6 +26,8 @@ pub struct NewMember {
     // Declared first, so that it is closed before its file is removed.
     store: Store,
     directory: NewDirectory,
+    /// The records of [`NewMember::keep_deadlines`].
+    deadlines: Vec<Vec<u8>>,
 }
 
 /// The initial contents of the member's log.
@@ -51,7 +54,7 @@ impl NewMember {
             .map_err(failed)?;
         drop(created);
         let store = Store::open(Arc::new(OsFile::new(file)), Options::default())?;
-        Ok(Self { store, directory })
+        Ok(Self { store, directory, deadlines: Vec::new() })
     }
 
     /// Compresses values while they are restored. Otherwise the member does that after its start.
@@ -61,25 +64,31 @@ impl NewMember {
         Ok(())
     }
 
-    /// The member's store. The caller must make its changes durable.
+    /// The member's store.
     pub fn store(&mut self) -> &mut Store {
         &mut self.store
     }
 
-    /// Writes the log, after which a member can start. Returns the newest revision.
-    pub fn complete(self, initial: InitialLog) -> Result<i64, Error> {
-        self.complete_with(initial, |_| Ok(()))
+    /// Lets the leases keep the deadlines that the library has saved in the snapshot, instead of their full TTL.
+    pub fn keep_deadlines<S: Source>(&mut self, snapshot: &Reader<S>) -> Result<(), Error> {
+        self.directory.raise_format(base::files::LIBRARY_FORMAT)?;
+        self.deadlines = saved_deadlines(snapshot)?;
+        Ok(())
     }
 
-    /// `change_leases` runs when all leases have their full TTL. It must make its changes durable.
-    pub(crate) fn complete_with(
-        self,
-        initial: InitialLog,
-        change_leases: impl FnOnce(&mut Store) -> Result<(), Error>,
-    ) -> Result<i64, Error> {
-        let Self { mut store, directory } = self;
+    /// A revision that the lost history [cannot have reached](lost_revisions::after_restore). It differs from call to
+    /// call, so several members must not each ask for their own.
+    pub fn unused_revision(&self) -> Result<i64, Error> {
+        let next = lost_revisions::after_restore(self.store.revision(), base::text::since_epoch());
+        next.ok_or_else(|| Error::Foreign("too few revisions are left after its last one".into()))
+    }
+
+    /// Writes the store and the log, after which a member can start. Returns the newest revision.
+    pub fn complete(self, initial: InitialLog) -> Result<i64, Error> {
+        let Self { mut store, directory, deadlines } = self;
         leases::renew_all(&mut store)?;
-        change_leases(&mut store)?;
+        leases::restore_deadlines(&mut store, &deadlines)?;
+        store.checkpoint_now()?;
         let revision = store.revision();
         drop(store);
         begin_log(directory.claim_wal_dir()?, initial)?;
@@ -127,20 +136,16 @@ pub fn default_member(id: u64) -> InitialMember {
 ///
 /// The revision is [raised](lost_revisions::after_restore). Before that, `store_options` learns whether a server has run on
 /// the data.
-///
-/// `store_deadlines` gets the records that the library has saved, if any, before the directory is complete. It must make
-/// its changes durable.
 pub fn restore_sole_member(
     file: File,
     data_dir: &Path,
     wal_dir: Option<&Path>,
     store_options: impl FnOnce(&mut Store, bool) -> Result<(), engine::Error>,
-    store_deadlines: impl FnOnce(&mut Store, &[Vec<u8>]) -> Result<(), Error>,
 ) -> Result<i64, Error> {
     check_hash(&file)?;
-    let reader = bolt::Reader::open(file)?;
+    let reader = Reader::open(file)?;
     let mut new = NewMember::begin(data_dir, wal_dir)?;
-    new.directory.raise_format(base::files::LIBRARY_FORMAT)?;
+    new.keep_deadlines(&reader)?;
     restore(&reader, new.store(), Compacted::AsSaved)?;
 
     let mut is_servers = false;
@@ -149,14 +154,24 @@ pub fn restore_sole_member(
         Ok(())
     })?;
     store_options(new.store(), is_servers)?;
-    let next = lost_revisions::after_restore(new.store.revision(), base::text::since_epoch());
-    let next = next.ok_or_else(|| Error::Foreign("too few revisions are left after its last one".into()))?;
+    let next = new.unused_revision()?;
     lost_revisions::skip_to(new.store(), next)?;
 
     let identity = default_identity();
     let log =
         InitialLog { identity, members: vec![default_member(identity.member_id)], requests: Vec::new() };
-    new.complete_with(log, |store| store_deadlines(store, &saved_deadlines(&reader)?))
+    new.complete(log)
+}
+
+/// Whether the library has saved this snapshot.
+pub fn is_of_library<S: Source>(snapshot: &Reader<S>) -> Result<bool, Error> {
+    // Up to 0.6.0 the library saved no record without leases. Only a server sets the version, and publishes client URLs.
+    let is_unserved = |found: Membership| {
+        let is_default =
+            |own: &MemberRecord| own.id == default_identity().member_id && own.client_urls.is_empty();
+        found.version().is_none() && matches!(&found.members[..], [own] if is_default(own))
+    };
+    Ok(!saved_deadlines(snapshot)?.is_empty() || Membership::read(snapshot).is_ok_and(is_unserved))
 }
 
 fn check_hash(mut file: &File) -> Result<(), Error> {

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::bolt;
 use crate::bolt::{Layout, Sizes, Writer};
-use crate::snapshot::leases::{LeaseTimes, deadlines_key, renewed};
+use crate::snapshot::leases::{LeaseTimes, deadlines_key, record_to_save};
 use crate::snapshot::{DOWNGRADE_KEY, Error, VERSION_KEY, encode_member};
 
 pub(crate) const HISTORY: &str = "key";
@@ -41,7 +41,7 @@ impl SnapshotWriter {
     }
 
     /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop. It also
-    /// saves `deadlines`, for [`restore_sole_member`](crate::snapshot::restore_sole_member).
+    /// saves `deadlines`, from [`save_deadlines`](crate::snapshot::save_deadlines).
     pub fn without_compacted(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
         Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)
@@ -225,11 +225,7 @@ async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> 
 
 async fn emit_leases(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
     let emit = |id: &[u8], stored: &[u8]| -> Result<(), Error> {
-        let renewed = match meta.leases {
-            LeaseTimes::Whole => renewed(stored),
-            LeaseTimes::Remaining => None,
-        };
-        Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
+        Ok(pass.record(id, record_to_save(stored, meta.leases).as_deref().unwrap_or(stored))?)
     };
     view.system_entries_in_steps(SystemBucket::Lease, emit).await
 }

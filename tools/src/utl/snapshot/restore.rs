@@ -14,8 +14,10 @@ use engine::{OsFile, Store};
 use etcd_store::convert::CountedFile;
 use replication::InitialMember;
 use serde_json::Value;
-use state::bolt::Reader;
-use state::snapshot::{self, Compacted, SnapshotWriter};
+use state::bolt::{Reader, Source};
+use state::lease::ClockReading;
+use state::lost_revisions;
+use state::snapshot::{self, Compacted, NewMember, SnapshotWriter};
 
 use super::destination::{self, Destination};
 use super::{check_whole_snapshot, ends_within_hash, hash_mismatch, hash_offset};
@@ -131,13 +133,40 @@ fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> 
         };
         let reader =
             Reader::open(CountedFile::new(file.try_clone().map_err(|error| failed(&error))?, &on_progress));
+        let members = beginning.members.len();
         let loaded =
-            reader.map_err(Into::into).and_then(|reader| snapshot::restore(&reader, new.store(), compacted));
+            reader.map_err(Into::into).and_then(|reader| load(&reader, &mut new, compacted, members));
         // Report a hash mismatch first, because it explains any other error.
         checked.join().expect("hashing does not panic")?;
         loaded.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
     })?;
     new.complete(beginning).map_err(|error| error.to_string())
+}
+
+/// A snapshot of the library keeps its deadlines, and its lost revisions are skipped, as by `Store::restore`.
+fn load<S: Source>(
+    reader: &Reader<S>,
+    new: &mut NewMember,
+    compacted: Compacted,
+    members: usize,
+) -> Result<(), snapshot::Error> {
+    snapshot::restore(reader, new.store(), compacted)?;
+    if !snapshot::is_of_library(reader)? {
+        return Ok(());
+    }
+    new.keep_deadlines(reader)?;
+    if compacted != Compacted::AsSaved {
+        return Ok(());
+    }
+    let next = new.unused_revision()?;
+    if members > 1 {
+        return Err(snapshot::Error::Target(format!(
+            "it is a snapshot of the library, and all members must skip the same lost revisions: give each \
+             --bump-revision {} --mark-compacted",
+            next - new.store().revision()
+        )));
+    }
+    Ok(lost_revisions::skip_to(new.store(), next)?)
 }
 
 /// Mentions `--skip-hash-check` only for a file that can be restored with it.
@@ -180,7 +209,16 @@ fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, sna
     let name = scratch.join("converted-snapshot");
     let file = File::create_new(&name)?;
     std::fs::remove_file(name)?;
-    SnapshotWriter::for_client(store.reader().view(), || true)?.write(BufWriter::new(&file))?;
+    let view = store.reader().view();
+    let writer = match ClockReading::stored(view.contents())? {
+        Some(reading) => {
+            let deadlines =
+                snapshot::save_deadlines(view.contents(), reading.clone(), |lease| lease.deadline(&reading))?;
+            SnapshotWriter::without_compacted(view, deadlines)?
+        }
+        None => SnapshotWriter::for_client(view, || true)?,
+    };
+    writer.write(BufWriter::new(&file))?;
     Ok(Some(file))
 }
 

@@ -119,6 +119,9 @@ impl Committer {
     pub(super) fn time_to_unneeded_leases(&mut self, now: Instant) -> Result<Option<Duration>, Error> {
         self.take_detached_leases();
         let deadlines = &self.key_leases.deadlines;
+        if self.log.unwritten_since().is_none() {
+            deadlines.seen.stored(self.key_leases.reading.elapsed_micros);
+        }
         if deadlines.has_passed(deadlines.first_micros()) {
             self.read(|contents| deadlines.update_first(contents))?;
         }
@@ -290,7 +293,9 @@ impl Committer {
             let Some(last) = leases.last() else { return Ok(()) };
             after = *last;
             for due in leases {
-                if !self.add_revocation(due.id(), self.expiry_ticket())? {
+                // A deletion never rests on the index alone.
+                let has_expired = self.read(|contents| expired.contains(contents, due.id()))?;
+                if has_expired && !self.add_revocation(due.id(), self.expiry_ticket())? {
                     return self.commit_own_entries();
                 }
             }

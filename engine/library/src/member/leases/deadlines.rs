@@ -11,8 +11,10 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use engine::{Contents, Error, Reader, View};
-use state::lease::{ClockReading, Due, LeaseClock, StoredLease, SystemClocks, micros};
+use state::data_dir::DataDir;
+use state::lease::{ClockFile, ClockReading, Due, LeaseClock, StoredLease, SystemClocks, micros};
 
+use super::seen_time::{self, SeenTime};
 use super::{Expired, LeaseIds};
 use crate::member::Settings;
 
@@ -20,7 +22,8 @@ use crate::member::Settings;
 const NO_DEADLINE: u64 = u64::MAX;
 
 pub(in crate::member) struct Deadlines {
-    pub(in crate::member) clock: LeaseClock,
+    pub(in crate::member) clock: Arc<LeaseClock>,
+    pub(in crate::member) seen: Arc<SeenTime>,
     pub(in crate::member) ids: LeaseIds,
     /// No lease expires before this time, so most reads need no lock. It may be too early.
     first_micros: AtomicU64,
@@ -47,6 +50,7 @@ struct Unindexed {
 pub(in crate::member) struct Moment {
     pub(in crate::member) micros: u64,
     exceptions: Arc<Exceptions>,
+    seen: Arc<SeenTime>,
 }
 
 /// Keeps a lease until it is dropped.
@@ -59,22 +63,24 @@ impl Deadlines {
     /// `view` must have the whole log, and no entry of this opening.
     pub(in crate::member) fn resume(
         view: &View,
+        data_dir: &Arc<DataDir>,
         member_id: u64,
         options: &Settings,
     ) -> Result<Deadlines, Error> {
         let contents = view.contents();
-        let mut reading = ClockReading::stored(contents)?;
-        if let Some(reading) = &mut reading {
-            // After the reading of an earlier release, another program may have renewed leases only in its memory.
-            reading.continues |= reading.term == view.applied().term;
-        }
+        let reading = ClockReading::stored_until(contents, view.applied().term)?;
+        let (file, seen) = ClockFile::open(Arc::clone(data_dir), options.file_mode);
         let system = SystemClocks {
             wall: Arc::clone(&options.wall_clock),
             boot: Arc::clone(&options.boot_clock),
             boot_id: options.boot_id,
         };
+        let clock = Arc::new(LeaseClock::resume(seen_time::latest(reading.as_ref(), seen).as_ref(), system));
+        let stored_micros = reading.as_ref().map_or(0, |reading| reading.elapsed_micros);
+        let file = (!options.is_read_only).then_some(file);
         let deadlines = Deadlines {
-            clock: LeaseClock::resume(reading.as_ref(), system),
+            seen: Arc::new(SeenTime::new(Arc::clone(&clock), stored_micros, file)),
+            clock,
             ids: LeaseIds::new(member_id, (options.wall_clock)(), contents)?,
             first_micros: AtomicU64::new(0),
             exceptions: RwLock::default(),
@@ -86,7 +92,7 @@ impl Deadlines {
 
     /// For a reader beside a writer in another process. `show` gives `view` to the readers.
     pub(in crate::member) fn follow(&self, view: &View, show: impl FnOnce()) -> Result<(), Error> {
-        let reading = ClockReading::stored(view.contents())?;
+        let reading = ClockReading::stored_until(view.contents(), view.applied().term)?;
         let mut exceptions = self.lock();
         self.expect(0);
         if let Some(reading) = reading.as_ref().filter(|reading| reading.continues) {
@@ -197,7 +203,15 @@ impl Deadlines {
 
     fn at_now<T>(&self, read: impl FnOnce() -> T) -> (T, Moment) {
         let exceptions = self.exceptions.read().unwrap_or_else(PoisonError::into_inner);
-        (read(), Moment { micros: self.clock.now_micros(), exceptions: Arc::clone(&exceptions) })
+        (read(), self.moment(&exceptions))
+    }
+
+    fn moment(&self, exceptions: &Arc<Exceptions>) -> Moment {
+        Moment {
+            micros: self.clock.now_micros(),
+            exceptions: Arc::clone(exceptions),
+            seen: Arc::clone(&self.seen),
+        }
     }
 
     /// Keeps a lease that is not granted yet. Also returns the time.
@@ -213,9 +227,13 @@ impl Deadlines {
         reader: &Reader,
     ) -> Result<Option<(Kept<'_>, u64, StoredLease)>, Error> {
         let mut exceptions = self.lock();
-        let now = Moment { micros: self.clock.now_micros(), exceptions: Arc::clone(&exceptions) };
-        let lease = StoredLease::read(reader.view().contents().verifying(), id)?;
-        let Some(lease) = lease.filter(|lease| !now.has_expired(lease)) else { return Ok(None) };
+        let (now, view) = (self.moment(&exceptions), reader.view());
+        let Some(lease) = StoredLease::read(view.contents().verifying(), id)? else { return Ok(None) };
+        if now.has_expired(&lease) {
+            drop(exceptions);
+            now.reveals_expiry(&lease);
+            return Ok(None);
+        }
         Arc::make_mut(&mut exceptions).kept.push(id);
         Ok(Some((Kept { deadlines: self, id }, now.micros, lease)))
     }
@@ -241,6 +259,12 @@ impl Moment {
     pub(in crate::member) fn has_expired(&self, lease: &StoredLease) -> bool {
         self.deadline_of(lease).is_some_and(|deadline| deadline <= self.micros)
             && !self.exceptions.kept.contains(&lease.id)
+    }
+
+    /// Like [`Moment::has_expired`], for a result that a caller learns.
+    pub(super) fn reveals_expiry(&self, lease: &StoredLease) -> bool {
+        let passed = self.deadline_of(lease).filter(|_| self.has_expired(lease));
+        passed.inspect(|deadline| self.seen.cover(*deadline)).is_some()
     }
 
     pub(super) fn keeps_leases(&self) -> bool {

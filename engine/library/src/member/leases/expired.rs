@@ -68,7 +68,7 @@ impl Expired {
     pub fn contains(&self, contents: Contents<'_>, lease: i64) -> Result<bool, Error> {
         match &self.0 {
             Some(now) if lease != 0 => {
-                Ok(StoredLease::read(contents, lease)?.is_some_and(|lease| now.has_expired(&lease)))
+                Ok(StoredLease::read(contents, lease)?.is_some_and(|lease| now.reveals_expiry(&lease)))
             }
             _ => Ok(false),
         }
@@ -101,10 +101,15 @@ impl Expired {
                 if steps_left == 0 {
                     break;
                 }
+                let mut in_range = 0;
                 contents.visit_lease_keys(due.id(), |key| {
-                    hidden += u64::from(range.contains(key));
+                    in_range += u64::from(range.contains(key));
                     true
                 })?;
+                // The lease's record decides, as for every other read.
+                if in_range > 0 && self.contains(contents, due.id())? {
+                    hidden += in_range;
+                }
             }
         }
 

@@ -1,8 +1,10 @@
 //! The leases that a server or an earlier release has left, and those that a server takes over.
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
+use api::membershippb::ClusterMemberAttrSetRequest;
+use harness::fake_disk::{self, Hooked};
 use state::kv::Operation;
-use state::lease::{CheckpointTimes, ClockReading, Due, Grant, Publication, StoredLease, provisional_lease};
+use state::lease::{CheckpointTimes, ClockReading, Due, Grant, StoredLease, provisional_lease};
 
 use super::*;
 
@@ -45,9 +47,14 @@ fn indexed(member: &Member) -> Vec<i64> {
 /// and the second a remaining TTL of 70 s.
 fn write_as_earlier_release(dir: &Path, options: &Settings) {
     let member = try_open(dir, options.clone()).unwrap();
+    add_earlier_leases(&member);
+    kill(member);
+}
+
+fn add_earlier_leases(member: &Member) {
     for id in 1..=3 {
-        propose(&member, Operation::LeaseGrant, &Grant { ttl: 100, id, is_final: true }.encode_to_vec());
-        put_with_lease(&member, &id.to_string(), b"", id).unwrap();
+        propose(member, Operation::LeaseGrant, &Grant { ttl: 100, id, is_final: true }.encode_to_vec());
+        put_with_lease(member, &id.to_string(), b"", id).unwrap();
     }
     let checkpoints = [(1, 90), (2, 70)].map(|(id, remaining_ttl)| LeaseCheckpoint { id, remaining_ttl });
     let mut body = LeaseCheckpointRequest { checkpoints: checkpoints.into() }.encode_to_vec();
@@ -56,8 +63,7 @@ fn write_as_earlier_release(dir: &Path, options: &Settings) {
     let old_deadlines_micros = vec![45_000_000];
     CheckpointTimes { reading: Some(reading), old_deadlines_micros, ..Default::default() }
         .encode_raw(&mut body);
-    propose(&member, Operation::LeaseCheckpoint, &body);
-    kill(member);
+    propose(member, Operation::LeaseCheckpoint, &body);
 }
 
 #[test]
@@ -87,21 +93,59 @@ fn the_leases_of_an_earlier_release_keep_their_deadlines() {
 }
 
 #[test]
-fn a_server_turns_the_deadlines_into_remaining_ttls_at_its_own_time() {
+fn a_crash_in_the_first_opening_does_not_stop_the_clock_of_an_earlier_release() {
+    for durable_writes in 0.. {
+        let dir = harness::test_support::memory_dir();
+        let (options, advance) = with_clock();
+        write_as_earlier_release(dir.path(), &options);
+        advance(30);
+
+        let count = AtomicU64::new(0);
+        let log = Hooked::new(move |operation| {
+            let is_write = operation == fake_disk::Operation::WriteDurable;
+            let is_cut = is_write && count.fetch_add(1, Ordering::SeqCst) >= durable_writes;
+            if is_cut { Err(std::io::Error::other("the power is cut")) } else { Ok(()) }
+        });
+        let has_opened =
+            try_open(dir.path(), Settings { wal_io: Arc::new(log), ..options.clone() }).map(kill).is_ok();
+        let member = try_open(dir.path(), options).unwrap();
+        assert_eq!(seconds_left(&member, 1), 10, "after {durable_writes} writes");
+        if has_opened {
+            return assert!(durable_writes > 1);
+        }
+    }
+}
+
+#[test]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+fn a_reader_follows_the_clock_of_an_earlier_release() {
+    let dir = harness::test_support::memory_dir();
+    let (options, _advance) = with_clock();
+    let options = Settings { is_shared: true, ..options };
+    let writer = try_open(dir.path(), options.clone()).unwrap();
+    let reader = try_open(dir.path(), Settings { is_read_only: true, ..options }).unwrap();
+    add_earlier_leases(&writer);
+    reader.refresh().unwrap();
+    assert_eq!(seconds_left(&reader, 1), 40);
+}
+
+/// A leader of 0.6.0 converts no deadline before it publishes itself.
+#[test]
+fn a_publication_turns_the_deadlines_that_are_left_into_remaining_ttls() {
     let dir = tempfile::tempdir().unwrap();
     let (options, advance) = with_clock();
     let member = try_open(dir.path(), options.clone()).unwrap();
     let lease = member.leases.grant(100 * SECOND).unwrap();
+    advance(30);
     put_with_lease(&member, "token", b"", provisional_lease(Duration::from_millis(2500))).unwrap();
     let short = indexed(&member)[0];
 
     let member_id = identity(dir.path()).member_id;
-    let clock_micros = member.leases.deadlines.clock.now_micros() + 30_000_000;
-    let body = Publication { member_id, member_attributes: None, clock_micros }.encode_to_vec();
+    let body = ClusterMemberAttrSetRequest { member_id, member_attributes: None }.encode_to_vec();
     propose(&member, Operation::ClusterMemberAttrSet, &body);
     assert_eq!((reading(&member), indexed(&member)), (None, vec![]));
     let plain = |id, ttl, remaining_ttl| StoredLease { id, ttl, remaining_ttl, ..StoredLease::default() };
-    assert_eq!([lease, short].map(|id| record(&member, id)), [plain(lease, 100, 70), plain(short, 3, 1)]);
+    assert_eq!([lease, short].map(|id| record(&member, id)), [plain(lease, 100, 70), plain(short, 3, 3)]);
 
     kill(member);
     advance(1000);

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use graven::Store;
+use graven::{Batch, Condition, Error, Store};
 use harness::fake_disk::{Disk, Hooked, Image};
-use harness::test_support::{memory_dir, poll, wait_until};
+use harness::test_support::{memory_dir, poll};
 
 use super::clocks::{Clocks, YEAR_SECONDS};
 use super::lease_of;
@@ -65,34 +65,107 @@ fn even_a_short_run_deletes_expired_keys() {
     assert_eq!((store.revision(), stored_keys(&store)), (Ok(written_at + 1), 0));
 }
 
-/// An exclusive transaction holds the deletions back.
+/// Expires a token, calls `read`, and cuts the power before the store's own thread has woken up.
+fn cut_after_expiry(clocks: &Clocks, read: fn(&Store)) -> (tempfile::TempDir, Disk) {
+    let disk = Disk::default();
+    let options = clocks.add_to(workload::options_on(&disk)).member_options(|options| {
+        options.tick = 3600 * SECOND;
+        options.polls = false;
+    });
+    let (dir, store) = new_store(&options);
+    put_token(&store);
+    store.put_with_ttl("later", "", 2000 * SECOND).unwrap();
+    clocks.advance(1000 * SECOND);
+    read(&store);
+    (dir, disk.power_cut(0))
+}
+
 #[test]
 fn a_key_that_a_read_has_called_expired_stays_so_after_a_power_cut() {
-    for (restarts, wall_error) in [(false, -YEAR_SECONDS), (true, 0), (true, -YEAR_SECONDS)] {
-        let clocks = Clocks::new();
-        let disk = Disk::default();
-        let options = clocks.add_to(workload::options_on(&disk));
-        let (_dir, store) = new_store(&options.member_options(|options| options.polls = true));
-        put_token(&store);
-        let holds_deletions = store.begin_exclusive().unwrap();
-        let index = || store.member().reader().view().applied().index;
-        let before = index();
-        clocks.advance(1000 * SECOND);
-        assert_eq!(store.get("token"), Ok(None));
-        if restarts && wall_error != 0 {
-            // No clock of the machine can tell the time then.
-            wait_until("the lease clock is stored", || index() > before);
+    let reads: [fn(&Store); 6] = [
+        |store| assert_eq!(store.get("token"), Ok(None)),
+        |store| assert_eq!(store.view().unwrap().count(..), Ok(1)),
+        |store| assert_eq!(contents(store).len(), 1),
+        |store| assert_eq!(store.leases().unwrap().len(), 1),
+        |store| {
+            let lease = store.member().reader().view().get(b"token", 0).unwrap().unwrap().head.lease;
+            assert_eq!(store.keep_alive(graven::LeaseId::new(lease).unwrap()), Err(Error::LeaseNotFound));
+        },
+        |store| {
+            assert_eq!(store.write_if([Condition::value("token", "")], Batch::new().put("k", "")), Ok(None))
+        },
+    ];
+    for (number, read) in reads.into_iter().enumerate() {
+        for (restarts, wall_error) in [(false, -YEAR_SECONDS), (true, 0), (true, -YEAR_SECONDS), (true, -10)]
+        {
+            let clocks = Clocks::new();
+            let (dir, cut) = cut_after_expiry(&clocks, read);
+            if restarts {
+                clocks.restart();
+            }
+            clocks.jump(wall_error);
+            let store = clocks.add_to(workload::options_on(&cut)).open(&dir).unwrap();
+            assert_eq!(
+                contents(&store),
+                [("later".into(), String::new())],
+                "read {number}, {restarts}, {wall_error}"
+            );
+            // A restart is known to take half a second.
+            assert_eq!(seconds_left(&store, "later"), if restarts { 999 } else { 1000 });
         }
-        let cut = disk.power_cut(0);
-        drop((holds_deletions, store));
-
-        if restarts {
-            clocks.restart();
-        }
-        clocks.jump(wall_error);
-        let (_dir, store) = new_store(&clocks.add_to(workload::options_on(&cut)));
-        assert_eq!((store.get("token"), store.view().unwrap().count(..)), (Ok(None), Ok(0)));
     }
+}
+
+#[test]
+fn a_read_stores_the_clock_only_if_it_hides_a_key_before_the_store_has() {
+    let clocks = Clocks::new();
+    let (dir, _) = cut_after_expiry(&clocks, |store| {
+        assert!(store.contains("later").unwrap());
+        let before = store.view().unwrap();
+        store.grant_lease(SECOND).expect("a grant stores the clock");
+        store.put("the round of the grant", "has ended").unwrap();
+        assert_eq!(before.get("token"), Ok(None));
+    });
+    assert!(!dir.path().join("member/lease-clock").exists());
+}
+
+#[test]
+fn a_corrupt_reading_of_a_read_shortens_no_lease() {
+    let clocks = Clocks::new();
+    let (dir, cut) = cut_after_expiry(&clocks, |store| assert_eq!(store.get("token"), Ok(None)));
+    clocks.restart();
+    clocks.jump(-YEAR_SECONDS);
+    let file = dir.path().join("member/lease-clock");
+    let intact = std::fs::read(&file).unwrap();
+    for position in 0..intact.len() {
+        let mut corrupt = intact.clone();
+        corrupt[position] ^= 0x41;
+        std::fs::write(&file, corrupt).unwrap();
+        let store = clocks.add_to(workload::options_on(&cut.fork())).open(&dir).unwrap();
+        assert_eq!(seconds_left(&store, "later"), 2000, "byte {position}");
+    }
+}
+
+#[test]
+fn a_wrong_entry_in_the_index_of_deadlines_hides_and_deletes_no_key() {
+    let clocks = Clocks::new();
+    let (dir, store) = new_store(&clocks.options());
+    put_token(&store);
+    store.put("other", "").unwrap();
+    let lease = lease_of(&store, "token").unwrap().get();
+    store.close().unwrap();
+    let file = engine::OsFile::open(&base::files::database(dir.path())).unwrap();
+    let mut database = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    let due = [&b"due/"[..], &1_u64.to_be_bytes(), &lease.to_be_bytes()].concat();
+    database.system_put(engine::SystemBucket::Meta, &due, b"").unwrap();
+    database.checkpoint_now().unwrap();
+    drop(database);
+
+    let options = clocks.options().member_options(|options| options.buffer_bytes = Some(10_000));
+    let store = options.open(&dir).unwrap();
+    assert_eq!(store.view().unwrap().count(..), Ok(2));
+    store.transaction(|txn| (0..1000_u32).try_for_each(|key| txn.put(key.to_be_bytes(), [0; 100]))).unwrap();
+    assert_eq!(seconds_left(&store, "token"), 1000);
 }
 
 #[test]

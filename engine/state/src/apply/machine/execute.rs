@@ -63,9 +63,9 @@ impl StateMachine {
                 self.auth.execute(&mut self.store, entry)
             }
             _ => {
-                self.membership.execute(&mut self.store, operation, body.clone())?;
+                self.membership.execute(&mut self.store, operation, body)?;
                 if operation == Operation::ClusterMemberAttrSet {
-                    lease::remove_clock(&mut self.store, &self.lessor, body)?;
+                    lease::remove_clock(&mut self.store, &self.lessor)?;
                 }
                 Ok(ApplyResult::Internal)
             }
