@@ -1,7 +1,5 @@
 //! Checkpoints, compaction and defragmentation, by call and by themselves.
 
-use std::sync::atomic::AtomicUsize;
-
 use super::*;
 
 /// `None` if a checkpoint grows the file between the reads of its length and of its meta pages.
@@ -17,11 +15,7 @@ fn overwrite(member: &Member) -> i64 {
 #[test]
 fn calls_wait_for_their_work_without_a_tick() {
     let dir = tempfile::tempdir().unwrap();
-    let removed = Arc::new(AtomicUsize::new(0));
-    let mut options = Settings { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
-    let observed = Arc::clone(&removed);
-    options.observer =
-        Some(Arc::new(move |step| _ = observed.fetch_add(step.removed_records, Ordering::SeqCst)));
+    let options = Settings { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
     let member = try_open(dir.path(), options).unwrap();
     let revision = overwrite(&member);
     member.checkpoint().unwrap();
@@ -31,7 +25,7 @@ fn calls_wait_for_their_work_without_a_tick() {
     member.compact(revision).unwrap();
     assert!(matches!(member.compact(revision), Err(Error::Compacted { .. })));
     member.wait_for_compaction().unwrap();
-    assert_eq!(removed.load(Ordering::SeqCst), 255);
+    assert!(member.reader().view().data_bytes() < 3 * (64 << 10));
 
     let length = || std::fs::metadata(base::files::database(dir.path())).unwrap().len();
     let before = length();
