@@ -20,8 +20,8 @@ const SEAL_RESERVE_BYTES: u64 = 4096;
 const SHORT_RUN_BYTES: u64 = 8 << 10;
 /// An upper bound of what the log adds to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
-/// A store with less data has segments of at most [`SHORT_SEGMENT_BYTES`], because the log has three more than it fills.
-const SMALL_DATA_BYTES: u64 = 64 << 20;
+/// A segment has at most this fraction of the data, or else the short length.
+const SEGMENT_DIVISOR: u64 = 16;
 const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
 /// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,7 +76,7 @@ impl Log {
 
     /// Chooses the length of the next segments for a store with this much data.
     pub(super) fn follow_data(&mut self, data_bytes: u64) {
-        let limit = if data_bytes < SMALL_DATA_BYTES { SHORT_SEGMENT_BYTES } else { u64::MAX };
+        let limit = 1 << (data_bytes / SEGMENT_DIVISOR).max(SHORT_SEGMENT_BYTES).ilog2();
         let bytes = self.max_segment_bytes.min(limit);
         if std::mem::replace(&mut self.segment_bytes, bytes) != bytes {
             self.wal.grow_segments(bytes);

@@ -18,7 +18,9 @@ fn counting_syncs() -> (Options, impl Fn() -> u64) {
     let syncs = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&syncs);
     let io = Hooked::new(move |operation| {
-        counted.fetch_add(u64::from(operation == Operation::WriteDurable), Ordering::SeqCst);
+        // That thread recycles segments, at any time.
+        let is_append = std::thread::current().name() != Some("wal-maintenance");
+        counted.fetch_add(u64::from(is_append && operation == Operation::WriteDurable), Ordering::SeqCst);
         Ok(())
     });
     let options = small().member_options(|options| {

@@ -42,7 +42,7 @@ impl<'v> Contents<'v> {
         let count = |bucket| self.bucket(bucket).root.count;
         let found = [segments, totals.values, totals.kept_records, totals.data_bytes, totals.saved_bytes];
         let stored = [
-            count(schema::SEGMENTS),
+            count(schema::SEGMENTS).max(1),
             count(schema::RUNS),
             count(schema::KEPT_RECORDS),
             base.data_bytes,

@@ -11,7 +11,8 @@
 //!             stored bytes u32, entries u32, weight i32, unknown u32, leased u32, merges u32, kept u32
 //! ```
 //!
-//! The segments cover all keys. A segment without keys has no run.
+//! The segments cover all keys. A segment without keys has no run. Before the first step the bucket is empty, which
+//! stands for one such segment.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -28,6 +29,8 @@ use crate::schema;
 
 const RUN_INFO_BYTES: usize = 60;
 const WIDE_FIELDS_BYTES: usize = 32;
+/// The segment of a base without a step so far.
+const FIRST_SEGMENT: &[u8] = &[0; 5];
 
 /// What a segment knows about one of its runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -213,6 +216,12 @@ impl Store {
 }
 
 impl<'v> Contents<'v> {
+    /// The only segment, while the bucket has none.
+    fn unstored_segment(&self) -> Option<Segment<'v>> {
+        let is_new = self.bucket(schema::SEGMENTS).root.count == 0 && self.base()?.next_run == 0;
+        Segment::decode(FIRST_SEGMENT).filter(|_| is_new)
+    }
+
     /// The position of a long key among the starts of the segments.
     #[cold]
     fn find_segment_label(&self, key: &[u8]) -> Result<LabelPosition<'v>, Error> {
@@ -256,7 +265,7 @@ impl<'v> Contents<'v> {
         } else {
             bucket.floor_key(key)?
         };
-        let found = found.ok_or_else(|| malformed_segment(key))?;
+        let Some(found) = found else { return self.unstored_segment().ok_or_else(|| malformed_segment(key)) };
         let segment = Segment::decode(bucket.value(found.value())?);
         segment.filter(|segment| segment.contains(key)).ok_or_else(|| malformed_segment(key))
     }
@@ -269,7 +278,7 @@ impl<'v> Contents<'v> {
             None => cursor.last()?,
         };
         if !found {
-            return Ok(None);
+            return Ok(self.unstored_segment().filter(|_| end != Some(b"")));
         }
         let segment = Segment::decode(cursor.value()?).filter(|segment| segment.has_tree_key(cursor.key()));
         segment.map(Some).ok_or_else(|| malformed_segment(cursor.key()))

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use super::BaseState;
 use super::load::WaitingPuts;
 use super::room::Shortage;
-use super::segment::{NewSegment, Segment};
+use super::segment::Segment;
 use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
 use crate::error::Error;
@@ -188,7 +188,6 @@ impl Store {
         if self.state.base.is_some() {
             return Ok(());
         }
-        self.put_segment(&NewSegment::default())?;
         let history_from = self.state.compact.max(0);
         let longest_keys = self.longest_keys()?;
         self.state.base = Some(BaseState { history_from, longest_keys, ..BaseState::default() });
@@ -270,7 +269,7 @@ impl Store {
     }
 
     pub(crate) fn count_segments(&self) -> u64 {
-        self.tree.bucket(schema::SEGMENTS).root.count
+        self.tree.bucket(schema::SEGMENTS).root.count.max(self.has_base().into())
     }
 
     /// What deltas have cost the readers since the last call, in bytes.

@@ -53,6 +53,15 @@ impl Maintainer {
         follower.wants_checkpoint(dirty_bytes) || (has_small_limit && dirty_bytes >= self.full_bytes / 2)
     }
 
+    /// Whether the sweep's runs, with the extents, take much of the memory limit. A full disk has its own rules.
+    pub(super) fn has_many_unwritten_runs(&self, store: &Store) -> bool {
+        let backlog = store.checkpoint_backlog();
+        backlog.dirty_bytes >= self.full_bytes / 2
+            && backlog.whole_bytes >= self.full_bytes / 8
+            && !self.is_out_of_space()
+            && store.room_on_full_disk().is_none()
+    }
+
     /// The dirty bytes at which writes are rejected.
     pub fn max_dirty_bytes(&self, store: &Store) -> usize {
         self.full_bytes.min(store.max_dirty_bytes())

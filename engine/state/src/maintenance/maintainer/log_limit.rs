@@ -1,8 +1,9 @@
 //! Keeps the files of a library's store in proportion to its data.
 //!
-//! Only a checkpoint releases the log, and frees the pages that overwrites have replaced. So the log and the database
-//! each grow by about the bytes of the entries that the last checkpoint lacks. Those may have [`MIN_BYTES`] and a third
-//! of the data. The entries of new keys come on top, because the data has grown by as much.
+//! Only a checkpoint releases the log, and frees the pages that overwrites have replaced. So the log grows by the bytes
+//! of the entries that the last checkpoint lacks, and the database by two or three times as many, because the sweep copies
+//! them. They may have [`MIN_BYTES`] and a sixth of the data. The entries of new keys come on top, because the data has
+//! grown by as much.
 //!
 //! | entries after the last checkpoint | effect |
 //! |---|---|
@@ -15,8 +16,8 @@ use std::collections::VecDeque;
 use engine::{KeyRange, Store};
 
 /// A checkpoint's two syncs are cheap beside half of this.
-const MIN_BYTES: u64 = 16 << 20;
-const DATA_DIVISOR: u64 = 3;
+const MIN_BYTES: u64 = 12 << 20;
+const DATA_DIVISOR: u64 = 6;
 /// The distance between two marks.
 const MARK_BYTES: u64 = 256 << 10;
 /// About what the log adds to an entry that is written alone.
@@ -83,7 +84,7 @@ impl LogLimit {
         let data_bytes = store.data_bytes();
         let new_keys = newest.keys.saturating_sub(self.checkpointed.keys);
         self.new_key_bytes = new_keys * (data_bytes / newest.keys.max(1));
-        self.limit_bytes = MIN_BYTES + data_bytes / DATA_DIVISOR;
+        self.limit_bytes = MIN_BYTES + data_bytes.saturating_sub(store.unswept_bytes()) / DATA_DIVISOR;
         Ok(())
     }
 

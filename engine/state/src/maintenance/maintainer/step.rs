@@ -76,7 +76,10 @@ impl Maintainer {
             self.schedules.run_slices(store, now, self.background.is_hashing(), &mut || (self.clock)())?;
 
         // 3. Give the threads new work, which includes the changes of the slices.
-        self.begin_sweeps(store)?;
+        // More runs could fill the memory before that checkpoint has ended.
+        if !(wants_checkpoint && self.has_many_unwritten_runs(store)) {
+            self.begin_sweeps(store)?;
+        }
         let read = self.schedules.begin_read(store);
         if let Some(limit) = &mut self.log_limit {
             limit.observe(store)?;
@@ -158,10 +161,13 @@ impl Maintainer {
     }
 
     fn begin_sweeps(&mut self, store: &mut Store) -> Result<(), Error> {
+        /// Each running step needs this much of the memory limit, because its runs may pass through the memory.
+        const STEP_BYTES: usize = 2 << 20;
+        let max_steps = (self.full_bytes / STEP_BYTES).clamp(1, Sweepers::MAX_STEPS);
         self.schedules.is_compaction_awaited = self.is_compaction_awaited || self.has_waiting_caller;
         // A step would replace the states that the hash of a compaction still reads.
         while !self.background.is_hashing()
-            && let Some(step) = self.schedules.begin_sweep(store, Sweepers::MAX_STEPS)?
+            && let Some(step) = self.schedules.begin_sweep(store, max_steps)?
         {
             #[cfg(feature = "testing")]
             if self.inline.is_some() {
