@@ -438,7 +438,6 @@ impl Store {
     }
 
     /// Whether a segment has deltas.
-    /// Whether a segment has a delta run.
     pub fn has_deltas(&mut self) -> Result<bool, Error> {
         Ok(self.has_base() && !self.segment_lists()?.with_deltas.is_empty())
     }
