@@ -161,18 +161,36 @@ fn a_corrupt_page_in_a_batch_of_reads_is_an_error() {
 }
 
 #[test]
-fn the_leaves_of_a_batch_of_writes_are_read_before_it() {
+fn the_leaves_and_runs_of_a_batch_of_writes_are_read_before_it() {
     if !has_small_pages() {
         return;
     }
     let database = Database::new(0..KEYS);
+    check_that_batches_are_loaded(&database);
+
+    let mut store = database.open(SETUPS[0]);
+    store.add_base().unwrap();
+    put(&mut store, 0..1);
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    store.checkpoint_now().unwrap();
+    drop(store);
+    check_that_batches_are_loaded(&database);
+}
+
+fn check_that_batches_are_loaded(database: &Database) {
     let keys = Vec::from_iter(scattered(0..64).map(key));
     type Load = fn(&mut Store, &[Vec<u8>]);
-    let loaders: [Load; 2] = [
+    let loaders: [Load; 3] = [
         |store, keys| store.prepare_writes(keys.iter().map(Vec::as_slice)),
         |store, keys| store.load_leaves(keys.iter().map(Vec::as_slice)),
+        // The server's way.
+        |store, keys| {
+            let view = store.reader().view();
+            view.contents().fetch_each(keys.to_vec(), |contents, key| contents.read_pages_to_change(key, 0));
+        },
     ];
-    for (set_up, load) in SETUPS[1..].iter().zip(loaders) {
+    for (set_up, load) in SETUPS[1..].iter().cycle().zip(loaders) {
         let mut store = database.open_uncached(*set_up);
         let view = store.reader().view();
         let count_cached = || {

@@ -166,6 +166,7 @@ impl Member {
         ensure!(!self.is_running(), "{} is still running", self.name());
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::for_test(&self.program);
+        command.envs(self.shared.plan.has_tiny_base.then_some(harness::test_support::TINY_BASE));
         command.args(&self.flags).envs(self.environment.clone()).current_dir(&self.working_dir);
         command
             .envs(self.shared.plan.file_variables.iter().map(|(name, file)| (name, self.dir().join(file))));

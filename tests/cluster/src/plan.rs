@@ -11,6 +11,7 @@ pub struct Plan {
     pub(crate) programs: Vec<PathBuf>,
     pub(crate) flags: Vec<String>,
     pub(crate) file_variables: Vec<(&'static str, &'static str)>,
+    pub(crate) has_tiny_base: bool,
     pub(crate) proxied: bool,
     pub(crate) peer_tls: bool,
     pub(crate) client_tls: bool,
@@ -50,6 +51,11 @@ impl Plan {
     /// forbid running a program from that directory.
     pub fn on_disk(self) -> Self {
         Self { storage: Storage::Disk, ..self }
+    }
+
+    /// See [`TINY_BASE`](harness::test_support::TINY_BASE).
+    pub fn tiny_base(self) -> Self {
+        Self { has_tiny_base: true, ..self }
     }
 
     /// Peers reach each other through [`crate::Cluster::network`].

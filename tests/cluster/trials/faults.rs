@@ -124,7 +124,7 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     let members = &Members { programs, peer_tls: members.peer_tls };
     let flags =
         [format!("--election-timeout={election_ms}"), format!("--heartbeat-interval={}", election_ms / 10)];
-    let mut cluster = members.prepare_from(plan.flags(&[&flags[0], &flags[1]]))?;
+    let mut cluster = members.prepare_from(plan.tiny_base().flags(&[&flags[0], &flags[1]]))?;
     let mut hub = options.witness.then(|| Hub::prepare(&cluster)).transpose()?;
     let (mut disks, mut layers) = (Disks::default(), Layers::default());
     if options.full_disks {

@@ -154,7 +154,7 @@ mod timed {
         println!("seed {seed}, {rounds} rounds");
         let mut rng = SeededRng::new(seed);
         let flags: &[&str] = if is_graven() { &FREQUENT_CHECKPOINTS } else { &[] };
-        let mut server = Server::builder(server_binary()).on_disk().start(flags).unwrap();
+        let mut server = Server::builder(server_binary()).on_disk().tiny_base().start(flags).unwrap();
         let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
         let mut base = state(&mut clients).await.unwrap();
         let mut acknowledged = 0;

@@ -5,13 +5,17 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{
+    LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
+};
 use cluster_tests::{Member, Plan, Role, eventually};
 use graven::{Batch, Condition, Error, KeyRange, Store, TableDefinition};
 use harness::test_support::{
     Process, Server, TestCommand, binary, child_argument, child_command, memory_dir, server_binary,
 };
 use tests::{dir_contents, enable_auth, visible_state};
+use tonic::codegen::tokio_stream;
 
 use super::contents::Contents;
 
@@ -83,6 +87,62 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
     assert_eq!((after.auth, after.users, after.roles), (true, before.users, before.roles));
     let anonymous = cluster_tests::Client::at(server.endpoint().parse()?);
     assert_eq!(anonymous.get("library/a").await.unwrap_err().message(), "etcdserver: user name is empty");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_server_shows_the_exact_numbers_of_blind_puts() -> Result<()> {
+    let mut seen = Vec::new();
+    // A store that exceeds its memory puts blindly.
+    for memory_bytes in [1 << 20, 1 << 30] {
+        let server = Server::start_prepared(server_binary(), &[], |dir| {
+            let options = graven::Options::new()
+                .total_memory_bytes(memory_bytes)
+                .retention(graven::Retention::Revisions(1000));
+            let store = options.compression(false).open(dir)?;
+            for (round, step) in [1, 7, 14, 21, 35].into_iter().enumerate() {
+                let mut batch = Batch::new();
+                for key in (0..500).step_by(step) {
+                    batch.put(format!("{key:03}"), round.to_string().repeat(2000));
+                }
+                store.write(&batch)?;
+                let revision = store.put("round", round.to_string())?;
+                if round < 2 {
+                    store.compact(revision)?;
+                }
+            }
+            Ok(store.close()?)
+        })?;
+        let client = cluster_tests::Client::at(server.endpoint().parse()?);
+        for key in ["000", "007", "021", "499"] {
+            client.put(key, "by the server").await?;
+        }
+        let state = visible_state(&server.endpoint()).await?;
+        let (newest, _hash) = &state.history[&state.revision];
+        assert_eq!([0, 7, 14, 499].map(|key| newest[key].version), [6, 3, 3, 2]);
+
+        let create = WatchCreateRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            start_revision: state.compacted + 1,
+            prev_kv: true,
+            ..Default::default()
+        };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
+        let mut responses = client.watch().watch(requests).await?.into_inner();
+        let mut events: Vec<api::mvccpb::Event> = Vec::new();
+        while events
+            .last()
+            .and_then(|event| event.kv.as_ref())
+            .is_none_or(|kv| kv.mod_revision < state.revision)
+        {
+            events.extend(responses.message().await?.expect("the watch continues").events);
+        }
+        seen.push((state.history, events));
+    }
+    assert!(seen[0].0 == seen[1].0, "the keys or the hashes differ");
+    assert!(seen[0].1 == seen[1].1, "the events differ");
     Ok(())
 }
 

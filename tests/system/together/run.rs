@@ -88,6 +88,9 @@ impl Run {
         println!("{cores} cores");
         let mut plan = Plan::of(1).flags(FLAGS).flags(&[&format!("--cores={cores}")]);
         plan = plan.file_variable("GRAVEN_TEST_FAIL_THREADS", machine::FAILURES_FILE);
+        if seed.is_multiple_of(2) {
+            plan = plan.tiny_base();
+        }
         for feature in &features {
             plan = (feature.plan)(plan);
         }

@@ -1,13 +1,13 @@
-//! A witness and earlier releases: the upgrade member by member, and the way back to a release without witnesses.
+//! A witness and earlier releases: the upgrade member by member, and their rejection by a release without witnesses.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use cluster_tests::{Cluster, Plan, eventually};
+use cluster_tests::{Cluster, Plan};
 use tests::dir_contents;
 
 use crate::hub::Hub;
-use crate::program::{REPAIRED, close_checked};
+use crate::program::close_checked;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -35,19 +35,14 @@ pub(crate) async fn run(Options { old, new }: &Options) -> anyhow::Result<()> {
     cluster[0].ctl(&["witness", "remove"]).await?;
     cluster.put("key", "removed").await?;
     cluster.converged().await?;
-    for member in cluster.iter_mut() {
-        member.terminate().await?;
-        member.program.clone_from(old);
-    }
-    cluster.start().await?;
     for n in [0, 1] {
-        let value = eventually("a read", async || Ok(cluster[n].client().get("key").await?)).await?;
-        ensure!(value.as_deref() == Some("removed"), "m{n} has {value:?}");
-        ensure!(!cluster[n].log().contains(REPAIRED), "m{n} has discarded its files as corrupt");
+        cluster[n].logs("the database gets a sorted base").await?;
     }
-    cluster.put("key", "back").await?;
-    cluster.converged().await?;
-    println!("the older release opens both directories after `witness remove`");
+    for n in [0, 1] {
+        cluster[n].terminate().await?;
+        expect_rejection(&mut cluster, n, old).await?;
+    }
+    println!("after `witness remove` it still rejects them, because they have a sorted base");
     hub.stop_checked()?;
     hub.close();
     close_checked(cluster)

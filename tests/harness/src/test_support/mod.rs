@@ -36,5 +36,5 @@ pub use own_process::{assert_process_unchanged, child_argument, child_command};
 pub use port::Port;
 pub use process::{Process, Signal};
 pub use proxy::Proxy;
-pub use server::{Server, ServerBuilder, address_in, member_command};
+pub use server::{Server, ServerBuilder, TINY_BASE, address_in, member_command};
 pub use wait::{TIMEOUT, eventually, poll, until, wait_until, within};

@@ -58,7 +58,12 @@ impl Server {
 
     /// For a server with real timers or on a real disk.
     pub fn builder(binary: &Path) -> ServerBuilder {
-        ServerBuilder { binary: binary.to_owned(), timers: Timers::default(), storage: Storage::default() }
+        ServerBuilder {
+            binary: binary.to_owned(),
+            timers: Timers::default(),
+            storage: Storage::default(),
+            has_tiny_base: false,
+        }
     }
 
     /// Starts it again after an exit, with the same data and ports and a new log.
@@ -108,7 +113,12 @@ pub struct ServerBuilder {
     binary: PathBuf,
     timers: Timers,
     storage: Storage,
+    has_tiny_base: bool,
 }
+
+/// With this variable, a few dozen keys fill several segments of a debug build's sorted base. So a short history meets
+/// deltas, folds and windows.
+pub const TINY_BASE: (&str, &str) = ("GRAVEN_TEST_TINY_BASE", "1");
 
 impl ServerBuilder {
     /// Keeps the product's timers, for a test of timeouts or of short leases.
@@ -119,6 +129,11 @@ impl ServerBuilder {
     /// Puts the data on a real disk, for a test of durability.
     pub fn on_disk(self) -> Self {
         Self { storage: Storage::Disk, ..self }
+    }
+
+    /// See [`TINY_BASE`].
+    pub fn tiny_base(self) -> Self {
+        Self { has_tiny_base: true, ..self }
     }
 
     /// See [`Server::start_binary`].
@@ -144,7 +159,8 @@ impl ServerBuilder {
             .args(["--name", "default", "--advertise-client-urls", &client_url])
             .args(["--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", &format!("default={peer_url}")])
-            .args(flags);
+            .args(flags)
+            .envs(self.has_tiny_base.then_some(TINY_BASE));
         self.timers.apply(&mut command, LONG_ELECTION);
         self.storage.apply(&mut command);
         let mut process = Process::spawn(&mut command)?;
