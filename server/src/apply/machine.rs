@@ -60,6 +60,7 @@ pub(crate) struct Applier {
     compacting: Vec<CallId>,
     /// As of the last step of maintenance.
     compact_revision: i64,
+    was_sweeping: bool,
     /// Its format is raised before the store gets a sorted base. A simulation has none.
     data_dir: Option<Arc<DataDir>>,
     failed: Cell<bool>,
@@ -115,6 +116,7 @@ impl Applier {
                 Arc::clone(&handles.metrics),
             ),
             compacting: Vec::new(),
+            was_sweeping: false,
             data_dir: None,
             failed: Cell::new(false),
             handles: handles.clone(),

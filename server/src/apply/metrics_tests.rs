@@ -153,6 +153,21 @@ fn every_slice_of_a_compaction_is_published_and_counted() {
 }
 
 #[test]
+fn the_time_of_the_last_compaction_advances_while_the_sweep_never_ends() {
+    let mut fixture = Fixture::new();
+    for revision in [2, 3] {
+        assert_eq!(fixture.metrics.debugging_mvcc_db_compaction_last.get(), 0);
+        fixture.done::<PutResponse>(Operation::Put, &put("a", ""));
+        fixture.done::<CompactionResponse>(
+            Operation::Compaction,
+            &CompactionRequest { revision, physical: false },
+        );
+        fixture.maintain_until(|_| true);
+    }
+    assert!(fixture.metrics.debugging_mvcc_db_compaction_last.get() > 0);
+}
+
+#[test]
 fn the_sweep_reports_its_backlog_and_never_raises_the_size_for_the_quota() {
     let mut fixture = Fixture::new();
     for key in 0..2000 {

@@ -249,6 +249,7 @@ impl Maintainer {
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
     pub fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
         self.hashes = Some(Arc::clone(&hashes));
+        self.compacting_since = None;
         #[cfg(feature = "testing")]
         if self.inline.is_some() {
             // The next step reports corruption.

@@ -84,6 +84,10 @@ impl Applier {
         let store = self.machine.store();
         let has_compacted =
             mem::replace(&mut self.compact_revision, store.compact_revision()) < store.compact_revision();
+        // Under a steady load the sweep never ends, so a compaction counts as done once it has the next one to do.
+        if has_compacted && self.was_sweeping {
+            self.handles.metrics.compaction_ended();
+        }
         // An operator who deletes many keys and compacts expects the size to fall.
         if self.handles.quota.wants_space() || (has_compacted && store.has_lost_many_keys()?) {
             self.machine.free_space();
@@ -112,6 +116,7 @@ impl Maintain for Applier {
             return Maintenance::default();
         };
         record(&report, metrics);
+        self.was_sweeping = self.machine.store().compaction_pending();
         witness.checkpoint_reached(self.machine.store().durable_applied().index);
         if let Some(run) = report.defragmented {
             self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());

@@ -55,7 +55,9 @@ impl Maintainer {
         let now = (self.clock)();
         self.adjust_to_memory(store, now);
         self.update_speed(store, now);
-        self.background.observe_removal(store.compaction_pending(), || now);
+        // The sweep follows the writes, so under a steady load it never ends. It is late only while hashes hold it up.
+        let is_held = store.compaction_pending() && (!store.has_base() || self.is_hashing());
+        self.background.observe_removal(is_held, || now);
         let wants_checkpoint = wants_checkpoint
             || self.log_waits_for_checkpoint()
             || self.is_replay_long(store)
@@ -313,6 +315,25 @@ mod tests {
             }
             assert_eq!(pace_after(millis, &mut maintainer, &mut store).1, has_put);
         }
+    }
+
+    #[test]
+    fn a_compaction_gets_its_hash_although_the_sweep_has_lasted_long() {
+        let (mut store, mut maintainer, _worker, pace_after) = fixture();
+        store.add_base().unwrap();
+        for _ in 0..2 {
+            let mut write = store.begin();
+            write.put(b"key", b"value", 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.compact(2).unwrap();
+        store.publish();
+        for millis in [0, 60_000] {
+            assert!(store.compaction_pending());
+            pace_after(millis, &mut maintainer, &mut store);
+        }
+        maintainer.hash(store.reader(), 3, Arc::default());
+        assert!(maintainer.is_hashing());
     }
 
     #[test]
