@@ -1,5 +1,6 @@
 //! Assembles a server's member (`member/assembly.rs`) from its files and configuration, and starts its threads.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
@@ -202,7 +203,9 @@ pub(super) fn assemble(
         data_dir.raise_format_for(&config.storage.compression)?;
         // Other members wait until their peers have this release (`tasks/versions.rs`).
         let members = handles.members.get();
-        if changes.is_empty() && members.members.iter().map(|record| record.id).eq([identity.member_id]) {
+        let ids = members.members.iter().map(|record| record.id);
+        let ids = BTreeSet::from_iter(ids.chain(changes.iter().map(|logged| logged.change.member_id)));
+        if ids.into_iter().eq([identity.member_id]) {
             machine.add_base()?;
         }
         if let Some(filter) = compression {
