@@ -220,19 +220,21 @@ impl Store {
         }
     }
 
-    /// Like [`Store::add_base`], unless the disk is nearly full and the file lacks its reserve. A compaction without a
-    /// base frees space in place, so such a store needs less room to recover.
-    pub fn add_base_if_room(&mut self) -> Result<(), Error> {
-        if self.has_base() {
-            return Ok(());
-        }
+    /// False if the disk is nearly full and the file lacks its reserve. A compaction without a base frees space in
+    /// place, so such a store needs less room to recover.
+    pub fn has_room_for_base(&self) -> bool {
         let tree = &self.tree;
         let has_reserve = tree.reserve_bytes() > 0
             && !tree.is_reserve_deferred()
             && tree.disk_state() != DiskState::Full
             && tree.has_room_to_add(0);
         let is_new = self.state.revision == FIRST_REVISION;
-        if is_new || (has_reserve && !self.compaction_pending()) || tree.ample_pages() > 0 {
+        is_new || (has_reserve && !self.compaction_pending()) || tree.ample_pages() > 0
+    }
+
+    /// Calls [`Store::add_base`] and publishes, if the store [has room](Store::has_room_for_base).
+    pub fn add_base_if_room(&mut self) -> Result<(), Error> {
+        if !self.has_base() && self.has_room_for_base() {
             self.add_base()?;
             self.publish();
         }
