@@ -87,10 +87,11 @@ impl Committer {
         // The writes to a directory that was moved or deleted would be missing at the next opening.
         self.check_directory(now)?;
 
-        // By default every round syncs. In the other modes a round syncs about once a tick, or if a request needs it.
+        // By default every round with an entry syncs. In the other modes a round syncs about once a tick, or if a request needs it.
         // A compaction by the retention does not need a sync of its own in any mode.
         let is_lazy = requests.len() == 1 && requests[0].entry.as_ref().is_some_and(|entry| entry.is_lazy);
-        self.group.must_sync = (self.write_mode == WriteMode::Synced && !is_lazy) || self.is_sync_due(now);
+        let syncs_entries = self.write_mode == WriteMode::Synced && !is_lazy;
+        self.group.must_sync = (syncs_entries && !requests.is_empty()) || self.is_sync_due(now);
 
         // 1. Take the requests that have arrived since the last round, so that they share one sync.
         while let Some(request) = self.next_request_of_group(requests) {
@@ -103,6 +104,7 @@ impl Committer {
         }
         // The revocations of the leases that have expired or lost their keys share that sync too.
         self.end_unneeded_leases(now)?;
+        self.group.must_sync |= syncs_entries && self.group.entry_bytes() > 0;
 
         // 4. `sync_writes(false)`: copy the entries to a file without a sync. They now survive the end of the process,
         //    but not a crash of the machine. `buffer_writes(true)` skips this step too.

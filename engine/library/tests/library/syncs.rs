@@ -18,9 +18,7 @@ fn counting_syncs() -> (Options, impl Fn() -> u64) {
     let syncs = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&syncs);
     let io = Hooked::new(move |operation| {
-        // That thread recycles segments, at any time.
-        let is_append = std::thread::current().name() != Some("wal-maintenance");
-        counted.fetch_add(u64::from(is_append && operation == Operation::WriteDurable), Ordering::SeqCst);
+        counted.fetch_add(u64::from(operation == Operation::WriteDurable), Ordering::SeqCst);
         Ok(())
     });
     let options = small().member_options(|options| {
