@@ -26,8 +26,6 @@ pub(crate) struct Timings {
     pub(crate) swap: MaxSliceTime,
     pub(crate) compact: MaxSliceTime,
     pub(crate) defragment: MaxSliceTime,
-    /// The records removed by compaction.
-    pub(crate) dropped: u64,
 }
 
 /// The maximum times of one kind of slice. They may come from different slices.
@@ -51,9 +49,7 @@ impl Recorder {
         let timings = Arc::clone(&recorder.timings);
         let options = options.member_options(|member| {
             member.clock = Arc::new(read_clocks);
-            member.observer = Some(Arc::new(move |step| {
-                lock(&timings).record(step.took, step.removed_records, step.slices)
-            }));
+            member.observer = Some(Arc::new(move |step| lock(&timings).record(step.took, step.slices)));
             member.log_monitor = Some(recorder.writes.clone());
         });
         (options, recorder)
@@ -65,9 +61,8 @@ impl Recorder {
 }
 
 impl Timings {
-    fn record(&mut self, took: Duration, removed_records: usize, slices: &[TimedSlice]) {
+    fn record(&mut self, took: Duration, slices: &[TimedSlice]) {
         self.step = self.step.max(took);
-        self.dropped += removed_records as u64;
         for slice in slices {
             let longest = match slice.work {
                 SliceKind::Swap => &mut self.swap,

@@ -26,6 +26,10 @@ async fn add_learner(cluster: &mut Cluster) -> Result<i64> {
     cluster.start().await?;
     cluster.join(server_binary(), Role::Learner).await?;
     cluster.put("key", "kept").await?;
+    // The learner follows a voter that has a sorted base. etcd has no marker.
+    if let Ok(format) = format_of(&cluster[0]) {
+        until("the learner has the voter's format", async || Ok(format_of(&cluster[1])? == format)).await?;
+    }
     cluster.converged().await
 }
 
@@ -81,7 +85,7 @@ async fn a_crash_at_any_step_raises_the_revision_once() -> Result<()> {
     cluster[0].kill()?;
     let learner = &mut cluster[1];
     let (dir, format) = (learner.data_dir().join("member"), format_of(learner)?);
-    let (database, raised) = (fs::read(dir.join("db"))?, format.replace('3', "5"));
+    let (database, raised) = (fs::read(dir.join("db"))?, format.replace('6', "7"));
 
     // A directory in place of the marker ends the start after its write to the log.
     fs::create_dir(dir.join("force"))?;

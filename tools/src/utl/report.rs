@@ -213,5 +213,6 @@ pub(crate) mod remedy {
     pub(crate) const READABLE: &str = "make it readable and check again";
     pub(crate) const MODE: &str = "make it accessible to its owner only (chmod 0700)";
     pub(crate) const IMPORT: &str = "convert it with `gravenutl import`";
-    pub(crate) const MARKER: &str = "put the file back: \"graven data directory\" and \"format 3\", each on a line of its own (\"format 6\" if the library has written to the directory)";
+    pub(crate) const MARKER: &str =
+        "put the file back: \"graven data directory\" and \"format 6\", each on a line of its own";
 }

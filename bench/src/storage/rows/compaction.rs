@@ -27,7 +27,7 @@ pub(super) const KIND: RowKind = RowKind {
 
 const VALUE: usize = 256;
 
-const SPECS: [Spec; 12] = [
+const SPECS: [Spec; 11] = [
     Spec::at_most("put p99 during compaction / p99 before", "", 1.2),
     Spec::shown("p99 before", "us"),
     Spec::shown("p99 during compaction", "us"),
@@ -37,7 +37,6 @@ const SPECS: [Spec; 12] = [
     Spec::shown("longest durable write during compaction", "us"),
     Spec::shown("longest maintenance step before", "us"),
     Spec::shown("longest maintenance step during compaction", "us"),
-    Spec::shown("records dropped", ""),
     Spec::shown("duration", "s"),
     Spec::shown("load, half of the peak", "1/s"),
 ];
@@ -80,7 +79,6 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             micros(longest.write),
             micros(longest_before.step),
             micros(longest.step),
-            longest.dropped as f64,
             during.took.as_secs_f64(),
             peak.per_second() / 2.0,
         ])

@@ -19,8 +19,6 @@ pub struct MaintenanceStep<'a> {
     pub took: Duration,
     /// Its slices, timed by [`Settings::clock`].
     pub slices: &'a [TimedSlice],
-    /// The records that compaction has removed in it.
-    pub removed_records: usize,
     /// The most threads on which a write that it has begun compresses.
     pub compression_threads: usize,
     /// The memory of the changes that wait for a checkpoint after it.
@@ -92,7 +90,6 @@ impl Progress {
             observer(&MaintenanceStep {
                 took: began.elapsed(),
                 slices: &report.slices,
-                removed_records: report.compacted.map_or(0, |compacted| compacted.removed),
                 compression_threads: state.store().compression_threads(),
                 changed_bytes: self.status.changed_bytes,
             });

@@ -329,6 +329,8 @@ pub struct StoreSizes {
     copied: AtomicU64,
     freed_to: AtomicI64,
     unswept: AtomicU64,
+    /// The disk is too full for the sweep.
+    is_stuck: AtomicBool,
 }
 
 /// Every put reads this value, so it must not share a cache line with values that change more often.
@@ -359,6 +361,7 @@ impl StoreSizes {
     /// Like [`StoreSizes::set`], but what maintenance has added to the data does not count.
     pub(crate) fn set_after_maintenance(&self, store: &engine::Store, data_bytes_before: u64) {
         self.unswept.store(store.unswept_bytes(), Ordering::Relaxed);
+        self.is_stuck.store(store.is_compaction_stuck(), Ordering::Relaxed);
         let before = self.copied.load(Ordering::Relaxed);
         let copied = (before + store.data_bytes()).saturating_sub(data_bytes_before);
         let copied = if store.compaction_pending() { copied } else { 0 };
@@ -380,9 +383,11 @@ impl StoreSizes {
         }
     }
 
-    /// Whether [`StoreSizes::data_bytes`] may still count what the last compaction of `view` has made obsolete.
+    /// Whether [`StoreSizes::data_bytes`] may still lose what the last compaction of `view` has made obsolete.
     pub fn may_shrink(&self, view: &engine::View) -> bool {
-        self.freed_to.load(Ordering::Acquire) < view.compact_revision() || !view.is_compacted()
+        let has_work =
+            self.freed_to.load(Ordering::Acquire) < view.compact_revision() || !view.is_compacted();
+        has_work && !self.is_stuck.load(Ordering::Relaxed)
     }
 
     /// The bytes that count against the quota: see [`engine::Store::data_bytes`].

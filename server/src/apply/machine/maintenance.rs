@@ -7,7 +7,7 @@ use std::{io, mem};
 
 use api::etcdserverpb::{CompactionResponse, ResponseHeader};
 use bytes::BytesMut;
-use net::front::grpc::Frame;
+use net::front::grpc::{self, Frame};
 use replication::{Maintain, Maintenance};
 use state::data_dir::DataDirError;
 use state::maintenance::{Compacted, Maintainer, Options, Report};
@@ -57,10 +57,10 @@ fn record(report: &Report, metrics: &Metrics) {
 }
 
 impl Applier {
-    /// Gives the store a sorted base, after which older releases reject the directory. If the format cannot be raised,
-    /// the member continues without one, and the next poll of the versions tries again.
+    /// Gives the store a sorted base, after which older releases reject the directory. If the disk is too full for
+    /// that, the member continues without one, and the next poll of the versions tries again.
     pub(crate) fn add_base(&mut self) -> Result<(), engine::Error> {
-        if self.store().has_base() {
+        if self.store().has_base() || !self.store().has_room_for_base() {
             return Ok(());
         }
         if let Err(error) = self.raise_format_for_base() {
@@ -120,6 +120,11 @@ impl Maintain for Applier {
         witness.checkpoint_reached(self.machine.store().durable_applied().index);
         if let Some(run) = report.defragmented {
             self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
+        }
+        if !self.compacting.is_empty() && self.machine.store().is_compaction_stuck() {
+            for id in mem::take(&mut self.compacting) {
+                self.handles.completions.complete(id, self.handles.budget.hand_over(id, Err(grpc::NO_SPACE)));
+            }
         }
         if !self.compacting.is_empty() && !self.machine.is_compacting() {
             for id in mem::take(&mut self.compacting) {

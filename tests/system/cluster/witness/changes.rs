@@ -11,6 +11,9 @@ use super::{KEY, expect_refusal, status, wait_for_copies};
 /// Returns the hub, two members without a witness, and the URL for one.
 async fn start(plan: Plan) -> Result<(Cluster, Cluster, String)> {
     let (hub, pair) = (Plan::of(1).start().await?, plan.start().await?);
+    for member in pair.iter() {
+        member.logs("the database gets a sorted base").await?;
+    }
     let url = format!("{}{KEY}", hub[0].client_url());
     Ok((hub, pair, url))
 }
@@ -84,7 +87,7 @@ mod timed {
         // The next read then begins, and takes longer than the command.
         pair[0].logs("witness is unreachable").await?;
         pair[0].ctl(&["witness", "remove"]).await?;
-        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['6', '6']);
         Ok(())
     }
 
@@ -147,11 +150,11 @@ mod long {
         hub.put(KEY, "somebody's data").await?;
         expect_refusal(&pair[0], &url, &["m0", "not a valid record"]).await?;
         assert_eq!(hub[0].client().get(KEY).await?.as_deref(), Some("somebody's data"));
-        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['6', '6']);
 
         let url = format!("{url}-b");
         pair[0].ctl(&["witness", "add", &url]).await?;
-        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['5', '5']);
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['7', '7']);
         expect_error(&pair[1], &["witness", "add", &url], "has a witness already").await?;
         expect_error(&pair[1], &["member", "remove", "ffffffffffff0001"], "member not found").await?;
 
@@ -167,7 +170,7 @@ mod long {
 
         hub[0].kill()?;
         pair[leader].ctl(&["witness", "remove"]).await?;
-        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['6', '6']);
         pair[1 - leader].client().put("key", "without a witness").await?;
         expect_refusal(&pair[0], &url, &["m0", "unreachable"]).await
     }
@@ -191,7 +194,7 @@ mod long {
         cluster[leader].kill()?;
         cluster[new].client().put("other", "value").await?;
         assert_eq!(cluster[new].client().get("key").await?.as_deref(), Some("written alone"));
-        assert_eq!(format_of(&cluster[new])?, '5');
+        assert_eq!(format_of(&cluster[new])?, '7');
         Ok(())
     }
 }
