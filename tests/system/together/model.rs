@@ -42,6 +42,8 @@ pub(crate) struct Model {
     pub(crate) leases: BTreeMap<i64, i64>,
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
+    /// The revision of the last physical compaction.
+    pub(crate) freed: i64,
 }
 
 /// Whether `key` is in the range of a request.
@@ -55,7 +57,7 @@ pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
 
 impl Model {
     pub(crate) fn new() -> Model {
-        Model { keys: BTreeMap::new(), leases: BTreeMap::new(), revision: 1, compacted: -1 }
+        Model { keys: BTreeMap::new(), leases: BTreeMap::new(), revision: 1, compacted: -1, freed: -1 }
     }
 
     /// Adds a version that is newer than all others of its key.
@@ -121,6 +123,9 @@ impl Model {
             Request::Compact(compact) if compact.revision > self.revision => return Err(FUTURE),
             Request::Compact(compact) => {
                 self.compacted = compact.revision;
+                if compact.physical {
+                    self.freed = compact.revision;
+                }
                 Response::Compact(CompactionResponse { header })
             }
             Request::LeaseGrant(grant) if grant.ttl > MAX_TTL => return Err(TTL_TOO_LARGE),

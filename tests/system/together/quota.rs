@@ -125,12 +125,19 @@ pub(crate) fn follow_compactions(run: &mut Run) -> Result<()> {
     Ok(())
 }
 
+/// The bounds of the size when the sweep has ended. Only a physical compaction must have freed its space. The base
+/// keeps the keys that its revision has changed, without their values.
+fn size_when_swept(model: &Model) -> RangeInclusive<usize> {
+    let changed = model.kept(model.freed).filter(|kv| kv.mod_revision == model.freed);
+    let key_bytes: usize = changed.map(|kv| kv.key.len() + OVERHEAD_BYTES.end()).sum();
+    *size_after(model, model.compacted).start()..=size_after(model, model.freed).end() + key_bytes
+}
+
 /// Waits until the member reports the model's size.
 pub(crate) fn compare_size(run: &mut Run) -> Result<()> {
     block_on(eventually("the member has the model's size", async || {
         follow_compactions(run)?;
-        let (used, size) =
-            (run.metric("graven_quota_used_bytes")?, size_after(&run.model, run.model.compacted));
+        let (used, size) = (run.metric("graven_quota_used_bytes")?, size_when_swept(&run.model));
         ensure!(size.contains(&used), "it has {used} bytes, and the model {size:?}");
         Ok(())
     }))?;
