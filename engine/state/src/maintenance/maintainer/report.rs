@@ -88,7 +88,8 @@ impl Maintainer {
         let releases =
             matches!(written, Some(WriteOutcome::Checkpoint { .. })) || self.log_waits_for_checkpoint();
         let log = Maintenance {
-            again_soon: slices.again,
+            // A step takes one result of the sweep, and several may share one wake-up.
+            again_soon: slices.again || (self.sweepers.has_finished() && !self.is_hashing()),
             short_of_space: matches!(written, Some(WriteOutcome::NoRoom | WriteOutcome::NoSpace { .. })),
             log_damaged: self.log_corruption.is_some(),
             release_before: releases.then(|| store.durable_applied().index + 1),
