@@ -1,7 +1,7 @@
 //! The threads that run the steps of the sweep. They start with the first step, and end when they are idle.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use base::threads::{Kind, Pool};
 
@@ -19,12 +19,35 @@ pub struct Sweepers {
 #[derive(Default)]
 struct Results {
     finished: Mutex<VecDeque<Swept>>,
+    running: Mutex<usize>,
+    has_ended: Condvar,
     on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Results {
     fn finished(&self) -> MutexGuard<'_, VecDeque<Swept>> {
         self.finished.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn running(&self) -> MutexGuard<'_, usize> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts a step as running until it is dropped, also by a panic.
+struct RunningStep(Arc<Results>);
+
+impl RunningStep {
+    fn new(results: &Arc<Results>) -> RunningStep {
+        *results.running() += 1;
+        RunningStep(Arc::clone(results))
+    }
+}
+
+impl Drop for RunningStep {
+    fn drop(&mut self) {
+        *self.0.running() -= 1;
+        self.0.has_ended.notify_all();
     }
 }
 
@@ -46,9 +69,11 @@ impl Sweepers {
     /// If no thread can start, the caller runs the step.
     pub fn begin(&self, step: SweepStep) {
         let results = Arc::clone(&self.results);
+        let running = RunningStep::new(&results);
         self.threads.run(move || {
             let swept = step.run();
             results.finished().push_back(swept);
+            drop(running);
             if let Some(wake) = results.on_done.get() {
                 wake();
             }
@@ -58,6 +83,12 @@ impl Sweepers {
     /// For a simulation.
     pub fn run_here(&self, step: SweepStep) {
         self.results.finished().push_back(step.run());
+    }
+
+    /// Waits until each step that has begun has its result, and has dropped its view.
+    pub fn wait(&self) {
+        let running = self.results.running();
+        drop(self.results.has_ended.wait_while(running, |running| *running > 0));
     }
 
     /// Whether [`Sweepers::finished`] has a result.

@@ -335,7 +335,7 @@ impl Store {
     }
 
     /// Whether the newest view has every change.
-    pub(super) fn is_published(&self) -> bool {
+    pub(crate) fn is_published(&self) -> bool {
         self.state == self.published && self.tree.is_published()
     }
 }

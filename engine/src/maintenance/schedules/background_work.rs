@@ -87,7 +87,13 @@ impl Schedules {
         } else {
             self.sweep.lend_pages(store, self.defragmenter.is_running())?;
         }
-        self.sweep.begin(store, is_awaited, max_steps)
+        let blanked_to = store.sweep.shortage.blanked_to;
+        let step = self.sweep.begin(store, is_awaited, max_steps)?;
+        // The search for hidden values continues in the next step of maintenance.
+        if store.sweep.shortage.blanked_to != blanked_to {
+            self.record(Progress::Unfinished);
+        }
+        Ok(step)
     }
 
     /// Takes the result of a step of the sweep.

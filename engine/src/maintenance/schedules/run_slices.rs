@@ -101,8 +101,11 @@ impl Schedules {
         }
         let before = store.state;
         done.again |= store.remove_swept_extents(REMOVED_EXTENTS)?;
-        if store.state != before {
+        // No step of the sweep begins before the compaction is published.
+        if !store.is_published() {
             store.publish();
+        }
+        if store.state != before {
             self.record(Progress::Some);
             self.checkpoints.retry_now(now);
             done.compacted = Some(Slice { removed: 0, done: !store.compaction_pending() });

@@ -10,6 +10,8 @@
 //!   in smaller forms. If the smallest is refused too, that kind of step is *stuck* until there is more room.
 //! - If the checkpoint does not fit anyway, only the sweep can make it smaller, so no step is refused.
 
+use std::sync::OnceLock;
+
 use super::segment::Segment;
 use super::step::{Output, Plan};
 use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
@@ -18,7 +20,7 @@ use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
 use crate::mvcc::layout::head::Newest;
-use crate::mvcc::layout::long_keys::MAX_SHORT_KEY_BYTES;
+use crate::mvcc::layout::long_keys::{MAX_SHORT_KEY_BYTES, is_long};
 use crate::mvcc::layout::state::FIRST_REVISION;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
@@ -50,7 +52,9 @@ pub(crate) struct Shortage {
     /// By purpose, until a step is admitted.
     refusals: [Option<Refusal>; SweepPurpose::COUNT],
     /// The records at the compact revision below this one hide no value.
-    blanked_to: Revision,
+    pub(crate) blanked_to: Revision,
+    /// Before there is a base: [`Store::count_copied_key_bytes`], as of its first use.
+    copied_key_bytes: OnceLock<u64>,
     /// The last checkpoint has found no space.
     pub(crate) is_overfull: bool,
 }
@@ -163,30 +167,40 @@ impl Store {
         !self.compaction_pending() || self.is_sweep_stuck(SweepPurpose::Rotation)
     }
 
-    /// If folds should free space now: a key whose value in the base is hidden by a record at the compact revision.
-    pub(super) fn hidden_key(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        let compact = self.state.compact;
-        let from = self.sweep.shortage.blanked_to.max(Revision::new(compact.max(0), 0));
-        if from.main > compact || !self.wants_space() || !self.is_rotation_at_end() {
+    /// Whether folds should free space now, and [`Store::hidden_key`] has records left to visit.
+    pub(super) fn is_searching_hidden_keys(&self) -> bool {
+        self.sweep.shortage.blanked_to.main.max(0) <= self.state.compact
+            && self.wants_space()
+            && self.is_rotation_at_end()
+    }
+
+    /// A key whose value in the base is hidden by one of the next `max_records` records at the compact revision.
+    pub(super) fn hidden_key(&mut self, max_records: usize) -> Result<Option<Vec<u8>>, Error> {
+        if !self.is_searching_hidden_keys() {
             return Ok(None);
         }
+        let compact = self.state.compact;
         let contents = self.contents();
-        let mut records = contents.records(from);
-        let mut found = None;
-        while found.is_none()
-            && let Some(record) = records.try_next()?.filter(|record| record.revision.main == compact)
-        {
-            let key = record.key().ok_or_else(|| malformed_record(record.revision))?;
-            if let Some(entry) = contents.base_entry(key, Numbers::Unused)?
+        let mut records = contents.records(self.sweep.shortage.blanked_to.max(Revision::new(compact, 0)));
+        let (mut next, mut key) = (Revision::new(compact + 1, 0), None);
+        let mut visited = 0;
+        while let Some(record) = records.try_next()?.filter(|record| record.revision.main == compact) {
+            if visited == max_records {
+                next = record.revision;
+                break;
+            }
+            visited += 1;
+            let record_key = record.key().ok_or_else(|| malformed_record(record.revision))?;
+            if let Some(entry) = contents.base_entry(record_key, Numbers::Unused)?
                 && entry.has_value()
                 && entry.head()?.revision() < record.revision
             {
-                found = Some((record.revision, key.to_vec()));
+                (next, key) = (record.revision, Some(record_key.to_vec()));
+                break;
             }
         }
         drop(records);
-        let (revision, key) = found.unzip();
-        self.sweep.shortage.blanked_to = revision.unwrap_or(Revision::new(compact + 1, 0));
+        self.sweep.shortage.blanked_to = next;
         // The first fold may restore the reserve, and the others must still follow.
         self.sweep.reclaims_all |= key.is_some();
         Ok(key)
@@ -220,16 +234,47 @@ impl Store {
         }
     }
 
-    /// False if the disk is nearly full and the file lacks its reserve. A compaction without a base frees space in
-    /// place, so such a store needs less room to recover.
+    /// The sum of [`copied_key_bytes`] over the heads. It visits them if the store has ever had a long key.
+    pub(super) fn count_copied_key_bytes(&self) -> Result<u64, Error> {
+        let contents = self.contents();
+        let mut cursor = contents.cursor(schema::KEYS);
+        let mut bytes = 0;
+        let mut found = self.state.long_keys && cursor.first()?;
+        while found {
+            if is_long(cursor.key()) {
+                let head = cursor.value()?;
+                let (newest, _) = Newest::decode(head).ok_or_else(|| malformed_head(cursor.key()))?;
+                if !newest.deleted {
+                    let key = contents.full_key(cursor.key(), head)?;
+                    bytes += copied_key_bytes(key, false, newest.head.lease, newest.location.len);
+                }
+            }
+            found = cursor.next()?;
+        }
+        Ok(bytes)
+    }
+
+    /// False if the disk is nearly full, and the file lacks its reserve or the room for the long keys that a base stores
+    /// twice. A compaction without a base frees space in place, so such a store needs less room to recover.
     pub fn has_room_for_base(&self) -> bool {
         let tree = &self.tree;
+        if self.state.revision == FIRST_REVISION {
+            return true;
+        }
         let has_reserve = tree.reserve_bytes() > 0
             && !tree.is_reserve_deferred()
             && tree.disk_state() != DiskState::Full
             && tree.has_room_to_add(0);
-        let is_new = self.state.revision == FIRST_REVISION;
-        is_new || (has_reserve && !self.compaction_pending()) || tree.ample_pages() > 0
+        if (!has_reserve || self.compaction_pending()) && tree.ample_pages() == 0 {
+            return false;
+        }
+        // `add_base` meets the same error, and returns it.
+        let counted =
+            self.sweep.shortage.copied_key_bytes.get_or_init(|| self.count_copied_key_bytes().unwrap_or(0));
+        let copied_pages = self.state.history_bytes.min(*counted) / PAGE_BYTES as u64;
+        let on_disk =
+            || tree.available_pages().unwrap_or(if tree.disk_state().can_grow() { u64::MAX } else { 0 });
+        copied_pages == 0 || tree.has_room_to_add(copied_pages) || copied_pages <= on_disk()
     }
 
     /// Calls [`Store::add_base`] and publishes, if the store [has room](Store::has_room_for_base).

@@ -30,6 +30,8 @@ const MARKS_PER_SEGMENT: usize = 4;
 /// The most extents that one call measures, or deletes.
 const MEASURED_EXTENTS: usize = 16 << 10;
 const REMOVED_EXTENTS: usize = 256;
+/// The most records that the plan of a background step looks up in the base.
+pub(super) const SEARCHED_RECORDS: usize = 256;
 
 /// The sizes in the base. Only tests change them.
 #[derive(Clone, Copy, Debug)]
@@ -190,7 +192,9 @@ impl Store {
         }
         let history_from = self.state.compact.max(0);
         let longest_keys = self.longest_keys()?;
-        self.state.base = Some(BaseState { history_from, longest_keys, ..BaseState::default() });
+        let copied_key_bytes = self.count_copied_key_bytes()?;
+        self.state.base =
+            Some(BaseState { history_from, longest_keys, copied_key_bytes, ..BaseState::default() });
         self.abandon_dropping();
         self.compressor.include_base();
         Ok(())
@@ -326,7 +330,14 @@ impl Store {
             _ => Some(oldest),
         };
         let Some(window_end) = window_end else { return Ok(None) };
-        let hidden_key = if purpose == SweepPurpose::Reclaim { self.hidden_key()? } else { None };
+        let mut hidden_key = None;
+        if purpose == SweepPurpose::Reclaim {
+            hidden_key = self.hidden_key(if skips_running { SEARCHED_RECORDS } else { usize::MAX })?;
+            // Another fold could restore the reserve, which would end the search.
+            if hidden_key.is_none() && self.is_searching_hidden_keys() {
+                return Ok(None);
+            }
+        }
 
         let Sweep { segments, running, folded, erased_to, .. } = &self.sweep;
         let lists = segments.as_ref().expect("the lists were just read");
@@ -413,9 +424,12 @@ impl Store {
     pub(crate) fn begin_urgent_sweep(&mut self) -> Result<Option<SweepStep>, Error> {
         let is_due = self.sweep.reclaims_all && !self.compaction_pending();
         if is_due || !self.tree.disk_state().can_grow() {
-            let may_begin = self.is_published() && self.sweep.running.is_empty();
+            let may_begin = self.is_published()
+                && self.sweep.running.is_empty()
+                && self.segment_in_compression().is_none();
             match self.begin_sweep_for(SweepPurpose::Reclaim)? {
                 Some(step) => return Ok(Some(step)),
+                None if self.is_searching_hidden_keys() => {}
                 None if is_due && may_begin && self.has_room_to_begin(SweepPurpose::Reclaim) => {
                     self.sweep.reclaims_all = false;
                 }

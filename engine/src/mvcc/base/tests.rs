@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::sweep::SEARCHED_RECORDS;
 use super::{BaseShape, SweepPurpose};
 use crate::tests::memory_file;
 use crate::{Compression, KeyRange, KeySizes, Options, Store};
@@ -232,4 +233,44 @@ fn a_sample_estimates_the_sizes_after_many_changes() {
         pairs.iter().all(|(found, exact)| (found - exact).abs() < exact / 10),
         "{found:?} for {expected:?}"
     );
+}
+
+#[test]
+fn the_long_keys_of_an_older_store_count_as_copied() {
+    let copied_bytes = |has_base_from_start: bool| {
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        if has_base_from_start {
+            store.add_base().unwrap();
+        }
+        change(
+            &mut store,
+            [(1, 0), (2, 40_000), (3, 40_000)].map(|(byte, len)| (vec![byte; 5000], Some(len))),
+        );
+        change(&mut store, [(vec![3; 5000], None), (key(0), Some(40_000))]);
+        store.add_base().unwrap();
+        store.base_mut().copied_key_bytes
+    };
+    assert_eq!([true, false].map(copied_bytes), [5000 - 1792; 2]);
+}
+
+#[test]
+fn the_search_for_hidden_values_continues_over_several_calls() {
+    let mut store = open(BaseShape::default());
+    change(&mut store, [(b"old".to_vec(), Some(10_000))]);
+    sweep_all(&mut store);
+    let new_keys = (0..3 * SEARCHED_RECORDS as u32).map(|number| (key(number), Some(0)));
+    change(&mut store, new_keys.chain([(b"old".to_vec(), None)]));
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    store.publish();
+
+    store.reclaim_base();
+    for _ in 0..3 {
+        assert!(store.begin_urgent_sweep().unwrap().is_none() && store.is_reclaiming_base());
+    }
+    let step = store.begin_urgent_sweep().unwrap().unwrap();
+    store.end_sweep(step.run()).unwrap();
+    store.publish();
+    assert!(store.base_mut().data_bytes < 1000);
+    assert!(store.begin_urgent_sweep().unwrap().is_none() && !store.is_reclaiming_base());
 }

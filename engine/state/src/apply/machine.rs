@@ -410,6 +410,11 @@ impl StateMachine {
         self.maintainer.finish_write(&mut self.store)
     }
 
+    /// Waits for the running steps of the sweep, whose views keep the pages that a checkpoint would free.
+    pub fn finish_sweeps(&mut self) -> Result<(), engine::Error> {
+        self.maintainer.finish_sweeps(&mut self.store)
+    }
+
     /// See [`Maintainer::limit_files`].
     pub fn limit_files(&mut self) -> Result<(), engine::Error> {
         self.maintainer.limit_files(&self.store)

@@ -256,7 +256,12 @@ impl Committer {
             match self.with_store(|store| deletion.decide(store))? {
                 Decision::Accept => return Ok(None),
                 Decision::FinishWrite => self.finish_background_write()?,
-                Decision::Checkpoint => self.checkpoint_and_recycle_log()?,
+                Decision::Checkpoint => {
+                    self.commit_partial_group()?;
+                    let finished = self.machine.state_mut().finish_sweeps();
+                    finished.map_err(|error| self.shared.paths.of_engine(error))?;
+                    self.checkpoint_and_recycle_log()?;
+                }
                 Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
                 Decision::NoSpace => return Ok(Some(self.no_space_in_database())),
             }

@@ -39,6 +39,17 @@ impl Maintainer {
         Ok(())
     }
 
+    /// Waits for the running steps of the sweep, and takes their results.
+    pub(crate) fn finish_sweeps(&mut self, store: &mut Store) -> Result<(), Error> {
+        self.sweepers.wait();
+        while !self.is_hashing()
+            && let Some(swept) = self.sweepers.finished()
+        {
+            self.schedules.complete_sweep(store, swept)?;
+        }
+        Ok(())
+    }
+
     /// Returns the write for the writer thread. A new checkpoint is held until the log has its entries.
     ///
     /// Entries may be applied before they are in this member's log: those that only a quorum of others has written, and
