@@ -1,6 +1,7 @@
 //! The room and the reserve (`btree::space::reserve`), for the module `space` of `graven-state`.
 
 use super::layout::extent::Length;
+use super::layout::long_keys::MAX_SHORT_KEY_BYTES;
 use super::{KeyRange, Store};
 use crate::btree::Room;
 use crate::error::Error;
@@ -118,6 +119,15 @@ impl Store {
     /// Whether the file holds the next checkpoint, and also the deletion of any one key.
     pub fn can_delete_any_key(&self) -> bool {
         self.tree.can_delete_any_key()
+    }
+
+    /// Whether a put of one key may use the reserve, because the store has no keys. The last deletions keep their space
+    /// until a later revision is compacted, and only a put can then make one. Its key and value have `bytes`.
+    pub fn may_put_into_reserve(&self, bytes: u64) -> Result<bool, Error> {
+        let all = KeyRange::all();
+        Ok(bytes <= MAX_SHORT_KEY_BYTES as u64
+            && self.tree.can_put_and_delete_key()
+            && self.contents().range(&all, 0).heads_only().try_next()?.is_none())
     }
 
     /// Lets an exclusive write that only deletes use the reserve, until [`Store::resume_reserve`].

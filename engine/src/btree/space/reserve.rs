@@ -259,6 +259,11 @@ impl Tree {
         has_run && self.allocated_and_dirty_pages() + key_pages + PATH_PAGES <= self.pager.file_pages()
     }
 
+    /// Whether the file holds the next checkpoint with a put of less than a page, and then the deletion of its key.
+    pub(crate) fn can_put_and_delete_key(&self) -> bool {
+        self.deletion_room_pages() >= PATH_PAGES / 2 + PATH_PAGES
+    }
+
     /// False while the freelist is borrowed.
     pub(super) fn has_run(&self, pages: u64) -> bool {
         let Some(freelist) = self.pages.file.freelist() else { return false };

@@ -414,7 +414,13 @@ impl Store {
         if self.sweep.shortage.is_overfull && frees_memory {
             return Ok(Room::Found);
         }
-        Ok(self.tree.room_for_values(single_pages, &values))
+        let room = self.tree.room_for_values(single_pages, &values);
+        // The disk may have space again, or enough for this step but not for the reserve.
+        let pages = self.tree.bytes_to_write() / PAGE_BYTES as u64 + single_pages + value_pages + other_pages;
+        if room == Room::Lacking && !is_recoding && self.tree.make_run(pages)? {
+            return Ok(self.tree.room_for_values(single_pages, &values));
+        }
+        Ok(room)
     }
 
     /// The leaves that lose or change some of their heads, and keep others.

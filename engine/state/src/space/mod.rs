@@ -29,6 +29,8 @@
 //!   reserve, and until then compacts in place.
 //! - The log has two files, which take turns. A deletion whose entry fits into neither is written without one.
 //! - Deletions may use up the reserve. A compaction and its checkpoint then restore it.
+//! - The store can always make one more revision, whose compaction frees the space of the last deletions. So without
+//!   keys, it lets one small put use the reserve.
 //!
 //! On a disk with more than 256 MiB to spare, the file may grow just after a write instead of before it.
 //!

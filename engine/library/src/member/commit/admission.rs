@@ -78,6 +78,9 @@ impl Committer {
     fn find_place(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
         let route = self.with_feed_changes(entry.feeds.clone(), |committer| {
             let route = committer.route_entry(entry)?;
+            if matches!(route, Route::Refusal(Error::NoSpace { .. })) && committer.may_use_reserve(entry)? {
+                return Ok(Route::Log(WriteCost::of_single_keys(1, entry.request_bytes as u64)));
+            }
             let names_keys_to_delete = entry.space_effect == SpaceEffect::Frees && !entry.spans.is_empty();
             if names_keys_to_delete && matches!(route, Route::Log(_)) && !committer.find_room_in_log(entry)? {
                 return committer.delete_without_log(entry.changes());
@@ -101,6 +104,22 @@ impl Committer {
         }
         self.group.cost = self.group.cost + cost;
         Ok(None)
+    }
+
+    /// See [`engine::Store::may_put_into_reserve`].
+    #[cold]
+    fn may_use_reserve(&mut self, entry: &NewEntry) -> Result<bool, Error> {
+        if entry.space_effect != SpaceEffect::Needs
+            || entry.single_keys() != Some(1)
+            || !entry.feeds.is_empty()
+        {
+            return Ok(false);
+        }
+        // An earlier request of the group may put a key.
+        if self.group.has_unapplied() {
+            self.apply_group()?;
+        }
+        self.with_store(|store| store.may_put_into_reserve(entry.request_bytes as u64))
     }
 
     /// Whether the entry only deletes keys that do not exist, and so need not be written.
