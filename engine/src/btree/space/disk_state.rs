@@ -9,6 +9,7 @@
 //! | the writer ([`Tree::secure_reserve`]) | `Available`, `Low` | no change | `Low` or `Full` |
 //! | before a large write is accepted ([`Tree::make_room_to_add`]) | any | no change | no change |
 //! | the gaps for a large deletion ([`Tree::make_room_to_delete`]) | `Available`, `Low` | no change | `Full` |
+//! | the gaps for a step of the sweep ([`Tree::secure_gaps`]) | `Available` | no change | `Low` |
 //! | a page that is being written ([`Growth::allocation_failed`]) | any | no change | `Full` |
 //!
 //! The thread of the background writes makes most attempts. But it also compresses, and has a low priority. Until it
@@ -227,6 +228,23 @@ impl Tree {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether the gaps hold `pages` of further values beside the dirty pages and the records of deletions. If not, grows
+    /// the file on this thread, and records a failure. True if the disk does not report its space.
+    pub(crate) fn secure_gaps(&mut self, pages: u64) -> Result<bool, Error> {
+        let Some(available) = self.available_pages().filter(|_| self.reserve_pages() > 0) else {
+            return Ok(true);
+        };
+        let needed = self.pages_to_write() + pages + self.gap_pages_for_deletions();
+        if self.pages.file.freelist().is_none() {
+            return Ok(needed <= available);
+        }
+        let has_gaps = self.make_gaps(needed, (EXTENT_PAGES / 2).into())?;
+        if !has_gaps {
+            self.pager.growth.set_state(DiskState::Low);
+        }
+        Ok(has_gaps)
     }
 
     /// Grows the file until it has room for `pages` further dirty pages beside the reserve, and for values of

@@ -252,6 +252,11 @@ impl Tree {
         (self.reserve_pages() + self.key_run_pages()) / 2
     }
 
+    /// The pages in gaps that [`Tree::has_room_to_delete`] relies on.
+    pub(crate) fn gap_pages_for_deletions(&self) -> u64 {
+        if self.is_short_of_runs() { 0 } else { self.reserve_pages() / 2 }
+    }
+
     /// The invariant of the module `space`: the file holds the next checkpoint, and the deletion of any one key.
     pub(crate) fn can_delete_any_key(&self) -> bool {
         let key_pages = self.reserve.longest_key_pages.unwrap_or(0);

@@ -6,6 +6,7 @@
 //!   was planned for a full disk may use the reserve.
 //! - Only folds free the space of deleted keys. They come first, where most is deleted. The sweep does not move the
 //!   records *at* the compact revision, so a fold also takes the values from the entries that those hide.
+//! - A step takes consecutive pages, and may free only single ones. So it must leave the gaps of the reserve.
 //! - One step runs at a time. A result that does not fit is *refused*. The step is repeated after a checkpoint, and then
 //!   in smaller forms. If the smallest is refused too, that kind of step is *stuck* until there is more room.
 //! - If the checkpoint does not fit anyway, only the sweep can make it smaller, so no step is refused.
@@ -133,7 +134,7 @@ impl Store {
         plan.defers_fold = attempts > 0 || pages > self.later_free_bytes() / PAGE_BYTES as u64;
         let longest = ((EXTENT_MAX_BYTES / PAGE_BYTES) as u32 >> (2 * attempts)).max(1);
         let mut lengths = (0..=longest.ilog2()).map(|halvings| longest >> halvings);
-        let pages = pages.min(room / 2);
+        let pages = pages.min(room / 2) + self.tree.gap_pages_for_deletions();
         plan.writer.max_pages = lengths.find(|len| self.tree.fits_in_runs(pages, *len)).unwrap_or(1);
     }
 
@@ -393,8 +394,11 @@ impl Store {
             OTHER_PAGES.min(MIN_OTHER_PAGES + self.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);
         // The heads of a step take less than a segment.
         let at_most = value_pages + other_pages + (plan.shape.segment_bytes / PAGE_BYTES) as u64;
-        let can_grow = self.tree.disk_state().can_grow();
-        if can_grow && (self.tree.has_room_to_add(at_most) || self.tree.ample_pages() >= at_most) {
+        if self.tree.ample_pages() >= at_most {
+            return Ok(Room::Found);
+        }
+        let can_grow = self.tree.disk_state().can_grow() && self.tree.secure_gaps(value_pages)?;
+        if can_grow && self.tree.has_room_to_add(at_most) {
             return Ok(Room::Found);
         }
 
