@@ -197,6 +197,12 @@ impl Committer {
     /// Returns false if the log cannot get a new segment.
     fn release_earlier_entries(&mut self) -> Result<bool, Error> {
         fault!(ExclusiveFault::KeepsEarlierEntries, return Ok(true));
+        if self.with_log(Log::restart)? {
+            return Ok(true);
+        }
+        // On a full disk, the new segment needs the file of an older one.
+        let checkpointed = self.machine.checkpointed_index();
+        self.with_log(|log| log.recycle_before(checkpointed + 1))?;
         self.with_log(Log::restart)
     }
 
