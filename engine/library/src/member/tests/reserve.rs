@@ -278,18 +278,22 @@ fn a_store_without_a_base_opens_on_a_full_disk_and_converts_when_deletions_have_
 
 #[test]
 fn a_store_without_keys_accepts_a_put_although_the_last_deletions_fill_its_file() {
-    let mut history = History::new(3, &[]);
-    let store = history.open();
-    history.put(&store, 20, 1000, 0, false);
-    store.compact(store.put("last", "").unwrap()).unwrap();
-    store.member().wait_for_compaction().unwrap();
-    store.delete_range(..).unwrap();
-    store.member().checkpoint().unwrap();
-    history.fill_disk(0);
-    history.recover(&store);
-    store.compact(store.revision().unwrap()).unwrap();
-    store.member().wait_for_compaction().unwrap();
-    store.delete("later").unwrap();
+    for (keys, key_bytes) in [(20, 32), (80, 32), (2, 1000), (4, 1000)] {
+        println!("{keys} x {key_bytes}");
+        let mut history = History::new(404, &[]);
+        let store = history.open();
+        history.fill_disk(0);
+        history.put(&store, keys, key_bytes, 0, false);
+        store.member().checkpoint().unwrap();
+        history.put(&store, 1, 8, 0, false);
+        store.compact(store.revision().unwrap()).unwrap();
+        store.member().wait_for_compaction().unwrap();
+        let store = history.reopen(store);
+        history.recover(&store);
+        store.compact(store.revision().unwrap()).unwrap();
+        store.member().wait_for_compaction().unwrap();
+        store.delete("later").unwrap();
+    }
 }
 
 /// The sweep does not move the deletions of the compact revision.
