@@ -18,6 +18,8 @@ use crate::mvcc::{Store, SweepPurpose, SweepStep};
 const MEMORY_DIVISOR: u64 = 4;
 const DATA_DIVISOR: u64 = 3;
 const MIN_ROTATION_BYTES: u64 = 2 << 20;
+/// Where the memory allows it. A small store would otherwise be rewritten many times a second.
+const SHORT_ROTATION_BYTES: u64 = 24 << 20;
 const MAX_ROTATION_BYTES: u64 = 512 << 20;
 /// The memory of a head, with its copies around a checkpoint.
 const HEAD_BYTES: u64 = 100;
@@ -83,7 +85,7 @@ impl SweepSchedule {
         self.is_idle = now.saturating_duration_since(self.last_write) >= IDLE_AFTER;
 
         let by_memory = store.tree.pager().process_memory() / MEMORY_DIVISOR;
-        let by_data = store.tree.in_use_bytes() / DATA_DIVISOR;
+        let by_data = (store.tree.in_use_bytes() / DATA_DIVISOR).max(SHORT_ROTATION_BYTES);
         self.rotation_memory = by_memory.min(by_data).clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES);
         let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
         self.rotation_bytes = self.rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);

@@ -14,10 +14,10 @@ use engine::Contents;
 
 use crate::member::now_millis;
 
-/// This takes 1 to 3 % of a core, and suffices for several thousand gets a second.
-const BYTES_PER_MILLI: u64 = 256 << 10;
+/// This takes about 1 % of a core, and suffices for a few thousand gets a second.
+const BYTES_PER_MILLI: u64 = 64 << 10;
 /// The allowance of a new or idle thread is that of this time.
-const MAX_SAVED_MILLIS: u64 = 512;
+const MAX_SAVED_MILLIS: u64 = 1024;
 
 thread_local! {
     /// The time up to which the allowance is spent, multiplied by [`BYTES_PER_MILLI`].
@@ -48,13 +48,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_has_128_mib_at_once_and_then_256_kib_for_each_millisecond() {
+    fn a_thread_has_64_mib_at_once_and_then_64_kib_for_each_millisecond() {
         let reads_at =
             |now| if is_left(0, now) { 1 + (0..).take_while(|_| is_left(64 << 10, now)).count() } else { 0 };
-        assert_eq!([1000, 1000, 1001, 1011, 100_000].map(reads_at), [2048, 0, 4, 40, 2048]);
+        assert_eq!([2000, 2000, 2001, 2011, 100_000].map(reads_at), [1024, 0, 1, 10, 1024]);
         // A long scan overdraws it.
         assert_eq!(
-            [is_left(250 << 20, 100_001), is_left(0, 101_000), is_left(0, 101_001)],
+            [is_left(250 << 20, 100_001), is_left(0, 104_000), is_left(0, 104_001)],
             [false, false, true]
         );
     }

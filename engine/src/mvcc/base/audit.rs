@@ -113,7 +113,7 @@ impl<'v> Contents<'v> {
         let mut buffer = Vec::new();
         for row in 0..run.rows() {
             let mut place = run.start_of(row);
-            let mut rest = run.rest_of_page(&bucket, place)?;
+            let mut rest = run.bytes_of_row(&bucket, row)?;
             let mut is_right =
                 run.rank_of(row) == found.weight && run.live_bytes_before(row) == found.live_bytes;
             while let Some((entry, len)) = run.entry(&bucket, place, rest)? {

@@ -151,7 +151,7 @@ struct RunCursor<'v> {
     offsets: Vec<usize>,
     /// Loaded, and not yet taken.
     entry: Option<Entry<'v>>,
-    visited_rows: usize,
+    visited_pages: usize,
 }
 
 impl<'v> RunCursor<'v> {
@@ -167,7 +167,7 @@ impl<'v> RunCursor<'v> {
         let found = bound.map(|bound| run.seek(&bucket, bound)).transpose()?;
         let after_last = Place { row: run.rows() - 1, position: usize::MAX };
         let (place, rest) = found.map_or((after_last, &[][..]), |found| (found.place, found.rest));
-        let mut cursor = RunCursor { run, place, rest, offsets: Vec::new(), entry: None, visited_rows: 0 };
+        let mut cursor = RunCursor { run, place, rest, offsets: Vec::new(), entry: None, visited_pages: 0 };
         if direction == Direction::Back {
             cursor.enter_row(&bucket, place.row)?;
             cursor.list_offsets(place.position);
@@ -206,20 +206,23 @@ impl<'v> RunCursor<'v> {
                 self.rest = self.rest.get(len..).unwrap_or_default();
                 return Ok(());
             }
-            if self.place.row + 1 == self.run.rows() {
+            let mut later_rows = self.place.row + 1..self.run.rows();
+            let Some(row) = later_rows.find(|row| self.run.start_of(*row).position >= self.place.position)
+            else {
                 return Ok(());
-            }
-            self.read_ahead(bucket, self.place.row + 1, Direction::Forward)?;
-            self.enter_row(bucket, self.place.row + 1)?;
+            };
+            self.read_ahead(bucket, row, Direction::Forward)?;
+            self.enter_row(bucket, row)?;
         }
     }
 
     fn load_previous(&mut self, bucket: &BucketView<'v>) -> Result<(), Error> {
         while self.offsets.is_empty() {
             let Some(row) = self.place.row.checked_sub(1) else { return Ok(()) };
+            let end = self.place.position;
             self.read_ahead(bucket, row, Direction::Back)?;
             self.enter_row(bucket, row)?;
-            self.list_offsets(usize::MAX);
+            self.list_offsets(end);
         }
         let offset = self.offsets.pop().expect("the row has another entry");
         let place = Place { position: self.place.position + offset, ..self.place };
@@ -246,16 +249,19 @@ impl<'v> RunCursor<'v> {
 
     /// Call it before `row` is entered. A long scan reads each part at once.
     fn read_ahead(&mut self, bucket: &BucketView<'v>, row: usize, direction: Direction) -> Result<(), Error> {
-        self.visited_rows += 1;
-        if self.visited_rows < READ_AHEAD_AFTER_PAGES || !bucket.pager.is_cold() {
+        let [before, position] = [self.place.row, row].map(|row| self.run.start_of(row).position);
+        if before / PAGE_BYTES == position / PAGE_BYTES {
             return Ok(());
         }
-        let position = self.run.start_of(row).position;
+        self.visited_pages += 1;
+        if self.visited_pages < READ_AHEAD_AFTER_PAGES || !bucket.pager.is_cold() {
+            return Ok(());
+        }
         let part = self.run.part(bucket, position)?;
-        let is_in_new_part = !part.positions().contains(&self.run.start_of(self.place.row).position);
-        if is_in_new_part || self.visited_rows.is_power_of_two() {
+        let is_in_new_part = !part.positions().contains(&before);
+        if is_in_new_part || self.visited_pages.is_power_of_two() {
             let offset = position - part.positions().start;
-            let bytes = self.visited_rows.next_power_of_two() * PAGE_BYTES;
+            let bytes = self.visited_pages.next_power_of_two() * PAGE_BYTES;
             let ahead = match direction {
                 Direction::Forward => offset..offset + bytes,
                 Direction::Back => offset.saturating_sub(bytes)..offset + 1,

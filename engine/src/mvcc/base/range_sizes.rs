@@ -281,7 +281,7 @@ impl<'v> Run<'v> {
     fn entries_of_row(&mut self, bucket: &BucketView<'v>, row: usize) -> Result<Vec<Entry<'v>>, Error> {
         let mut entries = Vec::new();
         let mut place = self.start_of(row);
-        let mut rest = self.rest_of_page(bucket, place)?;
+        let mut rest = self.bytes_of_row(bucket, row)?;
         while let Some((entry, len)) = self.entry(bucket, place, rest)? {
             entries.push(entry);
             place.position += len;

@@ -6,7 +6,8 @@
 //!
 //! index   pages u32, rows u32, filter bytes u32, prefix bytes u32, kept entries u32
 //!         a checksum for each page, u32
-//!         a row for each page in which an entry begins: position u32, rank i32, end of its fence u32
+//!         one or more rows for each page in which an entry begins: position u32, rank i32, end of its fence u32,
+//!             the first four bytes of its fence as a big-endian u32
 //!         the filter, the prefix of all keys, and the fences without that prefix
 //!         for each row the live bytes of the entries before it, u64
 //!         for each kept entry the low half of its key's hash, u32, and the length of its value, u32
@@ -16,7 +17,7 @@
 //! entries, and zeros as padding at the end of a page. An entry may cross pages, but not parts. A *position* is an offset
 //! in the pages of all parts together, with the headers that the tree gives them.
 //!
-//! A row has the position of the page's first entry, and the sum of the weights before it. Its *fence* is above the keys
+//! A row has the position of its first entry, and the sum of the weights before it. Its *fence* is above the keys
 //! before it, and not above its own. So a lookup reads the pages of one entry, and verifies only those.
 //!
 //! A delta has a Bloom filter of its keys. The bits of one key are within one *line* of 64 bytes, which ends with a
@@ -36,7 +37,7 @@ use crate::mvcc::inconsistencies::inconsistent;
 use crate::schema;
 
 const HEADER_BYTES: usize = 20;
-const ROW_BYTES: usize = 12;
+const ROW_BYTES: usize = 16;
 const KEPT_BYTES: usize = 8;
 
 const FILTER_BITS_PER_KEY: usize = 10;
@@ -81,6 +82,12 @@ impl KeyHash {
         };
         (((self.0 >> 32) as usize * lines) >> 32, (0..FILTER_PROBES).map(probe))
     }
+}
+
+/// The first four bytes, padded with zeros. Where these numbers differ, they have the order of the keys.
+#[inline]
+fn first_bytes(key: &[u8]) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|index| key.get(index).copied().unwrap_or(0)))
 }
 
 /// The last step of SplitMix64.
@@ -131,8 +138,9 @@ impl NewIndex {
     /// `before` has the sums of the earlier rows.
     pub(super) fn add_row(&mut self, position: u32, before: &RunInfo, fence: &[u8]) {
         self.live_bytes.extend(before.live_bytes.to_le_bytes());
-        self.fences.extend_from_slice(fence.get(self.prefix.len()..).unwrap_or_default());
-        let fields = [position, before.weight.cast_unsigned(), self.fences.len() as u32];
+        let fence = fence.get(self.prefix.len()..).unwrap_or_default();
+        self.fences.extend_from_slice(fence);
+        let fields = [position, before.weight.cast_unsigned(), self.fences.len() as u32, first_bytes(fence)];
         self.rows.extend(fields.into_iter().flat_map(u32::to_le_bytes));
     }
 
@@ -304,14 +312,18 @@ impl<'v> Run<'v> {
         let Some(suffix) = key.strip_prefix(self.prefix) else {
             return if key < self.prefix { 0 } else { self.rows() - 1 };
         };
-        let (mut low, mut high) = (0, self.rows());
-        while high - low > 1 {
-            let middle = low.midpoint(high);
-            if self.fence(middle) <= suffix {
-                low = middle;
-            } else {
-                high = middle;
+        let start = first_bytes(suffix);
+        let (mut low, mut len) = (0, self.rows());
+        while len > 1 {
+            let half = len / 2;
+            // Either of these is next.
+            prefetch(&self.rows[low + half / 2]);
+            prefetch(&self.rows[low + half + half / 2]);
+            let other = self.field(low + half, 3);
+            if other < start || (other == start && self.fence(low + half) <= suffix) {
+                low += half;
             }
+            len -= half;
         }
         low
     }
@@ -357,7 +369,21 @@ impl<'v> Run<'v> {
         self.bytes(bucket, place.position, None)
     }
 
-    /// The entry at `place` and its length. `rest` is the [`Run::rest_of_page`]. `None` at the end of the row.
+    /// The part of [`Run::rest_of_page`] that belongs to a row.
+    #[inline]
+    pub(super) fn bytes_of_row(&mut self, bucket: &BucketView<'v>, row: usize) -> Result<&'v [u8], Error> {
+        let rest = self.rest_of_page(bucket, self.start_of(row))?;
+        Ok(rest.get(..self.len_of(row)).unwrap_or(rest))
+    }
+
+    /// The distance to the next row.
+    #[inline]
+    fn len_of(&self, row: usize) -> usize {
+        let end = if row + 1 < self.rows() { self.start_of(row + 1).position } else { usize::MAX };
+        end.saturating_sub(self.start_of(row).position)
+    }
+
+    /// The entry at `place` and its length. `rest` is the [`Run::rest_of_page`], or its start. `None` at the end of that.
     #[inline]
     pub(super) fn entry(
         &mut self,
@@ -373,14 +399,14 @@ impl<'v> Run<'v> {
         Ok(Some((Entry::decode(bytes).ok_or_else(|| malformed_run(self.id))?, len)))
     }
 
-    /// The first entry from `key` on in the row that can have it, or the end of that row. It reads the next page only for
+    /// The first entry from `key` on in the page that can have it, or the end of that page. It reads the next page only for
     /// a key that crosses into it.
     #[inline]
     pub(super) fn seek(&mut self, bucket: &BucketView<'v>, key: &[u8]) -> Result<Found<'v>, Error> {
         let mut place = self.start_of(self.row_of(key));
         let mut rest = self.rest_of_page(bucket, place)?;
         // The cache misses of the entries would otherwise follow each other.
-        prefetch(rest);
+        prefetch(rest.get(..self.len_of(place.row)).unwrap_or(rest));
         let mut rank = self.rank_of(place.row);
         while let Some(len) = Entry::stored_len(rest) {
             let entry = match Entry::decode(rest) {
@@ -423,7 +449,7 @@ impl<'v> Run<'v> {
 /// The result of [`Run::seek`].
 pub(super) struct Found<'v> {
     pub(super) place: Place,
-    /// The [`Run::rest_of_page`]; empty at the end of the row.
+    /// The [`Run::rest_of_page`]; empty at the end of the page.
     pub(super) rest: &'v [u8],
     /// The sum of the weights before it.
     pub(super) rank: i32,

@@ -10,6 +10,8 @@ use crate::mvcc::layout::long_keys::common_bytes;
 
 /// An entry moves to the next page if no more than this is left of its own. So its length is always in its first page.
 const MAX_PADDING_BYTES: usize = 256;
+/// A lookup scans its row. In a cached run that takes a third of its time, and memory for a longer index is ample.
+const CACHED_ROW_BYTES: usize = 768;
 
 /// A run that the tree does not have yet. Its id is not set.
 pub(super) struct NewRun {
@@ -58,7 +60,8 @@ pub(super) fn write_run(
     };
 
     let mut capacity = 0;
-    let mut page_of_last_row = None;
+    let row_bytes = if writer.bypasses_cache { PAGE_BYTES } else { CACHED_ROW_BYTES };
+    let mut end_of_row = 0;
     let mut previous_key: &[u8] = &[];
     for entry in entries {
         let encoded = entry.encode()?;
@@ -73,12 +76,12 @@ pub(super) fn write_run(
         }
 
         let position = index.checksums.len() * PAGE_BYTES + VALUE_OFFSET + part.len();
-        if page_of_last_row != Some(position / PAGE_BYTES) {
-            let fence = if page_of_last_row.is_some() { separator(previous_key, entry.key) } else { &[] };
+        if position >= end_of_row {
+            let fence = if end_of_row > 0 { separator(previous_key, entry.key) } else { &[] };
             let limit = u32::MAX.into();
             let too_long = |_| Error::Limit { what: "bytes of a sorted run", found: position as u64, limit };
             index.add_row(u32::try_from(position).map_err(too_long)?, &info, fence);
-            page_of_last_row = Some(position / PAGE_BYTES);
+            end_of_row = (position + row_bytes).min((position + 1).next_multiple_of(PAGE_BYTES));
         }
         base::threads::pace_item(encoded.len());
         encoded.append_to(part);
