@@ -46,6 +46,11 @@ pub(crate) struct Model {
     pub(crate) freed: i64,
 }
 
+/// The index has only this much of a key.
+pub(crate) const INDEXED_KEY_BYTES: usize = 1792;
+/// A compaction moves smaller records to the base. Of the others the base has only the key.
+pub(crate) const KEPT_RECORD_BYTES: usize = 32 << 10;
+
 /// Whether `key` is in the range of a request.
 pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
     match end {

@@ -9,11 +9,12 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{AlarmRequest, CompactionRequest, PutRequest, RequestOp};
+use api::mvccpb::KeyValue;
 use harness::test_support::eventually;
 use tests::twin::{Request, Response};
 
 use super::data;
-use super::model::{Model, NO_SPACE};
+use super::model::{INDEXED_KEY_BYTES, KEPT_RECORD_BYTES, Model, NO_SPACE};
 use super::requests::{delete_prefix, put, puts_of};
 use super::run::{Run, block_on};
 
@@ -46,15 +47,24 @@ enum Alarm {
     On,
 }
 
+/// Whether a version may stay in its record when the base gets its key.
+fn is_key_stored_twice(kv: &KeyValue) -> bool {
+    kv.key.len() + kv.value.len() + OVERHEAD_BYTES.end() >= KEPT_RECORD_BYTES
+        || (kv.lease != 0 && kv.key.len() > INDEXED_KEY_BYTES)
+}
+
 /// The bounds of the size after a compaction at `revision`.
 fn size_after(model: &Model, revision: i64) -> RangeInclusive<usize> {
-    let (mut bytes, mut versions) = (0, 0);
+    let (mut bytes, mut versions, mut copies) = (0, 0, 0);
     for kv in model.kept(revision) {
         bytes += kv.key.len() + kv.value.len();
         versions += 1;
+        if kv.mod_revision < revision.max(model.compacted) && is_key_stored_twice(kv) {
+            copies += kv.key.len() + OVERHEAD_BYTES.end();
+        }
     }
     let leases = model.leases.len() * LEASE_COST;
-    bytes + versions * OVERHEAD_BYTES.start()..=bytes + versions * OVERHEAD_BYTES.end() + leases
+    bytes + versions * OVERHEAD_BYTES.start()..=bytes + versions * OVERHEAD_BYTES.end() + copies + leases
 }
 
 pub(crate) fn cost(request: &Request) -> usize {
