@@ -80,7 +80,7 @@ impl Pager {
             self.count_if_repeated(PageRange::single(page), context.mode);
             self.record_verification(page, || {
                 #[cfg(any(test, feature = "testing"))]
-                crate::page_counts::on_verification(page.0, self.mapped(PageRange::single(page))?);
+                crate::page_counts::on_base_page(page.0);
                 if checksum_of_page(value, index) == checksums[index] {
                     return Ok(());
                 }

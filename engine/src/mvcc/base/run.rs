@@ -232,7 +232,12 @@ impl<'v> Contents<'v> {
     fn run_in(&self, id: u64, index_reader: &Contents<'v>) -> Result<Run<'v>, Error> {
         let bucket = self.bucket(schema::RUNS);
         let found = bucket.floor(index_key(id))?.filter(|found| found.number() == Some(index_key(id)));
-        let index = index_reader.value(found.ok_or_else(|| malformed_run(id))?.value())?;
+        let value = found.ok_or_else(|| malformed_run(id))?.value();
+        let index = index_reader.value(value)?;
+        #[cfg(any(test, feature = "testing"))]
+        if let Value::Run(crate::btree::RunRef::File(run)) = value {
+            crate::page_counts::on_base_index(run.first.0);
+        }
         Run::parse(id, index).ok_or_else(|| malformed_run(id))
     }
 }

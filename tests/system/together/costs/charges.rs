@@ -12,8 +12,8 @@ use api::etcdserverpb::{
 use api::mvccpb::KeyValue;
 use tests::twin::{Request, Response};
 
-use super::table::{Charge, INDEXED_KEY_BYTES, Pages};
-use crate::together::model::{Model, contains, has_filter};
+use super::table::{Charge, Pages};
+use crate::together::model::{INDEXED_KEY_BYTES, Model, contains, has_filter};
 
 const WRITE: &str = "put, delete, lease end";
 
@@ -55,7 +55,7 @@ impl<'m> Charges<'m> {
             (Request::LeaseGrant(_) | Request::LeaseRevoke(_), _) => {
                 let deleted = self.changes(self.model.revision);
                 self.meets_long_key |= deleted.iter().any(|kv| kv.key.len() > INDEXED_KEY_BYTES);
-                self.add(WRITE, &[("paths", Pages::of_paths(deleted.len()))]);
+                self.add(WRITE, &[("paths", Pages::of_paths(deleted.len()).and(self.entries_of(&deleted)))]);
             }
             _ => {}
         }
@@ -68,15 +68,36 @@ impl<'m> Charges<'m> {
         let is_changed = |kv: &KeyValue| kv.mod_revision > self.start && kv.mod_revision <= end;
         let pairs = self.versions.windows(2).filter(|pair| pair[0].key == pair[1].key && is_changed(pair[1]));
         let replaced = Pages::of_scattered(pairs.map(|pair| pair[0]));
-        let changes = Pages::of_consecutive(&changes);
+        let changes = Pages::of_consecutive(&changes).and(self.entries_of(&changes));
         self.add(row, &[("paths", Pages::default()), ("changes", changes), ("replaced", replaced)]);
+    }
+
+    /// A compaction up to `end`. The last physical one was at `freed`.
+    pub(super) fn add_compaction(&mut self, end: i64, freed: i64, file_bytes: usize) {
+        self.add_changes("compaction and its hash", end);
+        let changed = self.versions.iter().filter(|kv| (freed..=end).contains(&kv.mod_revision));
+        let keys: BTreeSet<_> = changed.map(|kv| &kv.key).collect();
+        let charge = self.list.last_mut().expect("the row was just added");
+        charge.terms.push(("segments", Pages::of_segments(keys.len(), file_bytes)));
+    }
+
+    /// The entries that the base may have for some consecutive keys.
+    fn entries(&self, is_visited: impl Fn(&[u8]) -> bool) -> Pages {
+        let stored = self.model.kept(self.model.freed).filter(|kv| kv.mod_revision <= self.model.compacted);
+        Pages::of_entries(stored.filter(|kv| is_visited(&kv.key)))
+    }
+
+    /// The same for keys that may be anywhere.
+    fn entries_of(&self, versions: &[&KeyValue]) -> Pages {
+        let keys: BTreeSet<_> = versions.iter().map(|kv| &kv.key[..]).collect();
+        self.entries(|key| keys.contains(key)).and(Pages { base: 2 * keys.len(), ..Pages::default() })
     }
 
     pub(super) fn add_start(&mut self) {
         // Compaction may have dropped the newest versions of the model, so any one may be the last.
         let one =
             Pages::of_scattered(self.versions.iter().copied().max_by_key(|kv| kv.key.len() + kv.value.len()));
-        self.add("start, without replaying the log", &[("paths", Pages::default()), ("one", one)]);
+        self.add("start, without replaying the log", &[("paths", Pages::of_entries([])), ("one", one)]);
     }
 
     /// A row for measuring the keys of a range.
@@ -84,7 +105,7 @@ impl<'m> Charges<'m> {
         let range = self.range(&keys.key, &keys.range_end, self.start);
         let pairs = self.versions.windows(2).filter(|pair| pair[0].key == pair[1].key);
         let rewritten = Pages::of_scattered(pairs.map(|pair| pair[1]));
-        self.add(row, &[("paths", Pages::default()), ("range", range), ("rewritten", rewritten)]);
+        self.add(row, &[("paths", Pages::of_entries([])), ("range", range), ("rewritten", rewritten)]);
     }
 
     fn changes(&self, end: i64) -> Vec<&'m KeyValue> {
@@ -101,7 +122,8 @@ impl<'m> Charges<'m> {
         keys.retain(|other| contains(key, end, other));
         keys.dedup();
         self.meets_long_key |= keys.iter().chain([&key, &end]).any(|key| key.len() > INDEXED_KEY_BYTES);
-        Pages::of_leaves(keys).and(Pages::of_scattered(self.model.keys_at(key, end, at)))
+        let entries = self.entries(|other| contains(key, end, other));
+        Pages::of_leaves(keys).and(entries).and(Pages::of_scattered(self.model.keys_at(key, end, at)))
     }
 
     fn add_range(&mut self, request: &RangeRequest, found: &RangeResponse) {
@@ -113,7 +135,14 @@ impl<'m> Charges<'m> {
             RangeRequest { keys_only: true, .. } => "`keys_only`",
             _ => "range in key order",
         };
-        let paths = Pages::of_leaves(found.kvs.iter().map(|kv| &kv.key[..]));
+        // A list ends at its limit, and also passes the deleted keys before that.
+        let is_visited = |other: &[u8]| match found.kvs.last().filter(|_| found.more) {
+            _ if request.count_only || !contains(key, range_end, other) => false,
+            Some(last) if request.sort_order() == SortOrder::Descend => *other >= last.key,
+            Some(last) => *other <= last.key,
+            None => true,
+        };
+        let paths = Pages::of_leaves(found.kvs.iter().map(|kv| &kv.key[..])).and(self.entries(is_visited));
         self.add(row, &[("paths", paths), ("returned", Pages::of_scattered(&found.kvs))]);
         let visits_all =
             !request.count_only && (has_filter(request) || request.sort_target() != SortTarget::Key);
@@ -140,8 +169,7 @@ impl<'m> Charges<'m> {
             .map(|kv| &kv.key)
             .collect();
         let history = Pages::of_scattered(in_range().filter(|kv| changed.contains(&kv.key)));
-        let instead_of_index =
-            Pages { index: 0, values: if range_end.is_empty() { 0 } else { range.index + 1 } };
+        let instead_of_index = Pages::of_values(if range_end.is_empty() { 0 } else { range.index + 1 });
         self.add("also: an older revision", &[("range", range), ("later", history.and(instead_of_index))]);
     }
 
@@ -155,7 +183,8 @@ impl<'m> Charges<'m> {
 
     fn add_write(&mut self, key: &[u8], end: &[u8], reads_previous: bool) {
         let replaced = self.range(key, end, self.start);
-        self.add(WRITE, &[("paths", Pages::of_paths(self.model.keys_at(key, end, self.start).len().max(1)))]);
+        let paths = Pages::of_paths(self.model.keys_at(key, end, self.start).len().max(1));
+        self.add(WRITE, &[("paths", Pages { base: replaced.base, ..paths })]);
         if reads_previous {
             self.add(
                 "also: `prev_kv`, `ignore_value`",

@@ -25,6 +25,7 @@ use tests::twin::Request;
 
 use super::data::{self, OBJECT_BYTES, OBJECT_COUNT, OBJECTS};
 use super::features::{Feature, SEEDS_PER_GROUP, draw, named};
+use super::model::Model;
 use super::requests::{prefix, put};
 use super::run::Run;
 
@@ -67,11 +68,33 @@ fn a_read_of_values_that_the_table_does_not_allow_is_found() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_read_of_the_base_that_the_table_does_not_allow_is_found() -> Result<()> {
+    let mut costs = Costs::start(1, 1, named(&[]))?;
+    costs.change_objects()?;
+    costs.compact()?;
+    let keys = RangeRequest { keys_only: true, ..prefix(OBJECTS) };
+    for charged in
+        [RangeRequest { limit: 5, ..keys.clone() }, RangeRequest { count_only: true, ..keys.clone() }]
+    {
+        let read = costs.count(|machine| machine.execute(&Request::Range(keys.clone())))?;
+        let (request, start) = (Request::Range(charged), costs.run.model.revision);
+        let response = costs.run.model.apply(&request);
+        let of_base = PageCounts { base: read.base, ..PageCounts::default() };
+        let result = costs.check(of_base, start, |charges| charges.add_request(&request, &response));
+        super::assert_found(result, "COSTS.md allows");
+    }
+    costs.close();
+    Ok(())
+}
+
 struct Costs {
     machine: Machine,
     run: Run,
     table: Table,
     is_compressed: bool,
+    /// The revision of the last compaction that is known to have finished.
+    swept: i64,
 }
 
 impl Costs {
@@ -81,8 +104,8 @@ impl Costs {
         run.stop()?;
         let mut machine = None;
         let read = count_pages(|| machine = Some(Machine::start(&run.member().data_dir())));
-        let mut costs =
-            Costs { machine: machine.context("it has run")??, run, table: Table::of_manual(), is_compressed };
+        let (machine, swept) = (machine.context("it has run")??, run.model.freed);
+        let mut costs = Costs { machine, run, table: Table::of_manual(), is_compressed, swept };
         costs.check(read, 0, |charges| charges.add_start())?;
         Ok(costs)
     }
@@ -105,6 +128,11 @@ impl Costs {
         self.change_objects()?;
         self.catch_up(self.run.model.revision - 5)?;
         self.compact()?;
+        // These read few segments, however large the store is.
+        for number in [0, OBJECT_COUNT / 2] {
+            self.send(&Request::Put(put(data::key(OBJECTS, number), "")))?;
+            self.compact()?;
+        }
         self.measure("measuring a limit on keys", "keys")?;
         self.measure("measuring a limit on bytes", "bytes")?;
         self.defragment()?;
@@ -142,7 +170,7 @@ impl Costs {
 
     /// Checks a request, and the checkpoint after it.
     fn send(&mut self, request: &Request) -> Result<()> {
-        let (start, compacted) = (self.run.model.revision, self.run.model.compacted);
+        let Model { revision: start, compacted, freed, .. } = self.run.model;
         let context = || format!("at revision {start}, for {:.1500}", format!("{request:?}"));
         let read = self.count(|machine| machine.execute(request)).with_context(context)?;
         let response = self.run.model.apply(request);
@@ -150,8 +178,9 @@ impl Costs {
         ensure!(self.machine.state.view().revision() == revision, "another revision {}", context());
         if end > compacted {
             // It also reads the deletions at the previous compact revision.
-            let charge = |charges: &mut Charges<'_>| charges.add_changes("compaction and its hash", end);
-            self.check(read, compacted - 1, charge).with_context(context)?;
+            let (after, file_bytes) = (std::mem::replace(&mut self.swept, end) - 1, self.file_bytes()?);
+            self.check(read, after, |charges| charges.add_compaction(end, freed, file_bytes))
+                .with_context(context)?;
             return self.machine.checkpoint();
         }
         self.check(read, start, |charges| charges.add_request(request, &response)).with_context(context)?;
@@ -177,12 +206,17 @@ impl Costs {
         self.check(read, self.run.model.revision, |charges| charges.add_measurement(row, &prefix(OBJECTS)))
     }
 
+    fn file_bytes(&self) -> Result<usize> {
+        Ok(self.run.member().data_dir().join("member/db").metadata()?.len() as usize)
+    }
+
     fn defragment(&mut self) -> Result<()> {
-        let file_bytes = self.run.member().data_dir().join("member/db").metadata()?.len();
+        let pages = self.file_bytes()? / PAGE_BYTES;
         let read = self.count(Machine::defragment)?;
-        let pages = file_bytes as usize / PAGE_BYTES;
-        let store =
-            [("store", Pages { index: pages, values: pages * if self.is_compressed { 3 } else { 1 } })];
+        let store = [(
+            "store",
+            Pages { index: pages, values: pages * if self.is_compressed { 3 } else { 1 }, base: pages },
+        )];
         self.check(read, 0, |charges| charges.add("defragmentation", &store))
     }
 

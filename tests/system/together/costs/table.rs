@@ -6,6 +6,8 @@ use anyhow::{Context, Result, ensure};
 use api::mvccpb::KeyValue;
 use engine::PageCounts;
 
+use crate::together::model::{INDEXED_KEY_BYTES, KEPT_RECORD_BYTES};
+
 const MANUAL: &str = include_str!("../../../../docs/reference/COSTS.md");
 
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -17,33 +19,53 @@ const FIXED_INDEX_PAGES: usize = 12;
 const LEAVES_PER_KEY: usize = 3;
 /// The bytes of a head or a record, besides its key and value.
 const OVERHEAD_BYTES: usize = 48;
-/// The index has only this much of a key.
-pub(super) const INDEXED_KEY_BYTES: usize = 1792;
+/// The indexes of a segment's runs, and their entries at both ends of a range.
+const FIXED_BASE_PAGES: usize = 48;
 
 /// What a term allows in each column.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pages {
     pub(super) index: usize,
     pub(super) values: usize,
+    /// The part of the index that has values too.
+    pub(super) base: usize,
 }
 
 impl Pages {
     /// For keys that may be anywhere in the index.
     pub(super) fn of_paths(keys: usize) -> Pages {
-        Pages { index: keys * LEAVES_PER_KEY, values: 0 }
+        Pages { index: keys * LEAVES_PER_KEY, ..Pages::default() }
     }
 
     /// For consecutive keys, in leaves that are half full.
     pub(super) fn of_leaves<'k>(keys: impl IntoIterator<Item = &'k [u8]>) -> Pages {
         let bytes: usize =
             keys.into_iter().map(|key| key.len().min(INDEXED_KEY_BYTES) + OVERHEAD_BYTES).sum();
-        Pages { index: bytes.div_ceil(PAGE_BYTES / 2), values: 0 }
+        Pages { index: bytes.div_ceil(PAGE_BYTES / 2), ..Pages::default() }
+    }
+
+    /// For the entries that these consecutive versions have in the base.
+    pub(super) fn of_entries<'k>(versions: impl IntoIterator<Item = &'k KeyValue>) -> Pages {
+        let is_kept = |kv: &KeyValue| kv.key.len() + kv.value.len() >= KEPT_RECORD_BYTES;
+        let bytes = |kv| record_bytes(kv) - if is_kept(kv) { kv.value.len() } else { 0 };
+        let bytes: usize = versions.into_iter().map(bytes).sum();
+        Pages { base: FIXED_BASE_PAGES + bytes * 9 / 8 / PAGE_BYTES, ..Pages::default() }
+    }
+
+    /// For the segments of so many keys in a file of this size.
+    pub(super) fn of_segments(keys: usize, file_bytes: usize) -> Pages {
+        let pages = keys * (file_bytes / 20).clamp(192 << 10, 12 << 20) / PAGE_BYTES;
+        Pages::of_values(pages)
+    }
+
+    pub(super) fn of_values(values: usize) -> Pages {
+        Pages { values, ..Pages::default() }
     }
 
     /// For records that may be anywhere in the history.
     pub(super) fn of_scattered<'k>(versions: impl IntoIterator<Item = &'k KeyValue>) -> Pages {
         let pages = |kv| EXTENT_PAGES.max(record_bytes(kv).div_ceil(PAGE_BYTES));
-        Pages { index: 0, values: versions.into_iter().map(pages).sum() }
+        Pages::of_values(versions.into_iter().map(pages).sum())
     }
 
     /// For consecutive records, and the leaves of their keys. Both ends may be within an extent.
@@ -53,7 +75,11 @@ impl Pages {
     }
 
     pub(super) fn and(self, other: Pages) -> Pages {
-        Pages { index: self.index + other.index, values: self.values + other.values }
+        Pages {
+            index: self.index + other.index,
+            values: self.values + other.values,
+            base: self.base + other.base,
+        }
     }
 }
 
@@ -93,18 +119,24 @@ impl Table {
         extra: Pages,
         dictionary: usize,
     ) -> Result<()> {
-        let mut max = Pages { index: FIXED_INDEX_PAGES, values: 0 }.and(extra);
+        let mut max = Pages { index: FIXED_INDEX_PAGES, ..Pages::default() }.and(extra);
         for charge in charges {
             let [index, values] =
                 self.rows.get(charge.row).with_context(|| format!("no row {}", charge.row))?;
-            max.index += sum(index, charge)?.index;
-            max.values += sum(values, charge)?.values;
+            let (index, values) = (sum(index, charge)?, sum(values, charge)?);
+            max = max.and(Pages {
+                index: index.index,
+                values: values.values,
+                base: index.base.max(values.base),
+            });
             self.used.insert(charge.row);
         }
         // The leaves that lead to the extents.
         max.index += max.values / EXTENT_PAGES;
         max.values += if max.values > 0 { dictionary } else { 0 };
-        let is_within = read.index <= max.index as u64 && read.values <= max.values as u64;
+        let is_within = read.index <= max.index as u64
+            && read.values <= max.values as u64
+            && read.base <= max.base as u64;
         ensure!(is_within, "it reads {read:?}, but COSTS.md allows {max:?} for {charges:?}");
         Ok(())
     }
@@ -117,7 +149,8 @@ impl Table {
 
 fn sum(cell: &str, charge: &Charge) -> Result<Pages> {
     cell.split(", ").try_fold(Pages::default(), |sum, term| {
-        let of_bytes = |bytes: usize| Pages { index: 0, values: bytes / PAGE_BYTES };
+        let of_bytes =
+            |bytes: usize| Pages { index: 0, values: bytes / PAGE_BYTES, base: bytes / PAGE_BYTES };
         Ok(sum.and(match term.split_once(' ') {
             Some((number, "KiB")) => of_bytes(number.parse::<usize>()? << 10),
             Some((number, "MiB")) => of_bytes(number.parse::<usize>()? << 20),
