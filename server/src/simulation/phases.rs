@@ -275,15 +275,16 @@ impl World {
     /// More entries are written during the snapshot transfer than the leader normally keeps.
     fn catch_up_under_load(&mut self, leader: u64, follower: u64) {
         self.count("end: caught up");
-        let sent = |world: &World| world.counts.get("snapshots sent").copied().unwrap_or(0);
-        let before = sent(self);
+        // One that the leader sends while the follower is down does not arrive.
+        let received = |world: &World| world.counts.get("snapshots received").copied().unwrap_or(0);
+        let before = received(self);
         self.crash(follower, ELECTION);
         for _ in 0..60 {
             (0..2).for_each(|_| _ = self.write(leader));
             self.run_until(self.now + TICK);
         }
         self.converge();
-        assert!(sent(self) <= before + 1, "one snapshot is not enough");
+        assert!(received(self) <= before + 1, "one snapshot is not enough");
     }
 
     fn diverge(&mut self, member: u64) {
