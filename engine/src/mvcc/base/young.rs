@@ -44,8 +44,34 @@ struct Candidate<'v> {
     index: usize,
     encoded: &'v [u8],
     newest: Newest,
-    /// The unverified bytes of the newest record, if that is the one to move and was easy to find.
+    /// The unverified bytes of the newest record, if it is short and was easy to find.
     record: Option<&'v [u8]>,
+}
+
+impl<'v> Candidate<'v> {
+    /// The newest record, if it has the checksum in its head.
+    fn verified_record(&self) -> Result<Option<Record<'v>>, Error> {
+        let Newest { head, link, .. } = self.newest;
+        let bytes = self.record.filter(|bytes| link.checksum == Some(crc32fast::hash(bytes)));
+        bytes.map(|bytes| parse_record(head.revision(), bytes)).transpose()
+    }
+
+    /// For a head above the compact revision: the key's record at that revision, if it has one of these `revisions`.
+    fn older_record(
+        &self,
+        contents: &Contents<'v>,
+        key: &[u8],
+        revisions: &Range<Revision>,
+    ) -> Result<Option<Record<'v>>, Error> {
+        let compact = contents.compact_revision();
+        // That is usually the previous one, and then the extent of the newest one needs no verification.
+        let record = match self.verified_record()?.and_then(|newest| newest.previous()) {
+            Some(Ok(previous)) if previous.main <= compact && !revisions.contains(&previous) => None,
+            Some(Ok(previous)) if previous.main <= compact => contents.record_if_kept(previous)?,
+            _ => contents.record_at(&decode_head(key, self.encoded)?, compact)?,
+        };
+        Ok(record.filter(|record| revisions.contains(&record.revision)))
+    }
 }
 
 impl Young {
@@ -129,18 +155,15 @@ impl Young {
         let key = contents.full_key(&tree_key, candidate.encoded)?;
 
         if head.revision() >= revisions.end {
-            let stored = decode_head(key, candidate.encoded)?;
-            let record = contents.record_at(&stored, contents.compact_revision())?;
-            if let Some(record) = record.filter(|record| revisions.contains(&record.revision)) {
+            if let Some(record) = candidate.older_record(contents, key, revisions)? {
                 self.add_record(key, &record, older)?;
             }
         } else if deleted || location.len as usize >= KEPT_RECORD_BYTES {
             self.record_bytes += u64::from(location.len);
             self.add_head(key, &head, estimated_live_bytes(key, candidate.encoded)?, older, link.is_blind)?;
         } else {
-            let record = match candidate.record.filter(|bytes| link.checksum == Some(crc32fast::hash(bytes)))
-            {
-                Some(bytes) => parse_record(head.revision(), bytes)?,
+            let record = match candidate.verified_record()? {
+                Some(record) => record,
                 None => contents.record(head.revision())?,
             };
             self.add_record(key, &record, older)?;
@@ -240,7 +263,7 @@ fn find_candidates<'v>(
         let finder = RecordFinder::new(&contents);
         for Candidate { newest, record, .. } in candidates.iter_mut() {
             let is_copied = !newest.deleted && (newest.location.len as usize) < KEPT_RECORD_BYTES;
-            if record.is_some() || !is_copied || newest.head.revision() >= revisions.end {
+            if record.is_some() || !is_copied {
                 continue;
             }
             // The read that needs the record reports an error.

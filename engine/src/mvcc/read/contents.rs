@@ -418,7 +418,7 @@ impl<'v> Contents<'v> {
     }
 
     /// A record that compaction may have dropped.
-    pub(super) fn record_if_kept(&self, revision: Revision) -> Result<Option<Record<'v>>, Error> {
+    pub(in crate::mvcc) fn record_if_kept(&self, revision: Revision) -> Result<Option<Record<'v>>, Error> {
         match self.find_record(revision)? {
             None if revision.main > self.state.compact => Err(missing(revision)),
             found => Ok(found),
