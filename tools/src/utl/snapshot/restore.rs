@@ -210,7 +210,8 @@ fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, sna
     let file = File::create_new(&name)?;
     std::fs::remove_file(name)?;
     let view = store.reader().view();
-    let writer = match ClockReading::stored(view.contents())? {
+    let reading = ClockReading::stored_until(view.contents(), view.applied().term)?;
+    let writer = match reading.filter(|reading| reading.continues) {
         Some(reading) => {
             let deadlines =
                 snapshot::save_deadlines(view.contents(), reading.clone(), |lease| lease.deadline(&reading))?;

@@ -4,6 +4,7 @@
 //! committer stores one soon after each deadline. A read that hides a key before that stores its own, in a file. The log
 //! is no place for it, because an exclusive transaction may hold the log for long.
 
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -60,6 +61,13 @@ impl SeenTime {
         // The read must succeed on a full disk too, where the committer's reading follows.
         if let Err(error) = file.write(&ClockReading { min_after_restart_micros, ..reading }) {
             tracing::debug!(%error, "failed to store the lease clock for a read");
+            // After another error, such as a lack of descriptors, the next read tries again.
+            if !matches!(
+                error.kind(),
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge
+            ) {
+                return;
+            }
         }
         self.stored(min_after_restart_micros);
     }
