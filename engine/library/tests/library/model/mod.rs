@@ -46,6 +46,12 @@ fn the_store_agrees_with_the_model() {
     let expected =
         BTreeSet::from_iter([&of_writes[..], &of_watches, &of_transactions, &of_features].concat());
     if harness::test_size::has_usual_seeds() {
+        // What a full disk accepts depends on the background threads, and so does the rest of that history.
+        for seed in DEFAULT_SEEDS.end..2 * DEFAULT_SEEDS.end {
+            if outcomes != expected {
+                run_seed(seed, &mut outcomes);
+            }
+        }
         assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
     }
 }
