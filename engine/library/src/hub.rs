@@ -279,10 +279,10 @@ impl Hub {
             return;
         }
         lock(&self.0).in_history = revision;
-        // In a reader beside another process, the revision may be compacted already. Its keys are then unknown.
+        // After a direct load, or in a reader beside another process, the revision's keys may be unknown.
         let view = reader.view();
         let has_found_all =
-            revision >= view.compact_revision() && self.find_watchers(&view, revision).is_ok();
+            revision >= view.contents().oldest_change() && self.find_watchers(&view, revision).is_ok();
         drop(view);
 
         let mut state = lock(&self.0);

@@ -284,6 +284,7 @@ impl Schedules {
             || store.compaction_pending()
             || store.tree.has_lent_pages()
             || store.is_reclaiming_base()
+            || self.sweep.has_idle_folds(store)
             || self.defragmenter.is_running()
             || self.is_erasing
             || self.checkpoints.is_out_of_space()

@@ -7,8 +7,11 @@
 //!   over the writes.
 //! - Writes wait while they have added a quarter of a rotation more than the steps have paid. They continue after each
 //!   step, however large the debt is. With a debt of more than a rotation they count twice, so that it shrinks.
+//! - In ample memory the sweep of a large store *lags* behind heavy writes, by about the size of the data. Most records
+//!   are replaced meanwhile, and need not be moved. And most puts find a head, and need not look into the base.
 //! - Without writes, the rotation is finished.
-//! - A segment is folded early once deltas have cost the readers as much as the fold will.
+//! - A segment is folded early once deltas have cost the readers as much as the fold will. In an idle store beyond the
+//!   memory, large deltas are folded without a reader, because each costs a range a read of the device.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +36,14 @@ const MAX_LENT_BYTES: u64 = 384 << 20;
 const STEP_BYTES: u64 = 4 << 20;
 const MIN_LENT_BYTES: u64 = 8 << 20;
 const MAX_UNWRITTEN_BYTES: usize = 16 << 20;
+/// The data of this many segments does not count for the lag. The files of a small store have no room for one.
+const UNLAGGED_SEGMENTS: u64 = 64;
+/// The lag has at most the writes of about this time, so the sweep follows a light load closely.
+const LAG_TIME: Duration = Duration::from_secs(120);
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// Folds without a reader begin after such a pause. To limit the wear, only one pause in the interval has them.
+const FOLD_AFTER: Duration = Duration::from_secs(10);
+const IDLE_FOLD_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// Without writes, a fold may cost this many times what it saves the readers so far.
 const IDLE_FOLD_FACTOR: u64 = 8;
 
@@ -44,6 +54,8 @@ pub(super) struct SweepSchedule {
     /// The part of `Sweep::compacted_bytes` for which steps have begun.
     paid_bytes: u64,
     debt_bytes: u64,
+    /// Before compression.
+    lag_bytes: u64,
     /// The writes since the debt began, less what the steps have paid.
     lead_bytes: u64,
     /// What folds for the readers may write.
@@ -53,6 +65,8 @@ pub(super) struct SweepSchedule {
     /// As of the last step.
     appended_bytes: u64,
     last_write: Instant,
+    observed_at: Instant,
+    last_idle_fold: Option<Instant>,
     is_idle: bool,
 }
 
@@ -63,12 +77,15 @@ impl SweepSchedule {
             rotation_memory: MIN_ROTATION_BYTES,
             paid_bytes: 0,
             debt_bytes: 0,
+            lag_bytes: 0,
             lead_bytes: 0,
             fold_bytes: 0,
             running: 0,
             is_lending: false,
             appended_bytes: 0,
             last_write: now,
+            observed_at: now,
+            last_idle_fold: None,
             is_idle: false,
         }
     }
@@ -90,8 +107,14 @@ impl SweepSchedule {
         let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
         self.rotation_bytes = self.rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
 
+        let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.observed_at, now));
+        let kept_lag = self.lag_bytes as f64 * (1.0 - elapsed.div_duration_f64(LAG_TIME));
+        self.lag_bytes = (kept_lag as u64 + new_bytes).min(max_lag_bytes(store));
+        let lag_bytes = self.stored_lag_bytes(store);
+
         // Whatever was paid, the oldest segment must not be more than a rotation behind.
-        let compacted = store.sweep.compacted_bytes();
+        let compacted =
+            store.sweep.compacted_bytes().saturating_sub(lag_bytes).max(store.sweep.swept_bytes());
         self.paid_bytes =
             self.paid_bytes.clamp(store.sweep.swept_bytes(), compacted + self.rotation_bytes / LEAD_DIVISOR);
         let paid = self.paid_bytes.min(store.sweep.swept_bytes() + self.rotation_bytes);
@@ -102,6 +125,25 @@ impl SweepSchedule {
         let read_bytes = store.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
         self.fold_bytes = if store.has_deltas()? { self.fold_bytes.saturating_add(read_bytes) } else { 0 };
         Ok(())
+    }
+
+    /// The lag in the unit of the debt. It assumes that the history is compressed like the rest of the store.
+    fn stored_lag_bytes(&self, store: &Store) -> u64 {
+        let saved_share = store.saved_bytes() as f64 / store.data_bytes().max(1) as f64;
+        (self.lag_bytes as f64 * (1.0 - saved_share)) as u64
+    }
+
+    /// Whether a pause in the writes would be used for folds.
+    pub(super) fn has_idle_folds(&self, store: &Store) -> bool {
+        let is_too_soon = |at: Instant| at < self.last_write && self.observed_at < at + IDLE_FOLD_INTERVAL;
+        store.sweep.has_large_deltas()
+            && !self.last_idle_fold.is_some_and(is_too_soon)
+            && store.base_exceeds_memory()
+            && store.tree.has_ample_disk_space()
+    }
+
+    fn has_paused(&self) -> bool {
+        self.observed_at.saturating_duration_since(self.last_write) >= FOLD_AFTER
     }
 
     /// Whether writes that add data must wait.
@@ -133,7 +175,7 @@ impl SweepSchedule {
     }
 
     fn wants_fold(&self, store: &Store) -> bool {
-        self.fold_bytes >= fold_cost(store)
+        self.fold_bytes >= fold_cost(store) || (self.has_paused() && self.has_idle_folds(store))
     }
 
     pub(super) fn begin(
@@ -158,15 +200,21 @@ impl SweepSchedule {
             self.running += 1;
             return Ok(step);
         }
-        if store.compaction_pending() && (self.debt_bytes > 0 || self.is_idle || is_awaited) {
+        let is_finishing = self.is_idle || is_awaited;
+        store.sweep.lag_bytes = if is_finishing { 0 } else { self.stored_lag_bytes(store) };
+        if store.compaction_pending() && (self.debt_bytes > 0 || is_finishing) {
             step = store.begin_sweep_for(SweepPurpose::Rotation)?;
         }
         if step.is_some() {
             // A step pays half for its share of the segments, and half for the records that it moves.
             self.pay(self.rotation_bytes / 2 / store.count_segments().max(1));
         } else if self.wants_fold(store) {
+            if self.fold_bytes < fold_cost(store) {
+                self.last_idle_fold = Some(self.observed_at);
+            }
             step = store.begin_sweep_for(SweepPurpose::Fold)?;
-            self.fold_bytes -= if step.is_some() { fold_cost(store) } else { 0 };
+            self.fold_bytes =
+                self.fold_bytes.saturating_sub(if step.is_some() { fold_cost(store) } else { 0 });
         }
         self.running += usize::from(step.is_some());
         Ok(step)
@@ -181,6 +229,20 @@ impl SweepSchedule {
         self.paid_bytes += bytes;
         self.debt_bytes = self.debt_bytes.saturating_sub(bytes);
         self.lead_bytes = self.lead_bytes.saturating_sub(bytes);
+    }
+}
+
+/// With the lag, the store must still fit into half of the memory.
+fn max_lag_bytes(store: &Store) -> u64 {
+    let base_bytes = store.state.base.map_or(0, |base| base.data_bytes);
+    let free_memory = (store.tree.pager().process_memory() / 2).saturating_sub(2 * base_bytes);
+    // A fifth of the base is replaced entries.
+    let by_data = (base_bytes - base_bytes / 5)
+        .saturating_sub(UNLAGGED_SEGMENTS * store.sweep.shape.segment_bytes as u64);
+    if store.tree.has_ample_disk_space() && !store.base_exceeds_memory() {
+        by_data.min(free_memory)
+    } else {
+        0
     }
 }
 

@@ -22,8 +22,7 @@ use std::ops::RangeInclusive;
 use base::mutants::fault;
 use bytes::Bytes;
 
-use super::base::Numbers;
-use super::base::copied_key_bytes;
+use super::base::{BaseState, Numbers, copied_key_bytes};
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use super::layout::head::{BaseLink, StoredHead};
 use super::layout::long_keys::is_long;
@@ -326,6 +325,11 @@ impl<'s> Write<'s> {
         }
         next.location = store.append_record(revision, &record)?;
         store.compressor.note_record(revision, value);
+        if let (Some(stored), Some(base @ BaseState { history_from: 0, .. })) =
+            (stored, &mut store.state.base)
+        {
+            base.replaced_bytes = base.replaced_bytes.saturating_add(stored.location.len.into());
+        }
         if is_long(key) {
             let existed = previous.head.is_some() || previous.link.is_blind;
             store.count_long_key(key.len() as u64, i64::from(!is_deletion) - i64::from(existed));

@@ -4,9 +4,10 @@
 //! leases. So a server can pass both to any peer: etcd and earlier releases ignore them.
 
 use bytes::Bytes;
-use engine::{Store, SystemBucket};
+use engine::{Contents, Store, SystemBucket};
 use prost::Message as _;
 
+use crate::compression::Compression;
 use crate::kv::{Operation, Proposal};
 use crate::snapshot::is_library_key;
 
@@ -40,4 +41,51 @@ impl LibraryRecord {
 pub(crate) fn apply(store: &mut Store, body: Bytes) -> Result<(), engine::Error> {
     let Some(LibraryRecord { key, value }) = LibraryRecord::of_request(body) else { return Ok(()) };
     store.system_put(SystemBucket::Meta, &key, &value)
+}
+
+/// The key of the options that a store remembers.
+pub const OPTIONS_KEY: &[u8] = b"library/options";
+/// The value of [`FileOptions::compression`] if that is turned off.
+pub const COMPRESSION_OFF: u32 = 2;
+/// The bits that a mode of files must have, and those that it may have.
+pub const OWNER_READ_WRITE: u32 = 0o600;
+pub const ALL_READ_WRITE: u32 = 0o666;
+
+/// The fields of those options that a server follows too. One that was never named is 0.
+#[derive(Clone, Debug, Default)]
+pub struct FileOptions {
+    pub compression: u32,
+    pub uncompressed_prefixes: Vec<Bytes>,
+    pub file_mode: u32,
+}
+
+api::message!(FileOptions {
+    3 => compression: uint32,
+    4 => uncompressed_prefixes: repeated bytes,
+    5 => file_mode: uint32,
+});
+
+impl FileOptions {
+    pub fn load(contents: Contents<'_>) -> Result<FileOptions, engine::Error> {
+        let stored = contents.system_get(SystemBucket::Meta, OPTIONS_KEY)?;
+        Ok(stored.and_then(|stored| FileOptions::decode(stored).ok()).unwrap_or_default())
+    }
+
+    /// `compression` without what these options exclude.
+    pub fn restrict(&self, compression: Compression) -> Compression {
+        let allowed =
+            if self.compression == COMPRESSION_OFF { compression.enabled(false) } else { compression };
+        self.uncompressed_prefixes.iter().fold(allowed, |allowed, prefix| {
+            if allowed.is_secret(prefix) {
+                allowed
+            } else {
+                allowed.with_uncompressed_prefix(prefix.to_vec())
+            }
+        })
+    }
+}
+
+/// The mode that a stored number stands for, if one was named.
+pub fn file_mode(stored: u32) -> Option<u32> {
+    (stored != 0).then_some(stored & ALL_READ_WRITE | OWNER_READ_WRITE)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use base::threads::lock;
@@ -13,7 +13,7 @@ use replication::{Identity, Leadership};
 use state::alarm::Alarms;
 use state::cluster::{ClusterOptions, Members};
 use state::kv::{CompactionHashes, Quota, StoreSizes};
-use state::lease::{Clock, Lessor};
+use state::lease::{Clock, ClockReading, Lessor};
 use state::maintenance::MemoryPressure;
 use tokio::sync::{oneshot, watch};
 
@@ -66,6 +66,8 @@ pub(crate) struct Handles {
     /// Reads pages from the device, so that no event loop waits for them.
     pub(crate) fetch: Arc<FetchThreads>,
     pub(crate) lessor: Arc<Lessor>,
+    /// When a read of the library last hid an expired key, if the directory was the library's.
+    pub(crate) library_clock: Arc<OnceLock<ClockReading>>,
     pub(crate) members: Members,
     pub(crate) alarms: Alarms,
     pub(crate) authorizer: Arc<Authorizer>,
@@ -135,6 +137,7 @@ impl Handles {
             compactions: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),
             wants_base: Arc::default(),
+            library_clock: Arc::default(),
             sizes,
             quota: Arc::new(quota),
             memory: Arc::default(),

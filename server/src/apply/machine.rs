@@ -21,6 +21,7 @@ use state::apply::{Caller, ProposalInspector, Received, StateMachine, may_have_d
 use state::cluster;
 use state::data_dir::DataDir;
 use state::kv::Proposal;
+use state::lease::ClockFile;
 use state::maintenance::Maintainer;
 
 use super::finisher::{Batch, Finisher, Response};
@@ -129,6 +130,9 @@ impl Applier {
     }
 
     pub(crate) fn set_data_dir(&mut self, data_dir: Arc<DataDir>) {
+        if let (_, Some(reading)) = ClockFile::open(Arc::clone(&data_dir), None) {
+            self.handles.library_clock.get_or_init(|| reading);
+        }
         self.data_dir = Some(data_dir);
     }
 

@@ -148,6 +148,7 @@ impl Server {
             None => admitted,
         };
         let mut opened = storage::open(config, &client, &metrics, entered, hosting)?;
+        let config = &opened.follow_stored_options(config)?;
         join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity, &opened.data_dir))?;
         auto_join::warn_of_data_set_aside(&config.storage.data_dir);
         backup_setup.attach(config, &opened.data_dir, &mut opened.store)?;

@@ -8,6 +8,7 @@ use base::text::since_epoch;
 use replication::{Identity, Limits, LogOpener, Position};
 use state::compression::Compression;
 use state::data_dir::DataDir;
+use state::library_records::{self, FileOptions};
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
 use tracing::{info, warn};
 
@@ -29,6 +30,21 @@ pub(super) struct Opened {
     pub(super) opener: LogOpener,
     pub(super) first: InitialPeers,
     pub(super) forced: Option<Forced>,
+}
+
+impl Opened {
+    /// Applies the options that the library has stored, and returns `config` with them.
+    pub(super) fn follow_stored_options(&mut self, config: &Config) -> Result<Config> {
+        let stored = FileOptions::load(self.store.contents())?;
+        let mut config = config.clone();
+        let compression = stored.restrict(config.storage.compression.clone());
+        if compression != config.storage.compression {
+            self.store.set_compression(compression.of_database());
+            config.storage.compression = compression;
+        }
+        self.data_dir.set_file_mode(library_records::file_mode(stored.file_mode));
+        Ok(config)
+    }
 }
 
 /// Locks the data directory, and bootstraps a member if it is new. `entered` is the result of `--auto-join`.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use engine::{SystemBucket, View};
-use state::lease::{CLOCK_KEY, ClockReading, LeaseClock, StoredLease, SystemClocks};
+use state::lease::{CLOCK_KEY, ClockFile, ClockReading, LeaseClock, StoredLease, SystemClocks};
 
 use super::POLL_INTERVAL;
 use super::leases::batch_size;
@@ -40,7 +40,8 @@ pub(super) async fn convert(member: &Member) {
 /// Returns false if the term has ended first.
 async fn convert_in_term(member: &Member, term: u64) -> bool {
     let (lessor, view) = (&member.handles.lessor, member.reader().view());
-    let found = base::threads::jobs().call(move || Deadlines::find(&view, term)).await;
+    let seen = member.handles.library_clock.get().cloned();
+    let found = base::threads::jobs().call(move || Deadlines::find(&view, term, seen)).await;
     // The entry that removes the clock reads the same pages, and handles an error.
     let Some(Ok(Some(Deadlines { clock, leases }))) = found else { return true };
 
@@ -67,9 +68,10 @@ async fn convert_in_term(member: &Member, term: u64) -> bool {
 
 impl Deadlines {
     /// `term` is that of the leader. Each program that writes to a store begins a term.
-    fn find(view: &View, term: u64) -> Result<Option<Deadlines>, engine::Error> {
+    fn find(view: &View, term: u64, seen: Option<ClockReading>) -> Result<Option<Deadlines>, engine::Error> {
         let Some(reading) = ClockReading::stored_until(view.contents(), term - 1)? else { return Ok(None) };
-        let clock = LeaseClock::resume(Some(&reading), SystemClocks::real());
+        let clock =
+            LeaseClock::resume(ClockFile::latest(Some(&reading), seen).as_ref(), SystemClocks::real());
         let mut leases = Vec::new();
         StoredLease::for_each(view.contents(), |lease| {
             leases.extend(lease.deadline(&reading).map(|deadline_micros| (lease.id, deadline_micros)));

@@ -1,14 +1,16 @@
 //! A server shows the library's deadlines as leases with the time that they have left.
 
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
 use cluster_tests::{Client, Plan, Role};
 use graven::{Batch, KeyRange, Options, Store};
-use harness::test_support::{Server, server_binary};
+use harness::test_support::{Server, TestCommand as _, server_binary};
 use state::lease::{ClockReading, StoredLease};
 
 use super::directory::{DAY, publish_peer_url};
@@ -71,6 +73,31 @@ async fn the_time_counts_for_which_the_store_of_any_release_was_closed() -> Resu
         check_tokens(&Client::at(server.endpoint().parse()?)).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_key_that_only_a_read_has_called_expired_stays_so_with_a_clock_that_is_behind() -> Result<()> {
+    let server = Server::start_prepared(server_binary(), &[], |dir| {
+        let days_ahead = Arc::new(AtomicU32::new(0));
+        let options = Options::new().member_options(|options| {
+            let days_ahead = Arc::clone(&days_ahead);
+            options.boot_clock = Arc::new(move || days_ahead.load(Ordering::SeqCst) * DAY);
+            options.boot_id = 1;
+        });
+        put_tokens(&options.open(dir)?)?;
+
+        // Only the file of the reads survives from this run, as after a power cut.
+        let copy = tempfile::tempdir()?;
+        let store = copy.path().join("store");
+        ensure!(Command::for_test("cp").arg("-a").args([dir, &store]).status()?.success());
+        let opened = options.open(&store)?;
+        let _holds_the_log = opened.begin_exclusive()?;
+        days_ahead.store(2, Ordering::SeqCst);
+        ensure!(opened.get("expired")?.is_none());
+        std::fs::copy(store.join("member/lease-clock"), dir.join("member/lease-clock"))?;
+        Ok(())
+    })?;
+    check_tokens(&Client::at(server.endpoint().parse()?)).await
 }
 
 #[tokio::test]

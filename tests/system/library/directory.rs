@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
-    LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
+    DefragmentRequest, LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest, WatchCreateRequest,
+    WatchRequest,
 };
 use cluster_tests::{Member, Plan, Role, eventually};
 use graven::{Batch, Condition, Error, KeyRange, Store, TableDefinition};
@@ -55,6 +56,32 @@ pub(crate) async fn publish_peer_url(member: &Member) -> Result<()> {
     eventually("an update", async || Ok(member.client().cluster().member_update(update.clone()).await?))
         .await
         .map(drop)
+}
+
+#[tokio::test]
+async fn a_server_compresses_nothing_that_the_stored_options_exclude() -> Result<()> {
+    const KEYS: usize = 2000;
+    let value = |name: &str| format!("the {name} value of an object with many equal fields; ").repeat(10);
+    for is_compressed in [true, false] {
+        let server = Server::start_prepared(server_binary(), &[], |dir| {
+            let store =
+                graven::Options::new().compression(is_compressed).uncompressed_prefix("secret/").open(dir)?;
+            let mut batch = Batch::new();
+            for name in ["public", "secret"] {
+                (0..KEYS).for_each(|key| _ = batch.put(format!("{name}/{key}"), value(name)));
+            }
+            store.write(&batch)?;
+            Ok(store.close()?)
+        })?;
+        // This encodes every value again.
+        let client = cluster_tests::Client::at(server.endpoint().parse()?);
+        client.maintenance().defragment(DefragmentRequest::default()).await?;
+        let file =
+            String::from_utf8_lossy(&std::fs::read(base::files::database(&server.data_dir()))?).into_owned();
+        let are_all_plain = |name: &str| file.matches(&value(name)).count() >= KEYS;
+        assert_eq!((are_all_plain("secret"), are_all_plain("public")), (true, !is_compressed));
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -322,8 +349,10 @@ mod long {
             batch.put(format!("{:<10000}", batch.len()), "");
         }
         if let Some(dir) = child_argument() {
-            let no_checkpoints =
-                graven::Options::new().member_options(|member| member.checkpoints.dirty_bytes = 1 << 30);
+            let no_checkpoints = graven::Options::new().member_options(|member| {
+                member.checkpoints.dirty_bytes = 1 << 30;
+                member.limits_files = false;
+            });
             let store = no_checkpoints.open(dir)?;
             store.write(&batch)?;
             println!("\nwritten");

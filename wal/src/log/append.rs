@@ -95,13 +95,6 @@ impl Wal {
         Ok(())
     }
 
-    /// Whether the append that [`Wal::begin`] started is still in flight. Does not block. The write's latency is
-    /// measured up to the first call that finds it complete, so the caller should poll regularly while it does other
-    /// work.
-    pub fn is_writing(&mut self) -> bool {
-        self.begun.as_mut().is_some_and(|begun| !begun.write.has_ended())
-    }
-
     /// Waits for the append in flight, if any, and returns the result as [`Wal::append`] would.
     pub fn finish(&mut self) -> Result<(), Error> {
         self.ensure_usable()

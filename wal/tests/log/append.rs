@@ -58,7 +58,6 @@ fn recovers_asynchronous_appends() {
         let (mut wal, recovered) = Wal::open(dir.path(), Arc::new(OsIo::new()), options(method)).unwrap();
         assert_eq!(recovered.entries, expected, "{method:?}");
         wal.finish().unwrap();
-        assert!(!wal.is_writing());
     }
 }
 

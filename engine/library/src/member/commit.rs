@@ -69,6 +69,8 @@ pub(super) struct Committer {
     takes_turns: bool,
     /// See [`Settings::base_shape`].
     adds_base: bool,
+    /// See [`Settings::unkept_write_bytes`].
+    unkept_write_bytes: Option<u64>,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
     is_log_corrupt: bool,
     /// See `table_types.rs`.
@@ -271,7 +273,6 @@ impl Committer {
         options: &Settings,
     ) -> Box<Committer> {
         machine.state_mut().store_mut().record_detached_leases(KEY_LEASE_IDS);
-        machine.state_mut().store_mut().set_direct_loads(options.unkept_write_bytes());
         let now = Instant::now();
         let committer = Box::new(Committer {
             opened_at: machine.checkpointed_index(),
@@ -289,6 +290,7 @@ impl Committer {
             last_directory_check: now,
             last_stats: now,
             takes_turns: options.takes_turns(),
+            unkept_write_bytes: options.unkept_write_bytes(),
             adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,
             types_epoch: table_types::new_epoch(),

@@ -163,7 +163,9 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
             reserve_in_new_store(machine.state_mut().store_mut())
                 .map_err(|error| shared.read_failed(error))?;
         }
-        machine.state_mut().limit_files().map_err(|error| shared.read_failed(error))?;
+        if options.limits_files {
+            machine.state_mut().limit_files().map_err(|error| shared.read_failed(error))?;
+        }
         // Processes that take turns usually replay a few entries: see `commit.rs`.
         let saves_empty_entry = options.takes_turns() && log.is_committed || changed_options.is_some();
         let mut log = log_for_writing(log, identity, &data_dir, options);

@@ -9,6 +9,7 @@ use base::threads::CoreCount;
 use engine::CheckpointPolicy;
 use state::compression::Compression;
 use state::lease::{BOOT_ID, Clock, SystemClock};
+use state::library_records::{ALL_READ_WRITE, OWNER_READ_WRITE};
 use state::limits::{MAX_SEGMENT_BYTES, min_segment_bytes};
 use state::{memory, wal_method};
 
@@ -29,8 +30,6 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 /// Twice what the writer of a shared store leaves to its readers.
 const MIN_UNSTORED_BYTES: usize = 64 << 20;
 const MIN_TICK: Duration = Duration::from_millis(1);
-pub(super) const OWNER_READ_WRITE: u32 = 0o600;
-pub(super) const ALL_READ_WRITE: u32 = 0o666;
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
 pub(crate) type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
@@ -77,6 +76,8 @@ pub struct Settings {
     pub base_shape: Option<engine::BaseShape>,
     /// Whether puts are blind also in a store that fits into the memory.
     pub forces_blind_puts: bool,
+    /// Whether checkpoints keep the log in proportion to the data.
+    pub limits_files: bool,
     /// Whether the database is defragmented without a call.
     pub auto_defragment: bool,
     /// The interval of scrub passes, if scrubbing is on.
@@ -139,6 +140,7 @@ impl Settings {
             max_held_bytes: crate::MAX_HELD_BYTES,
             base_shape: Some(engine::BaseShape::default()),
             forces_blind_puts: false,
+            limits_files: true,
             auto_defragment: true,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             checkpoints: CheckpointPolicy {

@@ -7,16 +7,13 @@ use bytes::Bytes;
 use engine::{Contents, SystemBucket};
 use prost::Message;
 use state::compression::Compression;
-use state::library_records::LibraryRecord;
+use state::library_records::{self, COMPRESSION_OFF as OFF, LibraryRecord, OPTIONS_KEY as KEY};
 use state::snapshot::VERSION_KEY;
 use std::time::Duration;
 
 use super::propose::Proposals;
 use super::request::{Origin, Request};
-use super::settings::{ALL_READ_WRITE, OWNER_READ_WRITE};
 use super::{Error, Retention, Settings};
-
-const KEY: &[u8] = b"library/options";
 
 // The values of `StoredOptions::retention`.
 const NEVER_NAMED: u32 = 0;
@@ -26,11 +23,10 @@ const REVISIONS: u32 = 3;
 const PERIOD: u32 = 4;
 const NONE: u32 = 5;
 
-// The values of `StoredOptions::compression`, besides `NEVER_NAMED`.
+/// The value of `StoredOptions::compression` besides `NEVER_NAMED` and `OFF`.
 const ON: u32 = 1;
-const OFF: u32 = 2;
 
-/// The record. A field that was never named is 0.
+/// The record, of which a server reads [`library_records::FileOptions`]. A field that was never named is 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredOptions {
     retention: u32,
@@ -139,7 +135,7 @@ impl StoredOptions {
     }
 
     pub(super) fn file_mode(&self) -> Option<u32> {
-        (self.file_mode != NEVER_NAMED).then_some(self.file_mode & ALL_READ_WRITE | OWNER_READ_WRITE)
+        library_records::file_mode(self.file_mode)
     }
 
     /// Adds the record to a store that is being restored.

@@ -275,7 +275,7 @@ impl View {
 
     /// The number of keys in a range. It takes logarithmic time in a view of [`Store::view`](crate::Store::view). At an
     /// older revision it scans the later changes or the keys of the range, whichever are fewer. It does the same with
-    /// the expired keys that are not deleted yet.
+    /// the expired keys that are not deleted yet. Beyond the memory, it scans the keys that lie near recent puts.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
         let KeyRange(range) = range.into().validated()?;
         let records = reserved::within(&range).map_or(Ok(0), |records| self.count_with_reserved(&records))?;

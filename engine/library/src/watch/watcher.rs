@@ -244,9 +244,8 @@ impl Watcher {
     fn read_history(&mut self, unread: Unread) -> Result<()> {
         // The program may store what it receives.
         let view = self.member.reader().view().verifying();
-        let oldest = oldest_revision(&view);
-        if unread.first < oldest {
-            return Err(Error::Compacted { oldest });
+        if unread.first < view.contents().oldest_change() {
+            return Err(Error::Compacted { oldest: oldest_revision(&view) });
         }
 
         let mut found = VecDeque::new();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use graven::{Batch, Error, Options, Store};
+use graven::{Batch, Error, Options, Retention, Store};
 use harness::fake_disk::{DATABASE, Disk, Fault, Image, Note, Op, Sampling, crash_points};
 use harness::test_size;
 use harness::test_support::{memory_dir, wait_until};
@@ -193,6 +193,60 @@ fn nothing_acknowledged_is_lost_while_a_store_crosses_the_thresholds() {
                 println!("seed {seed}, crash point {} of {points}", point.number);
                 let disk = Disk::new(image.clone());
                 let store = options_on(&disk).open(&dir)?;
+                assert!(has_steps(&store, acknowledged)? || has_steps(&store, acknowledged + 1)?);
+                store.close()?;
+                workload::check_database(&disk);
+                Ok::<(), Error>(())
+            })?;
+            Ok::<(), Error>(())
+        })
+        .unwrap();
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run long"]
+    fn an_older_store_of_five_times_the_memory_converts_under_writes_and_power_cuts() {
+        let on = |disk: &Disk| in_memory_of(options_on(disk), 2 << 20).compression(false);
+        let write = |store: &Store, step| {
+            let mut batch = Batch::new();
+            pairs_of(step).for_each(|(key, value)| _ = batch.put(key, value));
+            store.write(&batch).unwrap();
+        };
+        let (dir, old) = (memory_dir(), Disk::default());
+        let options = on(&old).retention(Retention::All).member_options(|member| member.base_shape = None);
+        let store = options.open(&dir).unwrap();
+        (0..12).for_each(|step| write(&store, step));
+        store.close().unwrap();
+
+        let before = old.power_cut(0).image();
+        let disk = Disk::recording(before.clone());
+        let store = on(&disk).retention(Retention::None).open(&dir).unwrap();
+        let mut most_unswept = 0;
+        for step in 12..GROWING_STEPS {
+            write(&store, step);
+            disk.note(Note::Expectation(step as usize));
+            most_unswept = most_unswept.max(store.stats().unwrap().unswept_bytes);
+        }
+        store.member().wait_for_compaction().unwrap();
+        assert!(most_unswept > 2 << 20, "{most_unswept}");
+        assert_eq!(store.stats().unwrap().unswept_bytes, 0);
+        store.close().unwrap();
+
+        let journal = disk.journal();
+        let mut rng = ChaCha8Rng::seed_from_u64(test_size::seed(1));
+        let stride = journal.iter().filter(|op| op.is_sync()).count() / 30 + 1;
+        crash_points(before, &journal, |point| {
+            if point.number % stride != 0 {
+                return Ok(());
+            }
+            let acknowledged = 12 + point.notes.len() as u64;
+            point.images(&mut rng, Sampling { exhaustive_up_to: 0, samples: 1 }, |image| {
+                let disk = Disk::new(image.clone());
+                let store = on(&disk).open(&dir)?;
                 assert!(has_steps(&store, acknowledged)? || has_steps(&store, acknowledged + 1)?);
                 store.close()?;
                 workload::check_database(&disk);

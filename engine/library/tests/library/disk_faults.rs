@@ -281,8 +281,17 @@ fn a_full_disk_rejects_writes_until_there_is_space() {
         assert_eq!(run(&store, seed % 50 * 7, &mut records), []);
         disk.configure(|behavior| behavior.full = true);
         let errors = run(&store, u64::MAX, &mut records);
-        assert!(errors.iter().all(|error| matches!(error, Error::NoSpace { .. })), "{errors:?}");
-        assert!(errors[0].to_string().contains(dir.path().to_str().unwrap()), "{}", errors[0]);
+        assert!(!errors.is_empty());
+        for error in &errors {
+            match error {
+                Error::NoSpace { path, .. } => assert!(path.starts_with(dir.path()), "{error}"),
+                // Only the deletion of one key always has room, and a lease has two.
+                Error::Rejected { reason, .. } => {
+                    assert!(reason.contains("too full to end a lease"), "{error}")
+                }
+                _ => panic!("{error:?}"),
+            }
+        }
 
         let number_of = |record: &Record| match *record {
             Record::Step { writer, step, .. } => Some((writer, step)),

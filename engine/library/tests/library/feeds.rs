@@ -114,6 +114,39 @@ fn a_watcher_and_a_feed_end_beyond_their_limit() {
     assert_eq!(store.feed("mail", orders()).unwrap().try_recv(), Ok(None));
 }
 
+#[test]
+fn a_write_beyond_the_limit_gives_a_watcher_all_its_events_or_an_error_and_spares_the_others() {
+    const KEYS: usize = 2000;
+    let options = small().compression(false).member_options(|member| {
+        member.max_held_bytes = 3 << 20;
+        member.buffer_bytes = Some(1 << 20);
+    });
+    for are_watchers_early in [true, false] {
+        let (_dir, store) = new_store(&options);
+        let watch =
+            || ["load/", "load/19", "orders/"].map(|prefix| store.watch(KeyRange::prefix(prefix)).unwrap());
+        let early = are_watchers_early.then(watch);
+        let mut txn = store.begin_exclusive().unwrap();
+        (0..KEYS).for_each(|key| txn.put(format!("load/{key:04}"), vec![b'v'; 10_000]).unwrap());
+        let [mut all, mut last, mut quiet] = early.unwrap_or_else(watch);
+        let revision = txn.commit().unwrap();
+
+        for (watcher, events) in [(&mut all, KEYS), (&mut last, 100)] {
+            match watcher.try_recv() {
+                Err(Error::Compacted { .. }) => {}
+                received => assert_eq!(received.unwrap().map(|events| events.len()), Some(events)),
+            }
+        }
+        if are_watchers_early {
+            store.put("orders/1", "").unwrap();
+            assert_eq!(keys(quiet.recv()), ["orders/1"]);
+        } else {
+            let oldest_change = store.member().reader().view().contents().oldest_change();
+            assert_eq!(oldest_change, revision + 1, "the write has loaded the base directly");
+        }
+    }
+}
+
 /// What a crash would leave.
 fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use graven::{Batch, Error, KeyRange, Revision, Store};
+use graven::{Batch, Error, KeyRange, Retention, Revision, Store};
 use harness::fake_disk::{Disk, Image, Op, Sampling, crash_points};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -111,7 +111,8 @@ fn open_on_full_disk(dir: &Path, disk: &Disk) -> Store {
 /// A store with this many long keys, whose disk has filled while it was closed.
 fn reopened_on_full_disk(dir: &Path, keys: u64) -> (Store, Disk) {
     let disk = Disk::new(Image::default());
-    let store = workload::options_on(&disk).open(dir).unwrap();
+    // Unlike the default, this retention also moves new keys to the sorted base.
+    let store = workload::options_on(&disk).retention(Retention::Bytes(4 << 20)).open(dir).unwrap();
     for first in (0..keys).step_by(1000) {
         let mut batch = Batch::new();
         (first..first + 1000).for_each(|number| _ = batch.put(long_key(number), "value"));

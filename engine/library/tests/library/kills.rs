@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::workload::{self, Record};
 
 fn write_until_killed(dir: &str) {
-    let store = workload::options().open(dir).unwrap();
+    let store = workload::with_tiny_base(workload::options()).open(dir).unwrap();
     // One write for each line, so that the kill cannot cut it. The harness does not end its own line.
     let print = |record| std::io::stdout().write_all(format!("\n{record:?}\n").as_bytes()).unwrap();
     // Bounded, in case the parent is killed first.
@@ -57,7 +57,11 @@ mod timed {
                 records.extend(records_of(&child));
                 // A check closes the store cleanly. In the other rounds, the next child finds what the kill has left.
                 if round % 3 == 2 {
-                    let found = workload::check(&workload::options().open(&dir).unwrap(), &records).unwrap();
+                    let found = workload::check(
+                        &workload::with_tiny_base(workload::options()).open(&dir).unwrap(),
+                        &records,
+                    )
+                    .unwrap();
                     records.extend(found);
                 }
             }

@@ -82,7 +82,7 @@ fn first_failure(adjust: fn(Options) -> Options) -> String {
 /// Passes this thread's planted fault to the store's own thread, which reads the clock before the replay.
 fn options_on(disk: &Disk) -> Options {
     let fault = mutants::planted_fault();
-    workload::options_on(disk).member_options(|member| {
+    workload::with_tiny_base(workload::options_on(disk)).member_options(|member| {
         member.clock = Arc::new(move || {
             mutants::plant_fault(fault);
             Instant::now()

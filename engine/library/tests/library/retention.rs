@@ -98,6 +98,30 @@ fn the_default_follows_the_data_and_the_memory() {
 }
 
 #[test]
+fn a_new_store_is_first_compacted_for_its_replaced_values_or_for_a_smaller_memory() {
+    let options = Options::new().compression(false).sync_writes(false);
+    let value = vec![b'v'; 256 << 10];
+    let load = || {
+        let (dir, store) = new_store(&in_memory_of(options.clone(), 1 << 30));
+        (0..64_u8).for_each(|key| _ = store.put([key], &value).unwrap());
+        assert_eq!(store.oldest_revision(), Ok(1));
+        dir
+    };
+
+    // The replaced values of all runs count.
+    let dir = load();
+    for is_compacted in [false, false, true] {
+        let store = options.open(&dir).unwrap();
+        (0..7_u8).for_each(|key| _ = store.put([key], &value).unwrap());
+        assert_eq!(store.oldest_revision().unwrap() > 1, is_compacted);
+    }
+
+    let dir = load();
+    let store = in_memory_of(options.clone(), 100 << 20).open(&dir).unwrap();
+    wait_until("a compaction without a write", || store.oldest_revision().unwrap() > 1);
+}
+
+#[test]
 fn large_values_that_small_ones_replace_count_as_history() {
     let (_dir, store) = new_store(&small().compression(false));
     (0..12).for_each(|key| _ = store.put([key], vec![b'v'; 1 << 20]).unwrap());

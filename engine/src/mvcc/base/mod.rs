@@ -98,6 +98,8 @@ pub(crate) struct BaseState {
     pub(crate) longest_keys: LongestKeys,
     /// The sum of [`copied_key_bytes`] over the heads.
     pub(crate) copied_key_bytes: u64,
+    /// See [`Contents::replaced_bytes`](crate::Contents::replaced_bytes).
+    pub(crate) replaced_bytes: u64,
     /// The size of all entries before compression. A key counts in each run that has it.
     pub(crate) data_bytes: u64,
     /// The part of `data_bytes` that compression saves.

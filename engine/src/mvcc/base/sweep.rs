@@ -27,6 +27,8 @@ const WINDOW_DIVISOR: u64 = 3;
 const CACHED_DIVISOR: u64 = 2;
 /// The sizes of the history are known in steps of this fraction of a segment.
 const MARKS_PER_SEGMENT: usize = 4;
+/// Deltas are large if they have this fraction of their base run.
+const LARGE_DELTAS_DIVISOR: u64 = 16;
 /// The most extents that one call measures, or deletes.
 const MEASURED_EXTENTS: usize = 16 << 10;
 const REMOVED_EXTENTS: usize = 256;
@@ -93,7 +95,7 @@ impl SweepPurpose {
 
 #[derive(Default)]
 pub(crate) struct Sweep {
-    pub(in crate::mvcc) shape: BaseShape,
+    pub(crate) shape: BaseShape,
     allows_blind_puts: bool,
     pub(in crate::mvcc) puts_blindly: bool,
     /// Read from the tree at its first use.
@@ -111,6 +113,8 @@ pub(crate) struct Sweep {
     pub(super) erased_to: Option<Vec<u8>>,
     /// The last segment that was chosen for [`SweepPurpose::Fold`].
     folded: Vec<u8>,
+    /// Background steps leave this much of the newest compacted history where it is.
+    pub(crate) lag_bytes: u64,
     /// From the oldest segment on, up to the limit of the sweep.
     marks: VecDeque<Mark>,
     pub(super) spare_buffers: SpareBuffers,
@@ -123,6 +127,7 @@ pub(crate) struct Sweep {
 struct SegmentLists {
     by_age: BTreeSet<(Revision, Vec<u8>)>,
     with_deltas: BTreeSet<Vec<u8>>,
+    with_large_deltas: BTreeSet<Vec<u8>>,
     by_size: BTreeSet<(u64, Vec<u8>)>,
 }
 
@@ -141,12 +146,17 @@ impl Sweep {
         if segment.has_deltas() {
             lists.with_deltas.insert(segment.start.to_vec());
         }
+        let base_bytes = segment.runs().next().map_or(0, |base| u64::from(base.stored_bytes));
+        if segment.stored_bytes() > base_bytes + base_bytes / LARGE_DELTAS_DIVISOR {
+            lists.with_large_deltas.insert(segment.start.to_vec());
+        }
     }
 
     pub(super) fn forget_segment(&mut self, segment: &Segment<'_>) {
         let Some(lists) = &mut self.segments else { return };
         lists.by_age.remove(&(segment.swept, segment.start.to_vec()));
         lists.with_deltas.remove(segment.start);
+        lists.with_large_deltas.remove(segment.start);
         lists.by_size.remove(&(segment.stored_bytes(), segment.start.to_vec()));
     }
 
@@ -178,6 +188,11 @@ impl Sweep {
         self.marks.front().map_or(0, |mark| mark.bytes)
     }
 
+    /// As of the last step of maintenance.
+    pub(crate) fn has_large_deltas(&self) -> bool {
+        self.segments.as_ref().is_some_and(|lists| !lists.with_large_deltas.is_empty())
+    }
+
     pub(crate) fn release_memory(&mut self) {
         self.spare_buffers = SpareBuffers::default();
         self.waiting_puts = WaitingPuts::default();
@@ -193,8 +208,15 @@ impl Store {
         let history_from = self.state.compact.max(0);
         let longest_keys = self.longest_keys()?;
         let copied_key_bytes = self.count_copied_key_bytes()?;
-        self.state.base =
-            Some(BaseState { history_from, longest_keys, copied_key_bytes, ..BaseState::default() });
+        // Any of the records so far may have been replaced.
+        let replaced_bytes = self.state.history_bytes;
+        self.state.base = Some(BaseState {
+            history_from,
+            longest_keys,
+            copied_key_bytes,
+            replaced_bytes,
+            ..BaseState::default()
+        });
         self.abandon_dropping();
         self.compressor.include_base();
         Ok(())
@@ -308,11 +330,15 @@ impl Store {
     }
 
     /// The revision up to which a step moves records. `None` until the history is measured that far.
-    fn end_of_window(&self, limit: Revision, oldest: Revision) -> Option<Revision> {
+    fn end_of_window(&self, limit: Revision, oldest: Revision, lag_bytes: u64) -> Option<Revision> {
         let window_bytes =
             (self.tree.pager().process_memory() / WINDOW_DIVISOR).min(self.sweep.shape.window_bytes);
         let marks = &self.sweep.marks;
-        let window_end = self.sweep.swept_bytes().saturating_add(window_bytes.min(self.max_window_bytes()));
+        let mut window_end =
+            self.sweep.swept_bytes().saturating_add(window_bytes.min(self.max_window_bytes()));
+        if lag_bytes > 0 {
+            window_end = window_end.min(self.sweep.compacted_bytes().saturating_sub(lag_bytes));
+        }
         match marks.get(marks.partition_point(|mark| mark.bytes < window_end || mark.revision <= oldest)) {
             Some(mark) => Some(mark.revision),
             None => (oldest >= limit || marks.back()?.revision >= limit).then_some(limit),
@@ -325,8 +351,11 @@ impl Store {
         self.measure_unswept()?;
         let oldest = self.oldest_swept()?;
         // Only the first two purposes move records.
+        let lag_bytes = if skips_running { self.sweep.lag_bytes } else { 0 };
         let window_end = match purpose {
-            SweepPurpose::Rotation | SweepPurpose::Fold => self.end_of_window(base.limit(), oldest),
+            SweepPurpose::Rotation | SweepPurpose::Fold => {
+                self.end_of_window(base.limit(), oldest, lag_bytes)
+            }
             _ => Some(oldest),
         };
         let Some(window_end) = window_end else { return Ok(None) };
@@ -350,9 +379,13 @@ impl Store {
                 behind.map(|(_, start)| start).find(|start| is_free(start))
             }
             SweepPurpose::Fold => {
-                let after =
-                    lists.with_deltas.range::<[u8], _>((Bound::Excluded(&folded[..]), Bound::Unbounded));
-                after.chain(&lists.with_deltas).find(|start| is_free(start))
+                let list = if lists.with_large_deltas.is_empty() {
+                    &lists.with_deltas
+                } else {
+                    &lists.with_large_deltas
+                };
+                let after = list.range::<[u8], _>((Bound::Excluded(&folded[..]), Bound::Unbounded));
+                after.chain(list).find(|start| is_free(start))
             }
             SweepPurpose::Reclaim if hidden_key.is_some() => hidden_key.as_ref(),
             SweepPurpose::Reclaim => {

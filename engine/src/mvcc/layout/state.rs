@@ -16,6 +16,7 @@
 //! | 124 | 4 x 8 | progress of compression: main and sub revision, pass, minimum dictionary |
 //! | 156 | 7 x 8 | sorted base: start of the history, the floor (2 x 8), last blind put, next run, bytes, saved bytes |
 //! | 212 | 3 x 8 | with a base: pages of the longest key, least number of such keys, bytes of keys to copy |
+//! | 236 | 8 | with a base: bytes of the records that were replaced before the first compaction |
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero.
 //!
@@ -89,6 +90,7 @@ const BASE_SAVED_BYTES_AT: usize = 204;
 const LONGEST_KEY_PAGES_AT: usize = 212;
 const LONGEST_KEYS_AT: usize = 220;
 const COPIED_KEY_BYTES_AT: usize = 228;
+const REPLACED_BYTES_AT: usize = 236;
 
 // The bits of the flags.
 const HAS_LONG_KEYS: u64 = 1;
@@ -196,6 +198,7 @@ impl State {
             put_word(&mut meta, LONGEST_KEY_PAGES_AT, base.longest_keys.pages);
             put_word(&mut meta, LONGEST_KEYS_AT, base.longest_keys.count);
             put_word(&mut meta, COPIED_KEY_BYTES_AT, base.copied_key_bytes);
+            put_word(&mut meta, REPLACED_BYTES_AT, base.replaced_bytes);
             put_word(&mut meta, BASE_BYTES_AT, base.data_bytes);
             put_word(&mut meta, BASE_SAVED_BYTES_AT, base.saved_bytes);
         }
@@ -260,6 +263,7 @@ impl State {
                 word_at(meta, LONGEST_KEYS_AT),
             ),
             copied_key_bytes: word_at(meta, COPIED_KEY_BYTES_AT),
+            replaced_bytes: word_at(meta, REPLACED_BYTES_AT),
             data_bytes: word_at(meta, BASE_BYTES_AT),
             saved_bytes: word_at(meta, BASE_SAVED_BYTES_AT),
         });

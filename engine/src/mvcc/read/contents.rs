@@ -246,6 +246,11 @@ impl<'v> Contents<'v> {
         self.state.base.is_some()
     }
 
+    /// The size of the records that later changes have replaced. It is known only until the first compaction.
+    pub fn replaced_bytes(&self) -> Option<u64> {
+        self.base().filter(|base| base.history_from == 0).map(|base| base.replaced_bytes)
+    }
+
     /// The oldest revision whose changes can be read. It is above the compact revision after a direct load.
     pub fn oldest_change(&self) -> i64 {
         self.base().map_or(self.state.compact, |base| base.history_from)

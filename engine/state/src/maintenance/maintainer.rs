@@ -65,8 +65,8 @@ pub struct Maintainer {
     /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
     log_corruption: Option<Box<Scrubber>>,
     long_views: LongViews,
-    /// When the first slice of the pending compaction began.
-    compacting_since: Option<Instant>,
+    /// The revision of the compaction whose end is reported next, and when its first slice began.
+    compacting_since: Option<(i64, Instant)>,
     /// The pending compaction has stopped writes, which is logged once.
     was_compaction_behind: bool,
     /// A caller waits until the pending compaction has removed its records.
@@ -249,7 +249,6 @@ impl Maintainer {
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
     pub fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
         self.hashes = Some(Arc::clone(&hashes));
-        self.compacting_since = None;
         #[cfg(feature = "testing")]
         if self.inline.is_some() {
             // The next step reports corruption.

@@ -48,10 +48,13 @@ impl Committer {
 
         // This also completes the background write in progress.
         self.checkpoint_now()?;
+        // A direct load has no events, so it would end even the watchers and feeds of other keys.
+        let has_consumers = self.shared.hub.has_watchers() || !self.read(state::feeds::Feed::all)?.is_empty();
         let store = self.machine.state_mut().store_mut();
         if !store.is_checkpointed() {
             return Err(self.no_space_in_database());
         }
+        store.set_direct_loads(self.unkept_write_bytes.filter(|_| !has_consumers));
         store.begin_exclusive();
         self.types_epoch = super::table_types::new_epoch();
         Ok(())

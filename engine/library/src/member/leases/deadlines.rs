@@ -14,7 +14,7 @@ use engine::{Contents, Error, Reader, View};
 use state::data_dir::DataDir;
 use state::lease::{ClockFile, ClockReading, Due, LeaseClock, StoredLease, SystemClocks, micros};
 
-use super::seen_time::{self, SeenTime};
+use super::seen_time::SeenTime;
 use super::{Expired, LeaseIds};
 use crate::member::Settings;
 
@@ -75,7 +75,7 @@ impl Deadlines {
             boot: Arc::clone(&options.boot_clock),
             boot_id: options.boot_id,
         };
-        let clock = Arc::new(LeaseClock::resume(seen_time::latest(reading.as_ref(), seen).as_ref(), system));
+        let clock = Arc::new(LeaseClock::resume(ClockFile::latest(reading.as_ref(), seen).as_ref(), system));
         let stored_micros = reading.as_ref().map_or(0, |reading| reading.elapsed_micros);
         let file = (!options.is_read_only).then_some(file);
         let deadlines = Deadlines {

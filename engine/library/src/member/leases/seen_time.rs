@@ -72,13 +72,3 @@ impl SeenTime {
         self.stored(min_after_restart_micros);
     }
 }
-
-/// The reading from which an opening continues, given that of the database and that of the file.
-pub(super) fn latest(stored: Option<&ClockReading>, seen: Option<ClockReading>) -> Option<ClockReading> {
-    let (Some(stored), Some(seen)) = (stored, &seen) else { return stored.cloned().or(seen) };
-    if stored.clock_id != seen.clock_id {
-        return Some(stored.clone());
-    }
-    let later = if seen.elapsed_micros > stored.elapsed_micros { seen } else { stored };
-    Some(ClockReading { min_after_restart_micros: seen.min_after_restart_micros, ..later.clone() })
-}

@@ -30,6 +30,9 @@ const STEPS: u64 = 8;
 const DEFAULT_DIVISOR: u64 = 16;
 const MIN_DEFAULT_BYTES: u64 = 4 << 20;
 const MAX_DEFAULT_BYTES: u64 = 256 << 20;
+/// Up to this fraction of the memory, and this size, a new store needs no compaction for its size alone.
+const UNCOMPACTED_DIVISOR: u64 = 8;
+const MAX_UNCOMPACTED_BYTES: u64 = 2 << 30;
 /// The default of the releases that stored no options. In a large store they let the history exceed it by a 16th of the
 /// data, up to twice its size, and beyond the memory by an eighth of the data.
 const EARLIER_LIMIT_BYTES: u64 = 256 << 20;
@@ -52,7 +55,8 @@ const WATCHER_INTERVAL: Duration = Duration::from_secs(1);
 /// [`Watcher`](crate::Watcher) or a [`Feed`](crate::Feed) holds what it needs under any retention.
 ///
 /// A store for which none was named keeps the least of 256 MiB, a 16th of its data and a 16th of the memory, but at
-/// least 4 MiB. Its backups have no history, and [`Store::defragment`](crate::Store::defragment) erases it.
+/// least 4 MiB. New keys do not count before the first compaction, up to an eighth of the memory or 2 GiB. Its backups
+/// have no history, and [`Store::defragment`](crate::Store::defragment) erases it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
@@ -93,6 +97,7 @@ pub(crate) struct Compactor {
     /// Whether a compaction was ever due, and whether removed values were the cause.
     has_compacted: AtomicBool,
     has_freed: AtomicBool,
+    was_outgrown: AtomicBool,
 }
 
 impl Compactor {
@@ -115,6 +120,7 @@ impl Compactor {
             holds: Holds::new(settings.max_held_bytes),
             has_compacted: false.into(),
             has_freed: false.into(),
+            was_outgrown: false.into(),
         };
         compactor.limit_bytes = compactor.limit_for(&view).into();
         if let Some(keep) = compactor.kept_revisions() {
@@ -176,7 +182,10 @@ impl Compactor {
 
     /// Compacts at exactly `revision`, whatever the retention and the watchers need. Fails if a feed needs more.
     pub(crate) fn compact_exactly(&self, revision: Revision) -> Result<(), Error> {
-        holds::compact_exactly(&self.proposals, revision)
+        holds::compact_exactly(&self.proposals, revision)?;
+        // The history of an earlier release may have ended, and its limit with it.
+        self.compact_if(self.check_without_write(), Origin::Caller);
+        Ok(())
     }
 
     /// Compacts all history that nothing holds, apart from a named retention.
@@ -260,6 +269,22 @@ impl Compactor {
         self.retention.is_none() && oldest_revision(view) < self.earlier_revision
     }
 
+    /// Whether a store that was never compacted has few replaced values, and fits into the memory with ease. A compaction
+    /// would free nothing, and cached reads are faster from the young layer than from the sorted base.
+    fn has_nothing_to_gain(&self, view: &engine::View, limit: u64) -> bool {
+        self.retention.is_none()
+            && view.contents().replaced_bytes().is_some_and(|bytes| bytes <= limit)
+            && !self.has_outgrown_memory(view)
+    }
+
+    /// Whether a store that was never compacted needs that for its size. It may have been written with more memory.
+    fn has_outgrown_memory(&self, view: &engine::View) -> bool {
+        let max_bytes = || ((self.read_memory)() / UNCOMPACTED_DIVISOR).min(MAX_UNCOMPACTED_BYTES);
+        view.contents().replaced_bytes().is_some()
+            && view.data_bytes() > MIN_DEFAULT_BYTES
+            && view.data_bytes() > max_bytes()
+    }
+
     fn key_cost(&self, view: &engine::View) -> KeyCost {
         if self.has_earlier_history(view) { KeyCost::EARLIER } else { KeyCost::ON_DISK }
     }
@@ -324,7 +349,11 @@ impl Compactor {
         let has_replaced = !self.has_earlier_history(&view)
             && self.deleted.add(self.removed.count_replaced(&view, step / STEPS)?, step);
         let has_shrunk = self.limit_for(&view).saturating_add(step) < self.limit_bytes.load(Relaxed);
-        if has_replaced || has_shrunk { self.target_of_both(&view) } else { Ok(None) }
+        // If the compaction is not possible yet, the writes and the holds repeat it.
+        let has_outgrown = self.retention.is_none()
+            && self.has_outgrown_memory(&view)
+            && !self.was_outgrown.swap(true, Relaxed);
+        if has_replaced || has_shrunk || has_outgrown { self.target_of_both(&view) } else { Ok(None) }
     }
 
     fn target_of_both(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {
@@ -346,6 +375,8 @@ impl Compactor {
             {
                 return Ok(None);
             }
+        } else if self.has_nothing_to_gain(view, limit) {
+            return Ok(None);
         }
         contents.revision_before_last_bytes(limit)
     }

@@ -150,7 +150,7 @@ impl Keyspace {
         self.range(KeyRange::prefix(prefix))
     }
 
-    /// The number of keys in a range, in logarithmic time.
+    /// The number of keys in a range. See [`View::count`] for its time.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
         self.store.view()?.count(self.key_range(range))
     }

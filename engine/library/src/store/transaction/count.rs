@@ -14,7 +14,7 @@ use crate::{Result, reserved};
 const MAX_CACHED_COUNTS: usize = 8;
 
 impl Transaction {
-    /// The number of keys in a range. The time is logarithmic in the number of stored keys, and grows with the
+    /// The number of keys in a range. The time is that of [`View::count`](crate::View::count), and grows with the
     /// transaction's own writes in the range.
     ///
     /// The commit has a conflict if the number has changed, and not for a new value in the range.

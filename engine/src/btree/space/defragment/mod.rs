@@ -335,6 +335,13 @@ impl Tree {
             return Defragment::NeedsCheckpoint;
         }
 
+        // Removed pages count as needed until a checkpoint has freed them, and none may be due.
+        let pages_after_checkpoint = pages.saturating_sub(self.pages.file.awaiting_checkpoint());
+        if job.rounds == 0 && job.pinned_waits == 0 && gains_enough(pages_after_checkpoint, pages) {
+            job.pinned_waits = 1;
+            return Defragment::NeedsCheckpoint;
+        }
+
         let dirty = self.pages.dirty();
         let in_use = self.pages.file.in_use() + dirty;
         let headroom = (in_use / HEADROOM_DIVISOR).max(dirty) + MIN_GAIN_PAGES;

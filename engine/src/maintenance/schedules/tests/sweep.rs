@@ -152,3 +152,65 @@ fn the_sweep_takes_over_at_every_point_of_a_compaction() {
     hashes.dedup();
     assert_eq!((&stages[..], hashes.len()), (&[(false, false), (true, false), (true, true)][..], 1));
 }
+
+/// The compacted history that the sweep has not moved, after heavy writes to a store of many segments.
+fn unswept_after_writes(memory_bytes: u64) -> (Fixture, u64) {
+    let mut fixture = Fixture::empty(CheckpointPolicy::default(), TICK);
+    fixture.store.set_base_shape(BaseShape { segment_bytes: 32 << 10, ..BaseShape::default() });
+    fixture.store.set_process_memory(memory_bytes);
+    let mut fixture = fixture.filled();
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    fixture.update_and_compact(rng);
+    fixture.until_idle();
+    let mut least = u64::MAX;
+    for batch in 0..96 {
+        fixture.update_and_compact(rng);
+        fixture.now += Duration::from_millis(10);
+        (0..16).for_each(|_| _ = fixture.step());
+        if batch >= 64 {
+            least = least.min(fixture.store.unswept_bytes());
+        }
+    }
+    (fixture, least)
+}
+
+#[test]
+fn the_sweep_lags_behind_heavy_writes_only_in_ample_memory_and_catches_up_without_them() {
+    let (mut fixture, ample) = unswept_after_writes(u64::MAX);
+    let (_, small) = unswept_after_writes(68 << 20);
+    assert!(ample > small + (8 << 20) && ample < small + (20 << 20), "{ample} {small}");
+    let hash = fixture.hash();
+    fixture.until_idle();
+    assert_eq!((fixture.store.unswept_bytes(), fixture.hash()), (0, hash));
+}
+
+#[test]
+fn an_idle_store_beyond_the_memory_folds_its_large_deltas_after_a_while() {
+    let mut fixture = Fixture::with_deltas();
+    let hash = fixture.hash();
+    assert!(fixture.store.sweep.has_large_deltas());
+    fixture.store.set_process_memory(16 << 20);
+    fixture.until_idle();
+    assert!(!fixture.store.sweep.has_large_deltas());
+    assert_eq!(fixture.hash(), hash);
+
+    let rng = &mut ChaCha8Rng::seed_from_u64(2);
+    (0..4).for_each(|_| fixture.update_and_compact(rng));
+    for (hours, has_large_deltas) in [(0, true), (5, true), (1, false)] {
+        fixture.now += Duration::from_secs(hours * 3600);
+        fixture.until_idle();
+        assert_eq!(fixture.store.sweep.has_large_deltas(), has_large_deltas, "after {hours} more hours");
+    }
+}
+
+#[test]
+fn a_defragmentation_frees_the_extents_that_the_sweep_has_removed_since_the_last_checkpoint() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), TICK).compacting();
+    while !fixture.store.compact_slice(1024).unwrap().done {}
+    fixture.store.publish();
+    fixture.schedules.is_full_speed = true;
+    fixture.schedules.defragmenter.request(Goal::Shrink);
+    let step = fixture.until("its end", |step, _| step.slices.defragmented.is_some());
+    let after = step.slices.defragmented.unwrap().after;
+    assert!(after.file_bytes < 12 << 20, "{after:?}");
+}

@@ -163,18 +163,20 @@ impl Maintainer {
         let timed = slices.timed.iter().find(|slice| slice.work == SliceKind::Compact);
         let (began, ended) = timed.map_or((now, now), |timed| (timed.began, timed.ended));
         if slices.compacted.is_some() || store.compaction_pending() {
-            self.compacting_since.get_or_insert(began);
+            self.compacting_since.get_or_insert((store.compact_revision(), began));
         }
         let slice = slices.compacted?;
         let removed =
             self.hashes.as_ref().map_or(slice.removed, |hashes| hashes.take_obsolete_records() as usize);
         self.compacted_records += removed as u64;
-        let total = self.compacting_since.filter(|_| slice.done).map(|since| ended - since);
-        if let Some(took) = total {
-            self.compacting_since = None;
+        // Under load the sweep never ends, but it passes one compaction after another.
+        let is_passed = |revision| store.has_base() && store.has_dropped_records_up_to(revision);
+        let finished = self.compacting_since.take_if(|(revision, _)| slice.done || is_passed(*revision));
+        let total = finished.map(|(_, since)| ended - since);
+        if let Some(((revision, _), took)) = finished.zip(total) {
             let removed = std::mem::take(&mut self.compacted_records);
             events::storage::compaction_finished(
-                store.compact_revision(),
+                if slice.done { store.compact_revision() } else { revision },
                 took,
                 removed,
                 sizes.file_bytes(),

@@ -337,6 +337,26 @@ mod tests {
     }
 
     #[test]
+    fn compactions_end_although_each_step_has_a_newer_one() {
+        let (mut store, mut maintainer, _worker, _) = fixture();
+        store.add_base().unwrap();
+        maintainer.run_inline(0);
+        let mut ended = 0;
+        for _ in 0..100 {
+            let mut write = store.begin();
+            (0..16).for_each(|key| _ = write.put(&[key], &[key; 16 << 10], 0).unwrap());
+            write.finish().unwrap();
+            store.compact(store.revision()).unwrap();
+            store.publish();
+            maintainer.hash(store.reader(), store.revision(), Arc::default());
+            let report = maintainer.step(&mut store, &StoreSizes::default(), false).unwrap();
+            assert!(store.compaction_pending());
+            ended += usize::from(report.compacted.is_some_and(|compacted| compacted.total.is_some()));
+        }
+        assert!(ended >= 2, "{ended}");
+    }
+
+    #[test]
     fn awaited_work_runs_at_full_speed_while_no_request_arrives() {
         let (mut store, mut maintainer, _worker, pace_after) = fixture();
         let is_full_speed_after = |millis, maintainer: &mut Maintainer, store: &mut Store| {
