@@ -39,7 +39,7 @@ pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);
 pub(crate) const DICTIONARIES: Bucket = Bucket(14);
 /// The lowest key of a segment of the sorted base -> the segment.
 pub(crate) const SEGMENTS: Bucket = Bucket(15);
-/// Run id BE8 + number BE8 -> the index of a sorted run, or a part of its entries.
+/// Run id and page, as a number of 16 bytes -> the index of a sorted run, or a part of its entries.
 pub(crate) const RUNS: Bucket = Bucket(16);
 /// Revision -> nothing: the records that stay in their extents for the sorted base.
 pub(crate) const KEPT_RECORDS: Bucket = Bucket(17);

@@ -140,7 +140,8 @@ impl Read {
         }
 
         let keys = contents.range(&range, at).with_record_limit(self.keys);
-        let keys = if has_values { keys } else { keys.heads_only() };
+        // Prefetching would verify values beyond the limit.
+        let keys = if has_values && max_bytes == usize::MAX { keys } else { keys.heads_only() };
         let mut keys = if self.is_backward { keys.descending() } else { keys };
         let mut bytes = 0;
         // The step after the last key covers the pages in which the scan may have found no more.

@@ -138,6 +138,11 @@ impl Schedules {
         self.pressure
     }
 
+    /// From now on the sweep does not lag, which keeps the file smaller and makes heavy writes slower.
+    pub fn forbid_lag(&mut self) {
+        self.sweep.may_lag = false;
+    }
+
     /// Whether the sweep alone has made [`Schedules::pressure`] full.
     pub fn waits_only_for_sweep(&self) -> bool {
         self.waits_only_for_sweep

@@ -7,7 +7,7 @@
 //!   over the writes.
 //! - Writes wait while they have added a quarter of a rotation more than the steps have paid. They continue after each
 //!   step, however large the debt is. With a debt of more than a rotation they count twice, so that it shrinks.
-//! - In ample memory the sweep of a large store *lags* behind heavy writes, by about the size of the data. Most records
+//! - In ample memory the sweep of a large store may *lag* behind heavy writes, by 1.5 times the data. Most records
 //!   are replaced meanwhile, and need not be moved. And most puts find a head, and need not look into the base.
 //! - Without writes, the rotation is finished.
 //! - A segment is folded early once deltas have cost the readers as much as the fold will. In an idle store beyond the
@@ -16,14 +16,17 @@
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
-use crate::mvcc::{Store, SweepPurpose, SweepStep};
+use crate::mvcc::{Store, SweepPace, SweepPurpose, SweepStep};
 
 const MEMORY_DIVISOR: u64 = 4;
 const DATA_DIVISOR: u64 = 3;
+const LIVE_DIVISOR: u64 = 2;
 const MIN_ROTATION_BYTES: u64 = 2 << 20;
 /// Where the memory allows it. A small store would otherwise be rewritten many times a second.
 const SHORT_ROTATION_BYTES: u64 = 24 << 20;
 const MAX_ROTATION_BYTES: u64 = 512 << 20;
+/// Beside writes, one rotation moves at most this percentage of its usual records.
+const WINDOW_PERCENT: u64 = 150;
 /// The memory of a head, with its copies around a checkpoint.
 const HEAD_BYTES: u64 = 100;
 /// Writes may be ahead by this fraction of a rotation, and by at least [`MIN_LEAD_BYTES`].
@@ -48,6 +51,7 @@ const IDLE_FOLD_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const IDLE_FOLD_FACTOR: u64 = 8;
 
 pub(super) struct SweepSchedule {
+    pub(super) may_lag: bool,
     /// The records of one rotation, and the memory that they take with their heads.
     rotation_bytes: u64,
     rotation_memory: u64,
@@ -73,6 +77,7 @@ pub(super) struct SweepSchedule {
 impl SweepSchedule {
     pub(super) fn new(now: Instant) -> SweepSchedule {
         SweepSchedule {
+            may_lag: true,
             rotation_bytes: MIN_ROTATION_BYTES,
             rotation_memory: MIN_ROTATION_BYTES,
             paid_bytes: 0,
@@ -102,14 +107,18 @@ impl SweepSchedule {
         self.is_idle = now.saturating_duration_since(self.last_write) >= IDLE_AFTER;
 
         let by_memory = store.tree.pager().process_memory() / MEMORY_DIVISOR;
-        let by_data = (store.tree.in_use_bytes() / DATA_DIVISOR).max(SHORT_ROTATION_BYTES);
+        // A backlog must not make the rotation longer.
+        let by_data = (store.tree.in_use_bytes() / DATA_DIVISOR)
+            .min(store.estimate_live_bytes() / LIVE_DIVISOR)
+            .max(SHORT_ROTATION_BYTES);
         self.rotation_memory = by_memory.min(by_data).clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES);
         let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
         self.rotation_bytes = self.rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
 
         let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.observed_at, now));
         let kept_lag = self.lag_bytes as f64 * (1.0 - elapsed.div_duration_f64(LAG_TIME));
-        self.lag_bytes = (kept_lag as u64 + new_bytes).min(max_lag_bytes(store));
+        self.lag_bytes =
+            (kept_lag as u64 + new_bytes).min(if self.may_lag { max_lag_bytes(store) } else { 0 });
         let lag_bytes = self.stored_lag_bytes(store);
 
         // Whatever was paid, the oldest segment must not be more than a rotation behind.
@@ -201,13 +210,17 @@ impl SweepSchedule {
             return Ok(step);
         }
         let is_finishing = self.is_idle || is_awaited;
-        store.sweep.lag_bytes = if is_finishing { 0 } else { self.stored_lag_bytes(store) };
+        let pace = SweepPace {
+            lag_bytes: self.stored_lag_bytes(store),
+            window_bytes: self.rotation_bytes * WINDOW_PERCENT / 100,
+        };
+        store.sweep.pace = (!is_finishing).then_some(pace);
         if store.compaction_pending() && (self.debt_bytes > 0 || is_finishing) {
             step = store.begin_sweep_for(SweepPurpose::Rotation)?;
         }
         if step.is_some() {
             // A step pays half for its share of the segments, and half for the records that it moves.
-            self.pay(self.rotation_bytes / 2 / store.count_segments().max(1));
+            self.pay(self.rotation_bytes / 2 / store.count_steps().max(1));
         } else if self.wants_fold(store) {
             if self.fold_bytes < fold_cost(store) {
                 self.last_idle_fold = Some(self.observed_at);
@@ -234,16 +247,12 @@ impl SweepSchedule {
 
 /// With the lag, the store must still fit into half of the memory.
 fn max_lag_bytes(store: &Store) -> u64 {
-    let base_bytes = store.state.base.map_or(0, |base| base.data_bytes);
-    let free_memory = (store.tree.pager().process_memory() / 2).saturating_sub(2 * base_bytes);
-    // A fifth of the base is replaced entries.
-    let by_data = (base_bytes - base_bytes / 5)
-        .saturating_sub(UNLAGGED_SEGMENTS * store.sweep.shape.segment_bytes as u64);
-    if store.tree.has_ample_disk_space() && !store.base_exceeds_memory() {
-        by_data.min(free_memory)
-    } else {
-        0
+    if !store.tree.has_ample_disk_space() || store.base_exceeds_memory() {
+        return 0;
     }
+    let live_bytes = store.estimate_live_bytes();
+    let by_data = live_bytes.saturating_sub(UNLAGGED_SEGMENTS * store.sweep.shape.segment_bytes as u64);
+    (by_data + by_data / 2).min((store.tree.pager().process_memory() / 4).saturating_sub(live_bytes))
 }
 
 /// The bytes that the fold of an average segment reads and writes.

@@ -20,8 +20,8 @@ mod store;
 mod system;
 mod write;
 
-pub(crate) use self::base::SweepPurpose;
 pub use self::base::{BaseShape, SweepStep, Swept};
+pub(crate) use self::base::{SweepPace, SweepPurpose};
 pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, ExtentWriteDone};
 pub use cached_positions::WriteHints;
 pub use check::inspect::{Inspection, MetaPage, applied, audit, inspect};

@@ -456,7 +456,7 @@ impl Store {
             previous.link.is_blind = true;
             return Ok(());
         }
-        let contents = self.contents();
+        let contents = self.contents().for_batch();
         let (head, is_in_base) = match previous.head {
             Some(head) => {
                 let blind = KeyState { head, stored: Stored::Kept, is_first: false };

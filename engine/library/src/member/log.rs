@@ -22,7 +22,7 @@ const SHORT_RUN_BYTES: u64 = 8 << 10;
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 /// A segment has at most this fraction of the data, or else the short length.
 const SEGMENT_DIVISOR: u64 = 16;
-const SHORT_SEGMENT_BYTES: u64 = 2 << 20;
+const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
 /// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -131,6 +131,7 @@ impl Log {
         if self.wal.has_one_file() {
             unless_full(self.wal.await_segment())?;
         }
+        self.wal.close_idle_descriptors();
         Ok(())
     }
 

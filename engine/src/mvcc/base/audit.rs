@@ -121,6 +121,7 @@ impl<'v> Contents<'v> {
                 is_right &= entries.last().is_none_or(|before| before.key < entry.key)
                     && segment.contains(entry.key)
                     && run.row_of(entry.key) == row
+                    && run.is_intact_row_of(row, entry.key)
                     && run.may_have(KeyHash::of(entry.key))
                     && revision.main <= self.compact_revision();
                 if entry.kept_bytes().is_some() {

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use super::cursor::BaseCursor;
 use super::entry::Entry;
-use super::run::{Run, decode_part, index_key, malformed_run};
+use super::run::{PAGE_NUMBER_BITS, Run, decode_part, index_key, malformed_run};
 use super::segment::{NewSegment, RunInfo, Segment, malformed_segment};
 use crate::btree::Direction;
 use crate::error::Error;
@@ -104,7 +104,7 @@ fn decode_run_value<'v>(key: &[u8], value: &'v [u8]) -> Result<(u64, Option<Vec<
     let Ok(number) = key.try_into().map(u128::from_be_bytes) else {
         return Err(inconsistent(format_args!("\"{}\" is not the key of a run", display_key(key))));
     };
-    let id = (number >> u64::BITS) as u64;
+    let id = (number >> PAGE_NUMBER_BITS) as u64;
     if number == index_key(id) {
         return Run::parse(id, value).map(|_| (id, None)).ok_or_else(|| malformed_run(id));
     }

@@ -77,7 +77,7 @@ pub(crate) use lookup::Numbers;
 pub(super) use room::copied_key_bytes;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;
-pub(crate) use sweep::{Sweep, SweepPurpose};
+pub(crate) use sweep::{Sweep, SweepPace, SweepPurpose};
 
 use crate::mvcc::Revision;
 use crate::mvcc::reserve::LongestKeys;

@@ -18,7 +18,7 @@ use super::step::{Output, Plan};
 use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
 use crate::btree::{Cursor, Direction, DiskState, NewValue, Room, Skip, pages_of};
 use crate::error::Error;
-use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
+use crate::limits::{EXTENT_MAX_BYTES, MAX_INLINE_BYTES, PAGE_BYTES};
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::long_keys::{MAX_SHORT_KEY_BYTES, is_long};
@@ -381,14 +381,18 @@ impl Store {
     }
 
     fn room_for_step(&mut self, plan: &Plan, output: &Output) -> Result<Room, Error> {
-        let mut values = Vec::new();
+        let mut lengths = Vec::new();
         for run in output.segments.iter().filter_map(|(_, run)| run.as_ref()) {
-            values.push(pages_of(run.index.len()) as u64);
-            values.extend(run.parts.iter().filter_map(|(_, part)| match part {
-                NewValue::InMemory(bytes) => Some(pages_of(bytes.len()) as u64),
+            lengths.push(run.index.len());
+            lengths.extend(run.parts.iter().filter_map(|(_, part)| match part {
+                NewValue::InMemory(bytes) => Some(bytes.len()),
                 NewValue::Written(_) => None,
             }));
         }
+        // Short values share leaves, which are at least half full.
+        let short = lengths.extract_if(.., |len| *len + size_of::<u128>() <= MAX_INLINE_BYTES);
+        let mut values = vec![1; short.sum::<usize>() / (PAGE_BYTES / 2)];
+        values.extend(lengths.into_iter().map(|len| pages_of(len) as u64));
         let value_pages: u64 = values.iter().sum();
         let other_pages =
             OTHER_PAGES.min(MIN_OTHER_PAGES + self.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);

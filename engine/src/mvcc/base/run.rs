@@ -1,14 +1,15 @@
 //! Runs: entries in key order. The bucket `runs` has each one as an *index* and a few *parts*.
 //!
 //! ```text
-//! id BE8, 0 BE8                the index
-//! id BE8, 1 + page BE8         the part that begins with this page of the run
+//! id << 21, BE16               the index
+//! id << 21 | 1 + page, BE16    the part that begins with this page of the run
 //!
 //! index   pages u32, rows u32, filter bytes u32, prefix bytes u32, kept entries u32
 //!         a checksum for each page, u32
 //!         one or more rows for each page in which an entry begins: position u32, rank i32, end of its fence u32,
 //!             the first four bytes of its fence as a big-endian u32
 //!         the filter, the prefix of all keys, and the fences without that prefix
+//!         a checksum for each row, u32
 //!         for each row the live bytes of the entries before it, u64
 //!         for each kept entry the low half of its key's hash, u32, and the length of its value, u32
 //! ```
@@ -18,7 +19,8 @@
 //! in the pages of all parts together, with the headers that the tree gives them.
 //!
 //! A row has the position of its first entry, and the sum of the weights before it. Its *fence* is above the keys
-//! before it, and not above its own. So a lookup reads the pages of one entry, and verifies only those.
+//! before it, and not above its own. So a lookup reads the pages of one entry, and verifies only those. The row's
+//! checksum covers its position and the fences on both sides, so it proves that no other row can have a key.
 //!
 //! A delta has a Bloom filter of its keys. The bits of one key are within one *line* of 64 bytes, which ends with a
 //! checksum of its own.
@@ -28,7 +30,7 @@ use std::ops::Range;
 
 use super::entry::Entry;
 use super::segment::RunInfo;
-use crate::btree::{BucketView, PageChecksum, VALUE_OFFSET, Value};
+use crate::btree::{BucketView, PageChecksum, Trust, VALUE_OFFSET, Value};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::prefetch;
@@ -37,6 +39,8 @@ use crate::mvcc::inconsistencies::inconsistent;
 use crate::schema;
 
 const HEADER_BYTES: usize = 20;
+/// Enough for any position. With more, a search in the bucket would have to compare more bytes.
+pub(super) const PAGE_NUMBER_BITS: u32 = 21;
 const ROW_BYTES: usize = 16;
 const KEPT_BYTES: usize = 8;
 
@@ -49,7 +53,7 @@ const BITS_PER_PROBE: u32 = 10;
 
 /// The key of a run's index.
 pub(super) fn index_key(id: u64) -> u128 {
-    u128::from(id) << 64
+    u128::from(id) << PAGE_NUMBER_BITS
 }
 
 /// The key of the part that begins with this page of a run.
@@ -104,6 +108,14 @@ fn checksum_of_line(line: &[u8; FILTER_LINE_BYTES], index: usize, lines: usize) 
     (crc32fast::hash(&line[..FILTER_BITS_BYTES]) ^ mix((index << 32 | lines) as u64) as u32).to_le_bytes()
 }
 
+/// Computes the checksums of rows.
+fn hasher_with(prefix: &[u8]) -> crc32fast::Hasher {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&(prefix.len() as u32).to_le_bytes());
+    hasher.update(prefix);
+    hasher
+}
+
 /// An index that is being built.
 #[derive(Default)]
 pub(super) struct NewIndex {
@@ -152,16 +164,30 @@ impl NewIndex {
         }
         let NewIndex { checksums, rows, filter, prefix, fences, live_bytes, kept } = &self;
         let filter = filter.as_flattened();
+        let run = Run { rows: rows.as_chunks().0, fences, ..Run::default() };
+        let hasher = hasher_with(prefix);
+        let row_checksums =
+            Vec::from_iter((0..run.rows()).flat_map(|row| run.checksum_of_row(row, hasher.clone())));
         let header =
             [checksums.len(), rows.len() / ROW_BYTES, filter.len(), prefix.len(), kept.len() / KEPT_BYTES];
         let header = header.map(|number| (number as u32).to_le_bytes());
-        [header.as_flattened(), checksums.as_flattened(), rows, filter, prefix, fences, live_bytes, kept]
-            .concat()
+        [
+            header.as_flattened(),
+            checksums.as_flattened(),
+            rows,
+            filter,
+            prefix,
+            fences,
+            &row_checksums,
+            live_bytes,
+            kept,
+        ]
+        .concat()
     }
 }
 
 /// A stored run. It remembers the part that it has last read.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Run<'v> {
     pub(super) id: u64,
     checksums: &'v [PageChecksum],
@@ -169,6 +195,7 @@ pub(super) struct Run<'v> {
     filter: &'v [[u8; FILTER_LINE_BYTES]],
     prefix: &'v [u8],
     fences: &'v [u8],
+    row_checksums: &'v [[u8; 4]],
     /// The live bytes of the rows, and the kept entries.
     sizes: &'v [u8],
     part: Option<Part<'v>>,
@@ -204,7 +231,8 @@ impl<'v> Contents<'v> {
     /// The entry of a key in one run.
     ///
     /// A lookup for a write must verify what it relies on, and a whole index would take longer than the rest of the
-    /// write. But a line of the filter proves that the key is absent, and a verified page proves its entry.
+    /// write. But a verified page proves the key's entry. A line of the filter proves that it is absent, and so does a
+    /// row with its pages.
     #[inline]
     pub(super) fn entry_in_run(
         &self,
@@ -213,18 +241,20 @@ impl<'v> Contents<'v> {
         hash: KeyHash,
     ) -> Result<Option<Entry<'v>>, Error> {
         let bucket = self.bucket(schema::RUNS);
-        if !self.is_trusting() {
+        if bucket.trust != Trust::Unexpired {
             let mut run = self.run_in(id, &self.trusting())?;
             if run.may_have(hash) {
-                if let Some(entry) = run.get(&bucket, key)? {
-                    return Ok(Some(entry));
+                let row = run.row_of(key);
+                let entry = run.get(&bucket, row, key)?;
+                if entry.is_some() || run.is_intact_row_of(row, key) {
+                    return Ok(entry);
                 }
             } else if run.has_intact_line(hash) {
                 return Ok(None);
             }
         }
         let mut run = self.run(id)?;
-        if run.may_have(hash) { run.get(&bucket, key) } else { Ok(None) }
+        if run.may_have(hash) { run.get(&bucket, run.row_of(key), key) } else { Ok(None) }
     }
 
     /// `index_reader` decides which verification of the index suffices.
@@ -253,8 +283,20 @@ impl<'v> Run<'v> {
         let filter = rest.split_off(..field(2))?.as_chunks().0;
         let prefix = rest.split_off(..field(3))?;
         let sizes_len = field(1) * size_of::<u64>() + field(4) * KEPT_BYTES;
-        let (fences, sizes) = rest.split_at(rest.len().checked_sub(sizes_len)?);
-        (!rows.is_empty()).then_some(Run { id, checksums, rows, filter, prefix, fences, sizes, part: None })
+        let sizes = rest.split_off(rest.len().checked_sub(sizes_len)?..)?;
+        let (fences, row_checksums) = rest.split_at(rest.len().checked_sub(field(1) * size_of::<u32>())?);
+        let row_checksums = row_checksums.as_chunks().0;
+        (!rows.is_empty()).then_some(Run {
+            id,
+            checksums,
+            rows,
+            filter,
+            prefix,
+            fences,
+            row_checksums,
+            sizes,
+            part: None,
+        })
     }
 
     pub(super) fn live_bytes_before(&self, row: usize) -> u64 {
@@ -309,6 +351,28 @@ impl<'v> Run<'v> {
         let is_intact =
             |line: &[u8; _]| line[FILTER_BITS_BYTES..] == checksum_of_line(line, index, self.filter.len());
         self.filter.get(index).is_some_and(is_intact)
+    }
+
+    /// `hasher` has the prefix.
+    fn checksum_of_row(&self, row: usize, mut hasher: crc32fast::Hasher) -> [u8; 4] {
+        let (fence, next_fence) = (self.fence(row), self.fence_after(row).unwrap_or_default());
+        let numbers = [row as u32, self.rows() as u32, self.field(row, 0), fence.len() as u32];
+        for part in [numbers.map(u32::to_le_bytes).as_flattened(), fence, next_fence] {
+            hasher.update(part);
+        }
+        hasher.finalize().to_le_bytes()
+    }
+
+    fn fence_after(&self, row: usize) -> Option<&'v [u8]> {
+        (row + 1 < self.rows()).then(|| self.fence(row + 1))
+    }
+
+    /// Whether no other row can have `key`, even if the rest of the index is corrupt.
+    pub(super) fn is_intact_row_of(&self, row: usize, key: &[u8]) -> bool {
+        let is_within =
+            |suffix| self.fence(row) <= suffix && self.fence_after(row).is_none_or(|next| suffix < next);
+        self.row_checksums[row] == self.checksum_of_row(row, hasher_with(self.prefix))
+            && key.strip_prefix(self.prefix).is_none_or(is_within)
     }
 
     /// The only row that can have `key`.
@@ -408,7 +472,12 @@ impl<'v> Run<'v> {
     /// a key that crosses into it.
     #[inline]
     pub(super) fn seek(&mut self, bucket: &BucketView<'v>, key: &[u8]) -> Result<Found<'v>, Error> {
-        let mut place = self.start_of(self.row_of(key));
+        self.seek_from(bucket, self.row_of(key), key)
+    }
+
+    #[inline]
+    fn seek_from(&mut self, bucket: &BucketView<'v>, row: usize, key: &[u8]) -> Result<Found<'v>, Error> {
+        let mut place = self.start_of(row);
         let mut rest = self.rest_of_page(bucket, place)?;
         // The cache misses of the entries would otherwise follow each other.
         prefetch(rest.get(..self.len_of(place.row)).unwrap_or(rest));
@@ -430,8 +499,8 @@ impl<'v> Run<'v> {
     }
 
     #[inline]
-    pub(super) fn get(&mut self, bucket: &BucketView<'v>, key: &[u8]) -> Result<Option<Entry<'v>>, Error> {
-        let found = self.seek(bucket, key)?;
+    fn get(&mut self, bucket: &BucketView<'v>, row: usize, key: &[u8]) -> Result<Option<Entry<'v>>, Error> {
+        let found = self.seek_from(bucket, row, key)?;
         if !found.is_equal {
             return Ok(None);
         }
@@ -476,4 +545,33 @@ pub(super) fn decode_part<'a>(id: u64, part: &'a [u8], entries: &mut Vec<Entry<'
         at += bytes.len();
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_any_bit_of_an_index_flipped_no_row_is_intact_for_a_key_of_another_position() {
+        let mut index = NewIndex::new(b"key/", 0);
+        for (position, fence) in [(16, ""), (700, "key/b"), (1500, "key/bbbbbc"), (4096, "key/x")] {
+            index.add_row(position, &RunInfo::default(), fence.as_bytes());
+        }
+        let intact = index.encode();
+        let keys = ["key/", "key/a", "key/b", "key/bbbbbb", "key/bbbbbc", "key/w", "key/x", "key/z"];
+        let position_of = |bytes: &[u8], key: &str| {
+            let run = Run::parse(1, bytes)?;
+            let row = run.row_of(key.as_bytes());
+            run.is_intact_row_of(row, key.as_bytes()).then(|| run.start_of(row).position)
+        };
+        let expected = [16, 16, 700, 700, 1500, 1500, 4096, 4096];
+        assert_eq!(keys.map(|key| position_of(&intact, key)), expected.map(Some));
+        for bit in 0..8 * intact.len() {
+            let mut bytes = intact.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            for (key, expected) in keys.iter().zip(expected) {
+                assert!(position_of(&bytes, key).is_none_or(|found| found == expected), "bit {bit}, {key}");
+            }
+        }
+    }
 }

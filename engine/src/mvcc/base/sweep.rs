@@ -113,13 +113,22 @@ pub(crate) struct Sweep {
     pub(super) erased_to: Option<Vec<u8>>,
     /// The last segment that was chosen for [`SweepPurpose::Fold`].
     folded: Vec<u8>,
-    /// Background steps leave this much of the newest compacted history where it is.
-    pub(crate) lag_bytes: u64,
+    /// Set while the background steps follow writes, and nothing waits for their end.
+    pub(crate) pace: Option<SweepPace>,
     /// From the oldest segment on, up to the limit of the sweep.
     marks: VecDeque<Mark>,
     pub(super) spare_buffers: SpareBuffers,
     pub(super) loads_after_bytes: Option<u64>,
     pub(super) waiting_puts: WaitingPuts,
+}
+
+/// How far a step goes beside writes.
+#[derive(Clone, Copy)]
+pub(crate) struct SweepPace {
+    /// It leaves this much of the newest compacted history where it is.
+    pub(crate) lag_bytes: u64,
+    /// The longest window. Its extents are freed only at the end of its rotation, and the file grows meanwhile.
+    pub(crate) window_bytes: u64,
 }
 
 /// The segments by their keys.
@@ -298,6 +307,28 @@ impl Store {
         self.tree.bucket(schema::SEGMENTS).root.count.max(self.has_base().into())
     }
 
+    /// About the steps of a rotation. New keys split their segments.
+    pub(crate) fn count_steps(&self) -> u64 {
+        // Blind puts count as new keys.
+        let new_bytes =
+            if self.sweep.puts_blindly { 0 } else { self.estimate_new_key_bytes().min(self.unswept_bytes()) };
+        self.count_segments() + new_bytes / self.fitted_shape().segment_bytes as u64
+    }
+
+    /// About the size of the keys that only the young layer has, with their values.
+    fn estimate_new_key_bytes(&self) -> u64 {
+        let (live, shadowing) = Weight::split(self.tree.bucket(schema::KEYS).root.count);
+        let bytes = live.saturating_sub(shadowing).saturating_mul(self.average_record_bytes().unwrap_or(0));
+        bytes.min(self.state.history_bytes)
+    }
+
+    /// About the size of the keys that exist, with their values.
+    pub(crate) fn estimate_live_bytes(&self) -> u64 {
+        let base_bytes = self.state.base.map_or(0, |base| base.data_bytes);
+        // A fifth of the base is replaced entries.
+        self.estimate_new_key_bytes() + base_bytes - base_bytes / 5
+    }
+
     /// What deltas have cost the readers since the last call, in bytes.
     pub(crate) fn take_delta_read_bytes(&self) -> u64 {
         let bytes = &self.tree.pager().scattered_read_bytes;
@@ -330,14 +361,17 @@ impl Store {
     }
 
     /// The revision up to which a step moves records. `None` until the history is measured that far.
-    fn end_of_window(&self, limit: Revision, oldest: Revision, lag_bytes: u64) -> Option<Revision> {
+    fn end_of_window(&self, limit: Revision, oldest: Revision, pace: Option<SweepPace>) -> Option<Revision> {
         let window_bytes =
             (self.tree.pager().process_memory() / WINDOW_DIVISOR).min(self.sweep.shape.window_bytes);
         let marks = &self.sweep.marks;
         let mut window_end =
             self.sweep.swept_bytes().saturating_add(window_bytes.min(self.max_window_bytes()));
-        if lag_bytes > 0 {
-            window_end = window_end.min(self.sweep.compacted_bytes().saturating_sub(lag_bytes));
+        if let Some(SweepPace { lag_bytes, window_bytes }) = pace {
+            window_end = window_end.min(self.sweep.swept_bytes() + window_bytes);
+            if lag_bytes > 0 {
+                window_end = window_end.min(self.sweep.compacted_bytes().saturating_sub(lag_bytes));
+            }
         }
         match marks.get(marks.partition_point(|mark| mark.bytes < window_end || mark.revision <= oldest)) {
             Some(mark) => Some(mark.revision),
@@ -351,11 +385,9 @@ impl Store {
         self.measure_unswept()?;
         let oldest = self.oldest_swept()?;
         // Only the first two purposes move records.
-        let lag_bytes = if skips_running { self.sweep.lag_bytes } else { 0 };
+        let pace = self.sweep.pace.filter(|_| skips_running);
         let window_end = match purpose {
-            SweepPurpose::Rotation | SweepPurpose::Fold => {
-                self.end_of_window(base.limit(), oldest, lag_bytes)
-            }
+            SweepPurpose::Rotation | SweepPurpose::Fold => self.end_of_window(base.limit(), oldest, pace),
             _ => Some(oldest),
         };
         let Some(window_end) = window_end else { return Ok(None) };
@@ -375,7 +407,10 @@ impl Store {
         let contents = self.contents();
         let start = match purpose {
             SweepPurpose::Rotation => {
-                let behind = lists.by_age.iter().take_while(|(swept, _)| *swept < window_end);
+                // While the oldest segments are busy, one that has just had its step would only get a tiny delta.
+                let middle = oldest.main.midpoint(window_end.main);
+                let behind =
+                    lists.by_age.iter().take_while(|(swept, _)| *swept < window_end && swept.main <= middle);
                 behind.map(|(_, start)| start).find(|start| is_free(start))
             }
             SweepPurpose::Fold => {

@@ -133,6 +133,21 @@ fn keys_with_a_long_common_prefix_fill_many_segments() {
 }
 
 #[test]
+fn the_put_of_a_new_key_verifies_no_whole_index() {
+    let mut store = open(BaseShape::default());
+    // The store is so large that the one segment of the small keys is not split.
+    change(&mut store, (0..100).map(|number| ([b"z", &key(number)[..]].concat(), Some(1 << 20))));
+    change(&mut store, (0..4000).map(|number| (key(2 * number), Some(300))));
+    sweep_all(&mut store);
+    store.checkpoint_now().unwrap();
+    let mut put = |number| crate::count_pages(|| change(&mut store, [(key(number), Some(0))])).base;
+    assert!(put(1001) > 4, "the first read verifies the index");
+    for number in [1, 2001, 3001, 5001] {
+        assert!((1..=2).contains(&put(number)), "{number}");
+    }
+}
+
+#[test]
 fn segments_between_two_long_starts_get_new_labels() {
     let long = |number: u32| [vec![b'p'; 2000], key(number)].concat();
     let mut store = open(BaseShape { window_bytes: u64::MAX, ..BaseShape::TINY });

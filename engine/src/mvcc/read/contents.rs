@@ -289,6 +289,13 @@ impl<'v> Contents<'v> {
         }
     }
 
+    /// The writer's contents, for a lookup that needs the same upper pages as the others of its batch.
+    #[inline]
+    pub(crate) fn for_batch(self) -> Self {
+        let Source::Writer(tree, _) = self.source else { return self };
+        Contents { trust: tree.trust_of_batch().unwrap_or(self.trust), ..self }
+    }
+
     /// The same contents, for bytes that the caller verifies by other means.
     pub(crate) fn trusting(self) -> Self {
         Contents { trust: Trust::Unexpired, ..self }

@@ -29,6 +29,8 @@ const NAME_DISK_COPIES: u64 = 2;
 const NAME_MEMORY_COPIES: u64 = 3;
 /// About what the record of a new lease takes in a leaf that is half full.
 const LEASE_RECORD_BYTES: u64 = 128;
+/// The first pages for the leases, their keys and their deadlines.
+const NEW_LEASE_INDEX_BYTES: u64 = 4 * LEAF_BYTES;
 /// Records are stored in whole pages, which wastes up to this fraction of a value, but less than a page.
 const ROUNDING_DIVISOR: u64 = 4;
 /// The leaves of this many sorted keys are counted together, unless the keys are far apart.
@@ -254,6 +256,7 @@ struct Counter<'v> {
     /// The changed keys that may have a lease, and the size of their entries in that index.
     changed_leased_keys: u64,
     changed_lease_bytes: u64,
+    has_new_lease_index: bool,
     /// The last key whose leaf is counted.
     previous_key: Option<Vec<u8>>,
 }
@@ -268,6 +271,7 @@ impl<'v> Counter<'v> {
             leased_keys: contents.count_leased_keys()?,
             changed_leased_keys: 0,
             changed_lease_bytes: 0,
+            has_new_lease_index: false,
             previous_key: None,
         })
     }
@@ -323,7 +327,8 @@ impl<'v> Counter<'v> {
         let entry_bytes = index_entry_bytes(key.len() as u64);
         self.add_pages(entry_bytes);
         if lease != 0 {
-            self.add_pages(2 * entry_bytes);
+            let is_first = self.leased_keys == 0 && !std::mem::replace(&mut self.has_new_lease_index, true);
+            self.add_pages(2 * entry_bytes + if is_first { NEW_LEASE_INDEX_BYTES } else { 0 });
         }
         if provisional_ttl(lease).is_some() {
             self.add_pages(LEASE_RECORD_BYTES);

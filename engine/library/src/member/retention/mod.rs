@@ -32,7 +32,7 @@ const MIN_DEFAULT_BYTES: u64 = 4 << 20;
 const MAX_DEFAULT_BYTES: u64 = 256 << 20;
 /// Up to this fraction of the memory, and this size, a new store needs no compaction for its size alone.
 const UNCOMPACTED_DIVISOR: u64 = 8;
-const MAX_UNCOMPACTED_BYTES: u64 = 2 << 30;
+const MAX_UNCOMPACTED_BYTES: u64 = 1 << 30;
 /// The default of the releases that stored no options. In a large store they let the history exceed it by a 16th of the
 /// data, up to twice its size, and beyond the memory by an eighth of the data.
 const EARLIER_LIMIT_BYTES: u64 = 256 << 20;
@@ -55,7 +55,7 @@ const WATCHER_INTERVAL: Duration = Duration::from_secs(1);
 /// [`Watcher`](crate::Watcher) or a [`Feed`](crate::Feed) holds what it needs under any retention.
 ///
 /// A store for which none was named keeps the least of 256 MiB, a 16th of its data and a 16th of the memory, but at
-/// least 4 MiB. New keys do not count before the first compaction, up to an eighth of the memory or 2 GiB. Its backups
+/// least 4 MiB. New keys do not count before the first compaction, up to an eighth of the memory or 1 GiB. Its backups
 /// have no history, and [`Store::defragment`](crate::Store::defragment) erases it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

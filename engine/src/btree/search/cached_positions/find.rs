@@ -56,6 +56,7 @@ impl ReadTxn {
         };
 
         let mut cached = CachedPositions {
+            trust: None,
             pager: Some(Arc::downgrade(pager)),
             bucket: bucket.0,
             epoch: self.view.epoch,

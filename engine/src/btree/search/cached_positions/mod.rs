@@ -20,10 +20,10 @@ use std::sync::{Arc, Weak};
 
 pub(crate) use find::MissingLeaves;
 
-use crate::btree::Tree;
 use crate::btree::page::{Lines, Page, PageRef};
 use crate::btree::pager::Pager;
 use crate::btree::search::descent::LeafPlace;
+use crate::btree::{Tree, Trust};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{ArenaSlot, prefetch_together};
 use crate::schema::Bucket;
@@ -48,6 +48,8 @@ pub(crate) struct CachedPositions {
     leaves: Vec<PageRef>,
     /// The index after the key that was used last. Only the writer's thread uses it.
     next: AtomicUsize,
+    /// That of an operation which has begun when they were offered.
+    trust: Option<Trust>,
 }
 
 /// Where one key was found.
@@ -124,11 +126,19 @@ impl Tree {
     pub(crate) fn offer_positions(&mut self, positions: CachedPositions) {
         let is_own = positions.pager.as_ref().is_some_and(|pager| pager.as_ptr() == Arc::as_ptr(&self.pager));
         if is_own {
-            self.positions = positions;
+            self.positions = CachedPositions { trust: Some(self.pager.fresh_trust()), ..positions };
             self.prefetch_first_positions();
         } else {
             self.positions = CachedPositions::default();
         }
+    }
+
+    /// While the changes of a batch last: the trust with which they share the verification of a page.
+    #[inline]
+    pub(crate) fn trust_of_batch(&self) -> Option<Trust> {
+        let CachedPositions { trust, next, positions, .. } = &self.positions;
+        let trust = trust.filter(|_| next.load(Ordering::Relaxed) < positions.len())?;
+        Some(self.pager.unexpired_trust(trust))
     }
 
     /// Call it once readers get the newest view. It drops the cached positions.

@@ -178,7 +178,7 @@ fn unswept_after_writes(memory_bytes: u64) -> (Fixture, u64) {
 fn the_sweep_lags_behind_heavy_writes_only_in_ample_memory_and_catches_up_without_them() {
     let (mut fixture, ample) = unswept_after_writes(u64::MAX);
     let (_, small) = unswept_after_writes(68 << 20);
-    assert!(ample > small + (8 << 20) && ample < small + (20 << 20), "{ample} {small}");
+    assert!(ample > small + (8 << 20) && ample < small + (32 << 20), "{ample} {small}");
     let hash = fixture.hash();
     fixture.until_idle();
     assert_eq!((fixture.store.unswept_bytes(), fixture.hash()), (0, hash));

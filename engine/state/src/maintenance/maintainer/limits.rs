@@ -74,6 +74,7 @@ impl Maintainer {
 
     /// From now on, the files stay in proportion to the data: see `log_limit.rs`.
     pub fn limit_files(&mut self, store: &Store) -> Result<(), engine::Error> {
+        self.schedules.forbid_lag();
         self.log_limit = Some(LogLimit::new(store)?);
         Ok(())
     }

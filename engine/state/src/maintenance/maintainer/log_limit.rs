@@ -2,8 +2,8 @@
 //!
 //! Only a checkpoint releases the log, and frees the pages that overwrites have replaced. So the log grows by the bytes
 //! of the entries that the last checkpoint lacks, and the database by two or three times as many, because the sweep copies
-//! them. They may have [`MIN_BYTES`] and a sixth of the data. The entries of new keys come on top, because the data has
-//! grown by as much.
+//! them. They may have a sixth of the data, or [`MIN_BYTES`]. The entries of new keys come on top, so
+//! that a load needs few checkpoints.
 //!
 //! | entries after the last checkpoint | effect |
 //! |---|---|
@@ -18,6 +18,8 @@ use engine::{KeyRange, Store};
 /// A checkpoint's two syncs are cheap beside half of this.
 const MIN_BYTES: u64 = 12 << 20;
 const DATA_DIVISOR: u64 = 6;
+/// The entries of new keys may have this fraction of the data. The log keeps its files for a while after a load.
+const NEW_KEYS_DIVISOR: u64 = 4;
 /// The distance between two marks.
 const MARK_BYTES: u64 = 256 << 10;
 /// About what the log adds to an entry that is written alone.
@@ -38,6 +40,8 @@ struct Mark {
     index: u64,
     total_bytes: u64,
     keys: u64,
+    /// The part of `total_bytes` that may have added keys.
+    adding_bytes: u64,
 }
 
 pub(super) struct LogLimit {
@@ -70,8 +74,14 @@ impl LogLimit {
     /// Call it in each step, before a checkpoint may start.
     pub(super) fn observe(&mut self, store: &Store) -> Result<(), engine::Error> {
         let mut newest = *self.later.back().unwrap_or(&self.checkpointed);
+        let data_bytes = store.data_bytes();
+        // The data has the history too, so this is too much for a store with many overwrites.
+        let new_key_bytes =
+            |from: Mark, to: Mark| to.keys.saturating_sub(from.keys) * (data_bytes / to.keys.max(1));
         if self.total_bytes >= newest.total_bytes + MARK_BYTES {
-            newest = Mark::of(store, self.total_bytes)?;
+            let mark = Mark::of(store, self.total_bytes)?;
+            let added_bytes = new_key_bytes(newest, mark).min(mark.total_bytes - newest.total_bytes);
+            newest = Mark { adding_bytes: newest.adding_bytes + added_bytes, ..mark };
             self.later.push_back(newest);
         }
         while let Some(mark) = self.later.front()
@@ -81,10 +91,10 @@ impl LogLimit {
             self.later.pop_front();
         }
 
-        let data_bytes = store.data_bytes();
-        let new_keys = newest.keys.saturating_sub(self.checkpointed.keys);
-        self.new_key_bytes = new_keys * (data_bytes / newest.keys.max(1));
-        self.limit_bytes = MIN_BYTES + data_bytes.saturating_sub(store.unswept_bytes()) / DATA_DIVISOR;
+        self.new_key_bytes = new_key_bytes(self.checkpointed, newest)
+            .min(newest.adding_bytes - self.checkpointed.adding_bytes)
+            .min(data_bytes / NEW_KEYS_DIVISOR);
+        self.limit_bytes = MIN_BYTES.max(data_bytes.saturating_sub(store.unswept_bytes()) / DATA_DIVISOR);
         Ok(())
     }
 
@@ -106,6 +116,6 @@ impl LogLimit {
 impl Mark {
     fn of(store: &Store, total_bytes: u64) -> Result<Mark, engine::Error> {
         let keys = store.contents().count_at_most(&KeyRange::all())?;
-        Ok(Mark { index: store.applied().index, total_bytes, keys })
+        Ok(Mark { index: store.applied().index, total_bytes, keys, adding_bytes: 0 })
     }
 }
