@@ -64,7 +64,7 @@ fn ranges_that_end_at_the_lowest_keys_are_empty() {
 #[test]
 fn loads_many_keys_in_one_batch() {
     let keys = sized(5000, 50_000);
-    let (dir, store) = new_store(&Options::new());
+    let (dir, store) = new_store(&Options::new().retention(graven::Retention::All));
     let key = |number: u32| format!("{:048}", number.wrapping_mul(2_654_435_761));
     let mut batch = Batch::new();
     for number in 0..keys {

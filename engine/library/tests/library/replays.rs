@@ -18,6 +18,7 @@ fn killed_after(segment_bytes: usize, write: impl FnOnce(&Store)) -> TempDir {
     let never = Duration::from_secs(1 << 20);
     let options = small().compression(false).retention(Retention::All).member_options(|member| {
         member.wal.segment_bytes = segment_bytes as u64;
+        member.limits_files = false;
         member.checkpoints =
             CheckpointPolicy { dirty_bytes: 1 << 30, entries: u64::MAX, spacing: never, interval: never };
     });

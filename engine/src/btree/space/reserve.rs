@@ -386,11 +386,12 @@ impl Tree {
         self.pages.file.allocated() + for_checkpoint + for_compaction + self.sweep_pages().min(reserve)
     }
 
-    /// Whether three quarters of the reserve are free after `pages` further dirty pages.
+    /// Whether about three quarters of the reserve are free after `pages` further dirty pages.
     #[inline]
     pub(crate) fn has_room_to_add(&self, pages: u64) -> bool {
         let reserve = self.reserve_pages_with(pages);
-        let usable = reserve.saturating_sub(self.dedicated_pages()) / 4;
+        // The least reserve has nothing to spare.
+        let usable = reserve.saturating_sub(self.dedicated_pages() + 2 * PATH_PAGES) / 4;
         let needed = self.allocated_and_dirty_pages() + pages + reserve - usable;
         reserve == 0 || needed <= self.pager.file_pages()
     }

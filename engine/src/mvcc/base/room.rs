@@ -40,6 +40,8 @@ const DEAD_DIVISOR: u64 = 8;
 /// The leaves and branches that a step changes beside those of the heads. A very small tree has fewer.
 const OTHER_PAGES: u64 = 16;
 const MIN_OTHER_PAGES: u64 = 4;
+/// Of those, the leaves for the runs and for their kept records.
+const RUN_BUCKET_PAGES: u64 = 2;
 /// Each smaller form of a step has a quarter of the size.
 const SMALLER_FORMS: u32 = 3;
 const MIN_STEP_ENTRIES: usize = 8;
@@ -389,6 +391,7 @@ impl Store {
                 NewValue::Written(_) => None,
             }));
         }
+        let changes_runs = !lengths.is_empty() || !output.replaced_runs.is_empty();
         // Short values share leaves, which are at least half full.
         let short = lengths.extract_if(.., |len| *len + size_of::<u128>() <= MAX_INLINE_BYTES);
         let mut values = vec![1; short.sum::<usize>() / (PAGE_BYTES / 2)];
@@ -396,6 +399,7 @@ impl Store {
         let value_pages: u64 = values.iter().sum();
         let other_pages =
             OTHER_PAGES.min(MIN_OTHER_PAGES + self.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);
+        let other_pages = if changes_runs { other_pages } else { other_pages - RUN_BUCKET_PAGES };
         // The heads of a step take less than a segment.
         let at_most = value_pages + other_pages + (plan.shape.segment_bytes / PAGE_BYTES) as u64;
         if self.tree.ample_pages() >= at_most {

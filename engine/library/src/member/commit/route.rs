@@ -18,6 +18,8 @@
 //! or its checkpoint finds the disk full, that entry stays in the log. A read-only store cannot spill, so it would have
 //! to hold all those changes, or show nothing from that entry on until a writer has stored them.
 
+use std::time::Duration;
+
 use base::mutants::fault;
 use engine::{Contents, Room, Store};
 use entries::SpaceEffect;
@@ -36,6 +38,10 @@ const SHARES_OF_LIMIT: u64 = 4;
 const UNCHECKED_MEMORY_DIVISOR: u64 = 16;
 /// A smaller put needs no more consecutive pages than the reserve keeps.
 const MAX_UNCHECKED_PUT_BYTES: u64 = 64 << 10;
+
+/// A view of a get, or of the store's own thread, ends soon. So a deletion waits this long for the pages of views.
+const PAUSE_FOR_VIEWS: Duration = Duration::from_millis(10);
+const PAUSES_FOR_VIEWS: u32 = 10;
 
 /// A write whose conditions are true.
 pub(in crate::member) struct Write<C> {
@@ -252,6 +258,7 @@ impl Committer {
         if self.group.has_unapplied() {
             self.commit_partial_group()?;
         }
+        let mut pauses = 0..PAUSES_FOR_VIEWS;
         loop {
             match self.with_store(|store| deletion.decide(store))? {
                 Decision::Accept => return Ok(None),
@@ -263,6 +270,8 @@ impl Committer {
                     self.checkpoint_and_recycle_log()?;
                 }
                 Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
+                Decision::NoSpace
+                    if pauses.next().is_some() && self.shared.sleep(PAUSE_FOR_VIEWS).is_ok() => {}
                 Decision::NoSpace => return Ok(Some(self.no_space_in_database())),
             }
         }

@@ -68,7 +68,7 @@ fn a_background_write_on_a_nearly_full_disk_causes_no_checkpoint() {
     let dir = memory_dir();
     let file = Arc::new(FailingFile::open(&dir.path().join("db")));
     file.max_bytes.store(200 << 20, Ordering::SeqCst);
-    let mut settings = Settings { database: Some(file), ..options() };
+    let mut settings = Settings { database: Some(file), limits_files: false, ..options() };
     let _stands_still = manual_clock(&mut settings);
     let member = try_open(&dir.path().join("store"), settings).unwrap();
     let value = incompressible(70_000);
