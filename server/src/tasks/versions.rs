@@ -127,9 +127,11 @@ async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Optio
     let is_optional = |id| membership.member(id).is_some_and(|peer| peer.is_learner && !peer.name.is_empty());
     let silent = responses.extract_if(.., |(id, response)| response.is_none() && is_optional(*id));
     let remembered: Vec<_> = silent.filter_map(|(id, _)| peer_kinds.version(id)).map(Some).collect();
-    // A new member knows the cluster only once it has applied its own addition.
+    // A new member knows the cluster only once it has applied its own addition, and a founder only once it has applied
+    // those of all founders, which precede the first version.
     let has_responded = |id| is_optional(id) || responses.iter().any(|(peer, _)| *peer == id);
     if membership.member(member.member_id()).is_some()
+        && membership.version().is_some()
         && membership.others(member.member_id()).all(|peer| has_responded(peer.id))
         && responses.iter().all(|(_, response)| response.as_ref().is_some_and(knows_base))
     {
