@@ -235,7 +235,7 @@ impl fmt::Display for Error {
                 f.write_str(&with_path(path, reason))
             }
             Self::NoSpace { path } => {
-                write!(f, "no space left for {}: its disk is too full; {FREE_SPACE}", path.display())
+                write!(f, "no space left for {}: its disk is too full, or it has reached ulimit -f; {FREE_SPACE}", path.display())
             }
             Self::OutOfMemory { path, limit } => write!(
                 f,
@@ -287,7 +287,7 @@ impl fmt::Display for Error {
             ),
             Self::WrongStore { keyspace, path } => write!(
                 f,
-                "the keyspace {keyspace:?} belongs to another store, in {}; get it from this store with Store::keyspace",
+                "the keyspace {keyspace:?} belongs to another store, in {}; get it from this store with Store::keyspace or Store::table",
                 path.display()
             ),
         }

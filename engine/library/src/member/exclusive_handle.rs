@@ -46,6 +46,17 @@ impl Member {
             error: None,
         })
     }
+
+    /// Deletes the keys that reads already hide, as far as the disk has room for that.
+    pub(crate) fn revoke_expired(&self) -> Result<(), Error> {
+        if self.leases.deadlines.expired().is_empty() {
+            return Ok(());
+        }
+        let revoked = self.begin_exclusive().and_then(|exclusive| {
+            exclusive.queue().with_committer(|committer| committer.revoke_expired(&exclusive.expired))
+        });
+        if matches!(revoked, Err(Error::NoSpace { .. })) { Ok(()) } else { revoked }
+    }
 }
 
 impl Exclusive {

@@ -39,7 +39,7 @@ impl Store {
         self.member.compactor.compact_exactly(revision)
     }
 
-    /// Erases the deleted and the replaced values from all files of the store, and returns free space to the file
+    /// Erases the deleted, expired and replaced values from all files of the store, and returns free space to the file
     /// system. Reads and writes continue meanwhile. It runs at full speed while no other thread writes. If the disk is
     /// too full to erase, it fails for lack of space.
     ///
@@ -53,6 +53,7 @@ impl Store {
         self.check_may_wait()?;
         let member = &self.member;
         member.check_writable()?;
+        member.revoke_expired()?;
         member.compactor.compact_unneeded()?;
         member.wait_for_compaction()?;
         member.defragment()
@@ -68,7 +69,8 @@ impl Store {
     /// meanwhile.
     ///
     /// The file has no deleted or replaced value, unless a [`Retention`](crate::Retention) that keeps history is named.
-    /// It then has the history from the [oldest revision](Store::oldest_revision) on.
+    /// It then has the history from the [oldest revision](Store::oldest_revision) on. Expired keys are deleted first, which
+    /// waits for an exclusive transaction. Where this thread cannot write, they are saved, and stay expired.
     ///
     /// The file has etcd's snapshot format, and [`Store::restore`] makes a store from it. It is written
     /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
@@ -82,6 +84,9 @@ impl Store {
         }
         let hold = Hold::new(Arc::clone(&self.member.shared));
         hold.check_locked()?;
+        if self.member.check_writable().is_ok() && !self.is_in_own_exclusive_transaction() {
+            self.member.revoke_expired()?;
+        }
         save_snapshot(&self.member, path)
     }
 }

@@ -73,9 +73,13 @@ impl OwningThread {
 }
 
 impl Store {
+    pub(crate) fn is_in_own_exclusive_transaction(&self) -> bool {
+        self.sequencer.owner.is_this_thread()
+    }
+
     /// Call it before anything that waits for an exclusive transaction, and without a lock of the store.
     pub(in crate::store) fn check_may_wait(&self) -> Result<()> {
-        if self.sequencer.owner.is_this_thread() { self.wait_for_new_owner() } else { Ok(()) }
+        if self.is_in_own_exclusive_transaction() { self.wait_for_new_owner() } else { Ok(()) }
     }
 
     #[cold]

@@ -46,6 +46,22 @@ fn a_key_is_hidden_during_an_exclusive_transaction_but_not_from_old_views_or_the
 }
 
 #[test]
+fn neither_a_snapshot_nor_a_defragmented_store_has_an_expired_value() {
+    const SECRET: &str = "an expired secret";
+    for is_snapshot in [true, false] {
+        let clocks = Clocks::new();
+        let (dir, store) = with_token(&clocks);
+        store.put_with_ttl("secret", SECRET, HOUR).unwrap();
+        store.close().unwrap();
+        clocks.advance(HOUR);
+        let store = clocks.add_to(graven::Options::new()).open(&dir).unwrap();
+        let path = dir.path().join(if is_snapshot { "snapshot" } else { "member/db" });
+        if is_snapshot { store.snapshot(&path).map(drop) } else { store.defragment() }.unwrap();
+        assert!(!String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains(SECRET), "{is_snapshot}");
+    }
+}
+
+#[test]
 fn every_put_of_an_expired_key_creates_it_anew() {
     let puts: [fn(&Store) -> graven::Result<()>; 6] = [
         |store| store.put("a/token", "new").map(drop),
