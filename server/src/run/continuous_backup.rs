@@ -32,9 +32,7 @@ impl BackupSetup {
     /// Validates the key and the credentials before the data directory is touched.
     pub(super) fn prepare(config: &Config) -> Result<BackupSetup> {
         let Some(backup) = &config.backup else { return Ok(BackupSetup::default()) };
-        let prepared =
-            prepare(backup)?.with_secret_prefixes(config.storage.compression.uncompressed_prefixes());
-        Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), ..BackupSetup::default() })
+        Ok(BackupSetup { prepared: Some((prepare(backup)?, backup.buffer_bytes)), ..BackupSetup::default() })
     }
 
     /// Call before the log is replayed. Drop the backup before `data_dir`.
@@ -49,6 +47,10 @@ impl BackupSetup {
             // Other members may have backed up entries that this member drops. The file may not exist.
             let _ = std::fs::remove_file(&self.history_file);
         }
+        // Only this configuration has the options that the store remembers.
+        let secrets = config.storage.compression.uncompressed_prefixes();
+        self.prepared =
+            self.prepared.take().map(|(prepared, bytes)| (prepared.with_secret_prefixes(secrets), bytes));
         self.tap = self.prepared.as_ref().map(|(_, bytes)| ChangeBuffer::attach(store, *bytes));
         Ok(())
     }

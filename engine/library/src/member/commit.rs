@@ -69,6 +69,8 @@ pub(super) struct Committer {
     takes_turns: bool,
     /// See [`Settings::base_shape`].
     adds_base: bool,
+    /// As of the last step of maintenance.
+    compact_revision: i64,
     /// See [`Settings::unkept_write_bytes`].
     unkept_write_bytes: Option<u64>,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
@@ -290,6 +292,7 @@ impl Committer {
             last_directory_check: now,
             last_stats: now,
             takes_turns: options.takes_turns(),
+            compact_revision: 0,
             unkept_write_bytes: options.unkept_write_bytes(),
             adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,

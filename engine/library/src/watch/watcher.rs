@@ -29,7 +29,8 @@ use crate::{Error, Result, Revision, reserved};
 ///
 /// - [`Error::Compacted`] if it is behind by more than [`MAX_HELD_BYTES`](crate::MAX_HELD_BYTES), or if
 ///   [`Store::compact`](crate::Store::compact) has overtaken it. To recover, watch after a new view and read the range
-///   from that view. A watcher that has received all changes of its range is never behind.
+///   from that view. A watcher that has received all changes of its range is never behind, unless it has begun
+///   during a transaction of more than that size.
 /// - [`Error::Closed`] when the store is closed and all events are received.
 /// - The store's error, if the store is poisoned.
 ///

@@ -141,6 +141,7 @@ fn a_write_beyond_the_limit_gives_a_watcher_all_its_events_or_an_error_and_spare
             store.put("orders/1", "").unwrap();
             assert_eq!(keys(quiet.recv()), ["orders/1"]);
         } else {
+            assert!(matches!(quiet.try_recv(), Err(Error::Compacted { .. })));
             let oldest_change = store.member().reader().view().contents().oldest_change();
             assert_eq!(oldest_change, revision + 1, "the write has loaded the base directly");
         }

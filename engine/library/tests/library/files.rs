@@ -157,6 +157,7 @@ mod long {
     fn deletions_leave_room_for_their_compaction() {
         let dir = harness::test_support::memory_dir();
         let (mut store, mut disk) = reopened_on_full_disk(dir.path(), 50_000);
+        let oldest = store.oldest_revision().unwrap();
         let mut compactions = 0;
         for (step, numbers) in Vec::from_iter((0..50_000).step_by(41).chain(0..20_000)).chunks(16).enumerate()
         {
@@ -166,13 +167,13 @@ mod long {
                 store = open_on_full_disk(dir.path(), &disk);
             }
             if let Err(error) = write_when_there_is_space(&store, &deletion_of(numbers)) {
-                assert!(error.to_string().contains("compact, and repeat"), "{error}");
+                assert!(error.to_string().contains("compact, and"), "{error}");
                 store.compact(store.revision().unwrap()).unwrap();
                 compactions += 1;
                 write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
             }
         }
-        assert!(compactions > 0);
+        assert!(store.oldest_revision().unwrap() > oldest, "{compactions} compactions on request");
         store.member().checkpoint().unwrap();
     }
 

@@ -231,8 +231,7 @@ impl<'v> Contents<'v> {
     /// The entry of a key in one run.
     ///
     /// A lookup for a write must verify what it relies on, and a whole index would take longer than the rest of the
-    /// write. But a verified page proves the key's entry. A line of the filter proves that it is absent, and so does a
-    /// row with its pages.
+    /// write. But a line of the filter proves that the key is absent, and a row with its pages proves either answer.
     #[inline]
     pub(super) fn entry_in_run(
         &self,
@@ -245,9 +244,8 @@ impl<'v> Contents<'v> {
             let mut run = self.run_in(id, &self.trusting())?;
             if run.may_have(hash) {
                 let row = run.row_of(key);
-                let entry = run.get(&bucket, row, key)?;
-                if entry.is_some() || run.is_intact_row_of(row, key) {
-                    return Ok(entry);
+                if run.is_intact_row_of(row, key) {
+                    return run.get(&bucket, row, key);
                 }
             } else if run.has_intact_line(hash) {
                 return Ok(None);

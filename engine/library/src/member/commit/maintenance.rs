@@ -26,6 +26,14 @@ impl Committer {
             self.with_store(engine::Store::add_base_if_room)?;
         }
 
+        // The sweep leaves the deletions of the compact revision, and no later write may follow.
+        let compact_revision = self.machine.state().store().compact_revision();
+        if std::mem::replace(&mut self.compact_revision, compact_revision) < compact_revision
+            && self.with_store(|store| store.has_lost_many_keys())?
+        {
+            self.machine.state_mut().store_mut().reclaim_base();
+        }
+
         // The step holds a checkpoint back until the log has all its entries.
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let step = self.machine.step()?;

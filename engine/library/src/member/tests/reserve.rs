@@ -216,6 +216,16 @@ fn no_history_with_a_full_disk_ends_blocked() {
 }
 
 #[test]
+#[should_panic(expected = "the reserve is too small")]
+fn a_put_that_is_accepted_without_room_is_found() {
+    base::mutants::CommitFault::AddsWithoutRoom.plant();
+    let mut history = History::new(1, &[]);
+    let store = history.open();
+    history.fill_disk(0);
+    history.put(&store, 100, 8, 3000, false);
+}
+
+#[test]
 fn tiny_stores_and_long_keys_recover_also_after_closing() {
     for (keys, key_bytes) in [(1, 8), (300, 8), (1, 70_000), (12, 70_000), (3, 600_000), (1, 2_500_000)] {
         for is_closed in [false, true] {

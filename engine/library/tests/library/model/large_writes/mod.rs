@@ -29,11 +29,8 @@ use harness::test_support::{Process, TestCommand as _, child_argument, child_com
 const FAILED: &str = "failed check: ";
 
 /// Each fault, the check that must find it, and the first seed to try.
-const FAULTS: [(CommitFault, &str, u64); 3] = [
-    (CommitFault::IgnoresRangesBesidePuts, "memory", 4),
-    (CommitFault::LogsLargeLease, "memory", 26),
-    (CommitFault::AddsWithoutRoom, "space", 36),
-];
+const FAULTS: [(CommitFault, &str, u64); 2] =
+    [(CommitFault::IgnoresRangesBesidePuts, "memory", 4), (CommitFault::LogsLargeLease, "memory", 26)];
 
 #[test]
 fn every_write_fits_or_is_refused() {
