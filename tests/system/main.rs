@@ -3,12 +3,6 @@
 //! Each module is a suite: `cargo test -p graven-tests --test system proxy::` selects one. `GRAVEN_BIN` replaces the
 //! server under test, so that `bad_input` and `gateway` can verify their expectations against etcd.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests fail by panicking, and print their seeds"
-)]
-
 mod background_tasks;
 mod backup;
 mod bad_input;

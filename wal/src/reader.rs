@@ -201,7 +201,7 @@ impl SegmentFile {
             if read < BLOCK {
                 break;
             }
-            let sectors = self.buffer.as_ref()[..read / BLOCK * BLOCK].chunks_exact(SECTOR);
+            let sectors = self.buffer.as_ref()[..read / BLOCK * BLOCK].as_chunks::<SECTOR>().0.iter();
             for (number, sector) in (offset / SECTOR as u64..).zip(sectors) {
                 if self
                     .stamped_by

@@ -213,7 +213,7 @@ impl Cursor {
 
     /// Verifies the whole sectors of a chunk that was read at the cursor's offset.
     fn verify(&mut self, chunk: &[u8], durable: u64) -> Outcome {
-        for sector in chunk.chunks_exact(SECTOR) {
+        for sector in chunk.as_chunks::<SECTOR>().0 {
             let number = self.offset / SECTOR as u64;
             // Sector 0 has the segment's header, which was verified when the segment was opened.
             if number > 0 {

@@ -300,7 +300,7 @@ impl Letters {
         if copy > 0 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             random.set_stream(copy);
-            for first in [b'a', b'A'] {
+            for first in *b"aA" {
                 table[usize::from(first)..][..26].shuffle(&mut random);
             }
         }

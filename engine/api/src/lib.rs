@@ -54,31 +54,49 @@ macro_rules! package {
 
 package!(
     /// The services KV, Watch, Lease, Cluster, Maintenance and Auth, and the requests in the raft log.
-    etcdserverpb, "etcdserverpb");
+    etcdserverpb,
+    "etcdserverpb"
+);
 package!(
     /// Key-value records and events.
-    mvccpb, "mvccpb");
+    mvccpb,
+    "mvccpb"
+);
 package!(
     /// Users, roles and permissions.
-    authpb, "authpb");
+    authpb,
+    "authpb"
+);
 package!(
     /// Membership requests in the log.
-    membershippb, "membershippb");
+    membershippb,
+    "membershippb"
+);
 package!(
     /// Stored leases.
-    leasepb, "leasepb");
+    leasepb,
+    "leasepb"
+);
 package!(
     /// The lock service.
-    v3lockpb, "v3lockpb");
+    v3lockpb,
+    "v3lockpb"
+);
 package!(
     /// The election service.
-    v3electionpb, "v3electionpb");
+    v3electionpb,
+    "v3electionpb"
+);
 package!(
     /// gRPC's health service, `grpc.health.v1`.
-    health, "grpc.health.v1");
+    health,
+    "grpc.health.v1"
+);
 package!(
     /// Graven's own messages: raft transport and stored records.
-    graven, "graven");
+    graven,
+    "graven"
+);
 
 /// For each minor version of etcd, the first release that applies entries as Graven does.
 pub const FIRST_MATCHING_ETCD: [(u32, u32, u32); 3] = [(3, 5, 36), (3, 6, 14), (3, 7, 1)];

@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn short_and_long_bounds_share_one_copy() {
         for len in [1, SHORT_BOUNDS_BYTES / 2 - 1, SHORT_BOUNDS_BYTES / 2, SHORT_BOUNDS_BYTES] {
-            let [low, high] = [b'a', b'b'].map(|byte| vec![byte; len]);
+            let [low, high] = b"ab".map(|byte| vec![byte; len]);
             let KeyRange(range) = KeyRange::from((Bound::Excluded(&low), Bound::Included(&high)));
             assert_eq!((&range.start, &range.end), (&successor(&low), &End::Before(successor(&high))));
             assert!(matches!(&range.end, End::Before(end) if end.as_ptr() == range.start.as_ptr_range().end));

@@ -171,8 +171,7 @@ impl Verified {
 
     /// Call it before each periodic [`Verified::expire`].
     pub(super) fn end_period(&self) {
-        let _ =
-            self.periods_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1));
+        let _ = self.periods_left.try_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1));
     }
 
     /// If false, no period has to end until the next verification calls [`Verified::wake`].

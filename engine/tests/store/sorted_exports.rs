@@ -62,7 +62,7 @@ impl Twins {
         sorted.set_base_shape(BaseShape { window_bytes: 64 << 10, ..BaseShape::TINY });
         let mut compression = Compression::except(["secret"]);
         compression.min_batch_bytes = 4 << 10;
-        sorted.set_compression(Some(compression).filter(|_| seed.is_multiple_of(2)));
+        sorted.set_compression(seed.is_multiple_of(2).then_some(compression));
         Twins { plain: open(in_memory()), sorted, rng: ChaCha8Rng::seed_from_u64(seed), _dir: dir }
     }
 
@@ -83,7 +83,7 @@ impl Twins {
                 if rng.random_bool(0.01) {
                     value.resize(40_000, rng.random());
                 }
-                changes.push((key, Some(value).filter(|_| rng.random_bool(0.85))));
+                changes.push((key, rng.random_bool(0.85).then_some(value)));
             }
             self.sorted.set_blind_puts(self.sorted.has_base() && rng.random_bool(0.7));
             for store in [&mut self.plain, &mut self.sorted] {

@@ -61,8 +61,7 @@ impl Leader {
         };
         let io = Hooked::new(move |operation| {
             if operation == Operation::Read {
-                let count =
-                    counted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_add(1));
+                let count = counted.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_add(1));
                 count.map_err(|_| std::io::Error::other("a bad sector"))?;
             }
             Ok(())

@@ -229,7 +229,7 @@ impl DerefMut for Cluster {
 }
 
 impl Drop for Cluster {
-    #[expect(clippy::print_stderr, reason = "the test harness shows it if the test fails")]
+    #[allow(clippy::print_stderr, reason = "the test harness shows it if the test fails")]
     fn drop(&mut self) {
         for member in &self.members {
             let log = member.log();

@@ -1,6 +1,6 @@
 //! Seeded trials of clusters of real processes. See `docs/development/RELIABILITY.md`.
 
-#![expect(clippy::print_stdout, reason = "a program's report")]
+#![allow(clippy::print_stdout, reason = "a program's report")]
 
 mod audit;
 mod check;

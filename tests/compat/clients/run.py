@@ -70,7 +70,7 @@ def commands(clients: Path) -> dict[str, tuple[list[str], dict[str, str]]]:
                  "ERL_FLAGS": "+S 1 +sbwt none"}
     return {
         "eetcd": ([f"{erlang}/bin/escript", f"{HERE}/watch.escript"], variables),
-        "grpcio": ([sys.executable, f"{HERE}/watch.py"], {"PYTHONPATH": f"{clients}/python"}),
+        "grpcio": (["python3.11", f"{HERE}/watch.py"], {"PYTHONPATH": f"{clients}/python"}),
         "jetcd": (["java", "-XX:TieredStopAtLevel=1", "-cp", f"{clients}/java/*", f"{HERE}/Watch.java"], {}),
     }
 

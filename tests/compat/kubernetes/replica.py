@@ -42,7 +42,7 @@ class Site(Machine):
     def member_id(self) -> str:
         return f"{json.loads(self.ctl('endpoint', 'status', '-w=json'))[0]['Status']['header']['member_id']:x}"
 
-    def join(self, voter: "Site") -> None:
+    def join(self, voter: Site) -> None:
         voter.ctl("member", "add", self.member.name, "--learner", f"--peer-urls={self.member.peer_url}")
         self.member.start("--replica", "--initial-cluster-state=existing", cluster=[voter.member, self.member])
         self.member.wait_until_ready()

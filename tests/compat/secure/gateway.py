@@ -73,7 +73,7 @@ class Tour:
     def revision(self) -> int:
         return int(self.client.status()["header"]["revision"])
 
-    def next_event(self, events: "queue.Queue[Event]") -> tuple[bytes, bytes, int]:
+    def next_event(self, events: queue.Queue[Event]) -> tuple[bytes, bytes, int]:
         event = events.get(timeout=TIMEOUT)
         return event["kv"]["key"], event["kv"].get("value", b""), int(event["kv"]["mod_revision"])
 

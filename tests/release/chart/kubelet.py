@@ -64,10 +64,10 @@ class Kubelet:
             if event["type"] == "DELETED" or "deletionTimestamp" in item["metadata"]:
                 self.pods[uid].deleted.set()
 
-    def history(self, namespace: str) -> list["Pod"]:
+    def history(self, namespace: str) -> list[Pod]:
         return [pod for pod in list(self.pods.values()) if pod.namespace == namespace]
 
-    def current(self, namespace: str) -> dict[str, "Pod"]:
+    def current(self, namespace: str) -> dict[str, Pod]:
         return {pod.name: pod for pod in self.history(namespace) if not pod.is_gone}
 
     def write_hosts(self) -> None:

@@ -76,7 +76,7 @@ class Site:
         (work / "mnt" / "backup").chmod(0o1777)
         (work / "shell-rc").write_text(SHELL_RC)
 
-    def machine(self, number: int) -> "Machine":
+    def machine(self, number: int) -> Machine:
         machine = Machine(self.work, number)
         if self.has_down_replica:
             # REPLICAS.md asks for this on every member, because the replica takes one slot.

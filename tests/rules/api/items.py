@@ -21,13 +21,13 @@ class Crate:
     document: Json = field(repr=False)
 
     @staticmethod
-    def read(file: Path) -> "Crate":
+    def read(file: Path) -> Crate:
         return Crate(file.stem, json.loads(file.read_bytes()))
 
-    def item(self, number: int) -> "Item":
+    def item(self, number: int) -> Item:
         return Item(self, number)
 
-    def without_hidden(self) -> "Crate":
+    def without_hidden(self) -> Crate:
         """A copy whose modules and `impl` blocks lack the `#[doc(hidden)]` items that are not deprecated."""
         document = copy.deepcopy(self.document)
         hidden = {
@@ -66,7 +66,7 @@ class Item:
     def is_exhaustive(self) -> bool:
         return "non_exhaustive" not in self.data["attrs"]
 
-    def children(self, numbers: Iterable[int | None]) -> list["Item"]:
+    def children(self, numbers: Iterable[int | None]) -> list[Item]:
         """The items with these numbers. A private field of a tuple has no number."""
         return [self.crate.item(number) for number in numbers if number is not None]
 

@@ -43,7 +43,7 @@ struct Moves {
 }
 
 #[tokio::main]
-#[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { graven, utl, etcds, seed, requests } = Flags::parse();
     println!("moves: seed {seed}, {requests} requests");

@@ -33,7 +33,7 @@ struct Flags {
 }
 
 #[tokio::main(flavor = "current_thread")]
-#[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { reference, subject, seed, requests, lie, users, defragment, proxy } = Flags::parse();
     println!("twin: seed {seed}, {requests} requests");

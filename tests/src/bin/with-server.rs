@@ -33,7 +33,7 @@ struct Flags {
     command: Vec<String>,
 }
 
-#[expect(clippy::print_stderr, reason = "a program for the terminal")]
+#[allow(clippy::print_stderr, reason = "a program for the terminal")]
 fn main() -> ExitCode {
     match serve(&Flags::parse()) {
         Ok(code) => code,
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "a program for the terminal")]
+#[allow(clippy::print_stderr, reason = "a program for the terminal")]
 fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     let extra: Vec<_> = flags.flags.iter().map(String::as_str).collect();
     let mut servers = Vec::new();

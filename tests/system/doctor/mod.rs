@@ -87,7 +87,7 @@ fn repeat<F: Future<Output: Send> + Send>(
 ) {
     let client = client.clone();
     tokio::spawn(async move {
-        for round in 0.. {
+        for round in 0..u64::MAX {
             request(client.clone(), round).await;
             tokio::time::sleep(Duration::from_millis(pause)).await;
         }

@@ -64,7 +64,6 @@ fn client_process(plain: SocketAddr, secure: SocketAddr) -> Child {
     child
 }
 
-#[expect(clippy::print_stdout, reason = "the test that started this process reads it")]
 fn run_client_process(addresses: &str) {
     let (plain, secure) = addresses.split_once(' ').unwrap();
     let begin = |number: usize| {

@@ -1,36 +1,33 @@
 //! Tables with box-drawing borders, and plain columns of figures and names.
 
-use comfy_table::TableComponent::{
-    HeaderLines, LeftHeaderIntersection, MiddleHeaderIntersections, RightHeaderIntersection,
-};
-use comfy_table::{CellAlignment, Table, presets};
+use comfy_table::{CellAlignment, ContentLineStyle, LineStyle, Table, TableStyle, presets};
 
-/// Single lines around the table, below the headings and between the columns. The order is that of `TableComponent`.
-const BORDERS: &str = "\u{2502}\u{2502}\u{2500}\u{2500}\u{251c}\u{2500}\u{253c}\u{2524}\u{2502}    \
-                       \u{252c}\u{2534}\u{250c}\u{2510}\u{2514}\u{2518}";
+const BARS: ContentLineStyle = ContentLineStyle::new('\u{2502}', '\u{2502}', '\u{2502}');
+/// Single lines around the table and between the columns.
+const BORDERS: TableStyle = TableStyle::new()
+    .top_border(LineStyle::new('\u{250c}', '\u{2500}', '\u{252c}', '\u{2510}'))
+    .header_lines(BARS)
+    .content_lines(BARS)
+    .bottom_border(LineStyle::new('\u{2514}', '\u{2500}', '\u{2534}', '\u{2518}'));
+const BELOW_HEADINGS: LineStyle = LineStyle::new('\u{251c}', '\u{2500}', '\u{253c}', '\u{2524}');
 
 /// As etcdctl's tables: headings are centered and in upper case, and cells are aligned to the right.
 pub(crate) fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<_> = head.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
     let mut table = Table::new();
-    table.load_preset(BORDERS).set_header(&head).add_rows(rows);
+    let style = if rows.is_empty() { BORDERS } else { BORDERS.header_separator(BELOW_HEADINGS) };
+    table.load_style(style).set_header(&head).add_rows(rows);
     table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
     // comfy-table would put an odd space on the left of a heading, and etcdctl puts it on the right.
     let widths = table.column_max_content_widths().into_iter().map(usize::from);
     table.set_header(head.iter().zip(widths).map(|(name, width)| format!("{name:^width$}")));
-    if rows.is_empty() {
-        for part in [LeftHeaderIntersection, HeaderLines, MiddleHeaderIntersections, RightHeaderIntersection]
-        {
-            table.remove_style(part);
-        }
-    }
     format!("{table}\n")
 }
 
 /// Aligns the first `figures` columns to the right, and the others to the left. The cells must be escaped.
 pub(crate) fn align(head: &[&str], figures: usize, rows: Vec<Vec<String>>) -> Vec<String> {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(head).add_rows(rows);
+    table.load_style(presets::NOTHING).set_header(head).add_rows(rows);
     for (number, column) in table.column_iter_mut().enumerate() {
         let alignment = if number < figures { CellAlignment::Right } else { CellAlignment::Left };
         column.set_padding((0, 2)).set_cell_alignment(alignment);

@@ -48,7 +48,8 @@ impl CommitFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result?,
         };
-        let positions = contents.chunks_exact(HEADER_BYTES).take(2).filter_map(decode);
+        let positions =
+            contents.as_chunks::<HEADER_BYTES>().0.iter().take(2).filter_map(|bytes| decode(bytes));
         Ok(positions.max_by_key(|position| position.index))
     }
 

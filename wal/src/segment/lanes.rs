@@ -216,7 +216,7 @@ impl Part {
 
             let first = at * CHUNK_SECTORS;
             let mut has_stamps = false;
-            for (within_part, sector) in (first..).zip(chunk.chunks_exact(SECTOR)) {
+            for (within_part, sector) in (first..).zip(chunk.as_chunks::<SECTOR>().0) {
                 let stamp = classify_stamp(segment, first_sector + within_part as u64, &sector[LANE..]);
                 if stamp != Stamp::Foreign {
                     has_stamps = true;
@@ -291,7 +291,7 @@ mod tests {
             6 * CHUNK_BYTES..7 * CHUNK_BYTES,
             PART_BYTES + 3 * CHUNK_BYTES..PART_BYTES + 4 * CHUNK_BYTES,
         ];
-        for (number, sector) in file.chunks_exact_mut(SECTOR).enumerate() {
+        for (number, sector) in file.as_chunks_mut::<SECTOR>().0.iter_mut().enumerate() {
             let segment = if ours.iter().any(|range| range.contains(&(number * SECTOR))) { 7 } else { 5 };
             sector[..LANE].fill(number as u8 | 1);
             sector[LANE..].copy_from_slice(&stamp_of(segment, number as u64).to_le_bytes());

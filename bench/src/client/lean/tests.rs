@@ -167,13 +167,12 @@ fn serve_data_after_close_notify() -> SocketAddr {
     let address = listener.local_addr().unwrap();
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
-    let mut config =
-        rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![certified.cert.der().clone()], key)
-            .unwrap();
+    let mut config = rustls::ServerConfig::builder_with_provider(net::tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certified.cert.der().clone()], key)
+        .unwrap();
     config.alpn_protocols = vec![b"h2".to_vec()];
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();

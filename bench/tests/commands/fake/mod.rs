@@ -124,7 +124,7 @@ impl Fake {
             std::fs::write(&path, certified.cert.pem()).unwrap();
             let key =
                 rustls::pki_types::PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = Arc::new(net::tls::provider());
             let mut config = ServerConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()
                 .unwrap()

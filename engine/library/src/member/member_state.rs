@@ -378,7 +378,7 @@ impl Expiry {
     #[cfg(test)]
     pub(super) fn skip_lifetime(&self) {
         let sooner = |deadline: u64| Some(deadline.saturating_sub(VERIFICATION_LIFETIME.as_millis() as u64));
-        let _ = self.deadline_millis.fetch_update(Ordering::AcqRel, Ordering::Acquire, sooner);
+        let _ = self.deadline_millis.try_update(Ordering::AcqRel, Ordering::Acquire, sooner);
     }
 }
 

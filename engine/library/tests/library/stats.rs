@@ -43,7 +43,7 @@ fn stats_have_the_data_and_the_history_of_the_store_and_of_each_table() {
 fn stats_read_no_current_value() {
     use std::os::unix::fs::FileExt as _;
     let (dir, store) = new_store(&small().compression(false).retention(Retention::None));
-    for byte in [b'v', b'w'] {
+    for byte in *b"vw" {
         store.put("t/large", vec![byte; 200_000]).unwrap();
     }
     store.put("t/large2", vec![b'x'; 200_000]).unwrap();

@@ -164,7 +164,7 @@ impl DeviceReads {
 
 /// Subtracts one period. Returns false if none was left.
 fn count_down(periods: &AtomicU8) -> bool {
-    periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok()
+    periods.try_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok()
 }
 
 impl Pager {

@@ -68,7 +68,7 @@ impl<'v> BaseCursor<'v> {
                         Direction::Forward => self.end().is_some_and(|end| entry.key >= end),
                         Direction::Back => entry.key < &self.range.start[..],
                     };
-                    self.next = Some(entry).filter(|_| !self.is_finished);
+                    self.next = (!self.is_finished).then_some(entry);
                 }
                 None => self.enter_next_segment(contents)?,
             }

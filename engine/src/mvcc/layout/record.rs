@@ -147,7 +147,7 @@ impl<'r> NewRecord<'r> {
 /// Appends the event of a put with this head, or of a deletion if its version is 0.
 pub(crate) fn put_event(key: &[u8], head: &Head, value: &[u8], out: &mut Vec<u8>) {
     let links = Links { previous: None, skips: &Skips::default() };
-    let record = NewRecord::new(&links, head, key, Some(value).filter(|_| head.version != 0));
+    let record = NewRecord::new(&links, head, key, (head.version != 0).then_some(value));
     let [before_key, rest @ ..] = record.parts();
     out.extend_from_slice(&before_key[record.event_offset..]);
     rest.iter().for_each(|part| out.extend_from_slice(part));

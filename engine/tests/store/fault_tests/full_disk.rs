@@ -171,7 +171,7 @@ fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
 fn put(store: &mut Store, key: u64, bytes: usize) {
     let mut value = vec![0; bytes];
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(store.revision() as u64);
-    value.chunks_exact_mut(250).for_each(|part| rng.fill_bytes(&mut part[..150]));
+    value.as_chunks_mut::<250>().0.iter_mut().for_each(|part| rng.fill_bytes(&mut part[..150]));
     let mut write = store.begin();
     write.put(&key.to_be_bytes(), &value, 0).unwrap();
     write.finish().unwrap();

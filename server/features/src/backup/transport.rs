@@ -53,7 +53,7 @@ impl DnsResolver for Resolver {
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // Fails if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = net::tls::provider().install_default();
         let options = &options.clone().with_dns_resolver(Arc::new(Resolver));
         // The library's client rejects invalid options. Without CAs, it serves only plain HTTP.
         let plain =

@@ -103,7 +103,7 @@ fn release(text: &str) -> Option<(u32, u32, u32)> {
 }
 
 fn version(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
-    let version = Some(&facts.etcd_version).filter(|_| facts.graven_version.is_empty())?;
+    let version = facts.graven_version.is_empty().then_some(&facts.etcd_version)?;
     let release = release(version).unwrap_or_default();
     let first = FIRST_MATCHING_ETCD.into_iter().find(|first| (first.0, first.1) == (release.0, release.1));
     let Some((major, minor, patch)) = first else {

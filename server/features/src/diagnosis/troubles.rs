@@ -277,7 +277,7 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(trigger).chain(others);
     Trouble {
         since_ms: Some(first.since_ms),
-        until_ms: Some(first.last_ms).filter(|_| !first.is_ongoing),
+        until_ms: (!first.is_ongoing).then_some(first.last_ms),
         related: related.map(|(code, text)| (code.to_owned(), plain(&text))).collect(),
         evidence: group.iter().filter_map(|one| one.evidence.as_deref()).map(plain).collect(),
         is_from_record: true,

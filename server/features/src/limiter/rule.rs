@@ -346,7 +346,7 @@ impl Credits {
     pub(crate) fn spend(&self, amounts: &mut impl Iterator<Item = (Measure, u64)>) -> bool {
         let Some((measure, amount)) = amounts.next() else { return true };
         let own = self.own(measure);
-        if own.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(amount)).is_err() {
+        if own.try_update(Relaxed, Relaxed, |left| left.checked_sub(amount)).is_err() {
             return false;
         }
         let is_spent = self.spend(amounts);

@@ -106,6 +106,7 @@ impl Settings {
 
 /// The `ring` provider, extended with P-521 and with cipher suites in the order of Go's clients.
 pub fn provider() -> CryptoProvider {
+    #[expect(deprecated, reason = "it has no post-quantum key exchange, but builds in seconds")]
     let mut provider = ring::default_provider();
     provider.signature_verification_algorithms =
         p521::add_algorithms(provider.signature_verification_algorithms);

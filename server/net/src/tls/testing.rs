@@ -9,7 +9,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
     KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, SigningKey, date_time_ymd,
 };
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
@@ -158,7 +157,7 @@ pub fn client_config(
     for ca in cas {
         roots.add(ca.der().clone()).expect("a CA certificate");
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(super::provider()))
         .with_protocol_versions(versions)
         .expect("known versions")
         .with_root_certificates(roots);

@@ -98,7 +98,7 @@ impl SnapshotSlots {
     /// `None` if all permits are in use.
     pub(crate) fn begin(&self) -> Option<SnapshotPermit> {
         let one_more = |running| (running < MAX_SNAPSHOTS).then_some(running + 1);
-        let started = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        let started = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         started.is_ok().then(|| SnapshotPermit(self.clone()))
     }
 

@@ -178,7 +178,7 @@ impl WriteBounds {
     /// False if all [`RESERVED_SMALL_WRITES`] are used up.
     fn take_reserved_write(&self) -> bool {
         let one_more = |used| (used < RESERVED_SMALL_WRITES).then(|| used + 1);
-        self.small_writes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+        self.small_writes.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
     }
 }
 

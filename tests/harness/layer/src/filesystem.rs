@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags,
 };
 use rustix::fs::{FallocateFlags, Mode, OFlags, RenameFlags, Timespec, Timestamps};
 
@@ -30,6 +30,10 @@ pub(crate) struct Mounted(pub(crate) Arc<Disk>);
 /// Passes every read and write through unchanged, with its flags, and allows concurrent ones on a file.
 fn open_flags() -> FopenFlags {
     FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES
+}
+
+fn to_mode(mode: fuser::Mode) -> Mode {
+    Mode::from_raw_mode(mode.bits().into())
 }
 
 fn to_flags(flags: i32) -> OFlags {
@@ -165,25 +169,16 @@ impl Filesystem for Mounted {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        SetAttr { mode, size, atime, mtime, .. }: SetAttr,
         fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<fuser::BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         if ino.0 == CONTROL_NODE {
             // A shell truncates a file before it writes to it.
             return reply.attr(&CACHE_TTL, &control_attributes());
         }
-        let mode = mode.map(Mode::from_raw_mode);
+        let mode = mode.map(to_mode);
         let times = (atime.is_some() || mtime.is_some())
             .then(|| Timestamps { last_access: timestamp(atime), last_modification: timestamp(mtime) });
         let resized = size.map_or(Ok(()), |to| self.0.resize(ino.0, fh.map(|fh| fh.0), to));
@@ -193,8 +188,18 @@ impl Filesystem for Mounted {
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        entry(reply, self.0.make_directory(parent.0, name, Mode::from_raw_mode(mode)));
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: fuser::Mode,
+        _: fuser::Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        entry(reply, self.0.make_directory(parent.0, name, to_mode(mode)));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -213,13 +218,14 @@ impl Filesystem for Mounted {
         newparent: INodeNo,
         newname: &OsStr,
         flags: fuser::RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let flags = RenameFlags::from_bits_retain(flags.bits());
         empty(reply, self.0.rename((parent.0, name), (newparent.0, newname), flags));
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let opened = if ino.0 == CONTROL_NODE {
             Ok(self.0.handles.open(Handle::Control { text: control::status(&self.0) }))
         } else {
@@ -236,12 +242,15 @@ impl Filesystem for Mounted {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: fuser::Mode,
+        _: fuser::Mode,
+        flags: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let created = self.0.create(parent.0, name, to_flags(flags), Mode::from_raw_mode(mode));
+        let created = self.0.create(parent.0, name, to_flags(flags.0), to_mode(mode));
         match created.and_then(|(inode, handle)| Ok((attributes(&inode)?, handle))) {
             Ok((attr, handle)) => {
                 reply.created(&CACHE_TTL, &attr, Generation(0), FileHandle(handle), open_flags());
@@ -375,10 +384,10 @@ impl Filesystem for Mounted {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let flags = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        let flags = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         empty(reply, self.0.allocate(fh.0, flags, offset, length));
     }
 }

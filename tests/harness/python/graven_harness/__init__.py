@@ -1,4 +1,4 @@
-"""What the test scripts and the measuring scripts share. It needs only the standard library of Python 3.11.
+"""What the test scripts and the measuring scripts share. It needs only the standard library of Python 3.15.
 
 Python looks for packages in the directory of the script. So each directory of scripts has a relative symbolic link to
 this one, which works from any working directory and in any virtual environment. For a new directory of scripts:

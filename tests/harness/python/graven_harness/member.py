@@ -68,7 +68,7 @@ class Member:
         self.headers: dict[str, str] = {}
         self.process = self.group.add(f"the member in {self.data_dir}", [], **self.options)
 
-    def identity(self, cluster: Sequence["Member"] = ()) -> list[str]:
+    def identity(self, cluster: Sequence[Member] = ()) -> list[str]:
         """The flags that a restore shares with a start. Without `cluster` the default peer URL is advertised."""
         flags = [f"--name={self.name}", f"--data-dir={self.data_dir}"]
         if cluster:
@@ -76,12 +76,12 @@ class Member:
             flags += [f"--initial-advertise-peer-urls={self.peer_url}", f"--initial-cluster={peers}"]
         return flags
 
-    def command(self, *flags: str, cluster: Sequence["Member"] = ()) -> list[str]:
+    def command(self, *flags: str, cluster: Sequence[Member] = ()) -> list[str]:
         urls = [f"--listen-client-urls={','.join([self.url, *self.more_urls])}", f"--advertise-client-urls={self.url}",
                 f"--listen-peer-urls={self.peer_url}"]
         return [*self.launcher, str(self.program), *self.identity(cluster), *urls, *self.flags, *flags]
 
-    def start(self, *flags: str, cluster: Sequence["Member"] = ()) -> None:
+    def start(self, *flags: str, cluster: Sequence[Member] = ()) -> None:
         """Does not wait, because a member of a cluster becomes ready only together with others."""
         self.process.args = self.command(*flags, cluster=cluster)
         self.process.start()

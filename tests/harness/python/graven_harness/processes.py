@@ -16,12 +16,11 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 # Bounds every wait, in seconds. Generous: the machine may be busy.
 TIMEOUT = 120
 
-T = TypeVar("T")
 
 _port_holders: list[socket.socket] = []
 
@@ -65,8 +64,8 @@ def run(*args: object, **options: Any) -> str:
     return done.stdout
 
 
-def wait_until(what: str, ready: Callable[[], T], retry_if: Callable[[Exception], bool] = lambda _: False, *,
-               interval: float = 0.1, timeout: float = TIMEOUT) -> T:
+def wait_until[T](what: str, ready: Callable[[], T], retry_if: Callable[[Exception], bool] = lambda _: False, *,
+                  interval: float = 0.1, timeout: float = TIMEOUT) -> T:
     """Polls until `ready` returns a truthy value, and returns that value. `retry_if` selects exceptions to ignore."""
     deadline = time.monotonic() + timeout
     failure = ""
@@ -161,7 +160,7 @@ class ProcessGroup:
             self.changes += 1
             self.changed.notify_all()
 
-    def wait(self, what: str, ready: Callable[[], T]) -> T:
+    def wait[T](self, what: str, ready: Callable[[], T]) -> T:
         """Waits until `ready` returns a truthy value, and returns that value."""
         deadline = time.monotonic() + TIMEOUT
         while True:

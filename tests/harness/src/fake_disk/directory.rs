@@ -3,7 +3,7 @@
 //! The code under test also reads and locks files, so it runs in a real directory while its changes are recorded as a
 //! journal of the fake disk. Each state that a power cut can leave of that journal becomes a real directory again. A name
 //! in the journal is a relative path, and a directory's name ends with `/`.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "only tests run this")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "only tests run this")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

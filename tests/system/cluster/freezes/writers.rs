@@ -58,7 +58,7 @@ impl Writers {
             self.counts.push(count.clone());
             self.tasks.spawn(async move {
                 let value = "v".repeat(VALUE_BYTES);
-                for round in 0_u64.. {
+                for round in 0..u64::MAX {
                     if client.put(&format!("{number}/{round}"), &value).await.is_ok() {
                         count.fetch_add(1, Ordering::Relaxed);
                     }
@@ -87,7 +87,7 @@ pub(super) fn fill_memory(client: Client) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn(async move {
         let value = "v".repeat(1 << 20);
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             _ = client.put(&format!("large/{round}"), &value).await;
             tokio::time::sleep(PAUSE).await;
         }

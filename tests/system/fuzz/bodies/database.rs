@@ -88,7 +88,7 @@ impl Base {
 
     fn corrupt(&self, edits: &[u8]) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
-        for edit in edits.chunks_exact(5) {
+        for edit in edits.as_chunks::<5>().0 {
             let offset = u16_at(edit, 1) % PAGE;
             // The last index selects the meta page.
             let page = self.pages.get(usize::from(edit[0]) % (self.pages.len() + 1));

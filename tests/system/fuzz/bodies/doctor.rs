@@ -48,8 +48,8 @@ pub(super) fn metrics(bytes: &[u8]) {
 
 /// A record whose times and figures are taken from the bytes, small ones and huge ones.
 fn record(id: u64, bytes: &[u8]) -> RecordedMember {
-    let number = |pair: &[u8]| u64::from(pair[0]).rotate_left(u32::from(pair[1]) * 7);
-    let mut numbers = bytes.chunks_exact(2).map(number).cycle();
+    let number = |pair: &[u8; 2]| u64::from(pair[0]).rotate_left(u32::from(pair[1]) * 7);
+    let mut numbers = bytes.as_chunks().0.iter().map(number).cycle();
     let mut next = move || numbers.next().unwrap_or(0);
     let series = ["errors", "requests", "write_latency", "keys", "leases", "data_bytes"].map(|name| {
         let values: Vec<_> = (0..next() % 12).map(|_| next()).collect();

@@ -55,7 +55,7 @@ impl Base {
         let mut lanes: Vec<u8> =
             self.bytes.chunks(SECTOR).flat_map(|sector| &sector[..LANE]).copied().collect();
         let frame = &mut lanes[self.position..];
-        for edit in edits.chunks_exact(3) {
+        for edit in edits.as_chunks::<3>().0 {
             let at = usize::from(u16::from_le_bytes([edit[0], edit[1]])) % 400;
             frame[at] = edit[2];
         }

@@ -316,7 +316,7 @@ impl Compactor {
         if let Some(keep) = self.kept_revisions() {
             // Of several threads that find the compaction due, only the one that moves `due_at` compacts.
             let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(keep)));
-            let is_due = self.due_at.fetch_update(Relaxed, Relaxed, advance).is_ok();
+            let is_due = self.due_at.try_update(Relaxed, Relaxed, advance).is_ok();
             return is_due.then(|| count_back(&self.view(), revision, keep)).transpose();
         }
         if !self.counts_bytes() || !self.written.add(bytes, self.step_bytes()) {

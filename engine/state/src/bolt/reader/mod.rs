@@ -339,7 +339,7 @@ impl<S: Source> Reader<S> {
         while left > 0 {
             let chunk = left.min(FREELIST_CHUNK);
             let entries = self.read(page, at, (chunk * ENTRY_BYTES) as usize)?;
-            for entry in entries.chunks_exact(ENTRY_BYTES as usize) {
+            for entry in entries.as_chunks::<{ ENTRY_BYTES as usize }>().0 {
                 let free = u64_at(entry, 0);
                 if !(META_PAGES..self.pages()).contains(&free) {
                     return Err(Error::corrupt(page, format!("it lists page {free}, which does not exist")));

@@ -172,7 +172,7 @@ impl TimesFile {
         if let Some(error) = read.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
             warn!(path = %files::shown(&path), %error, "cannot read the times of revisions");
         }
-        let records: Vec<_> = bytes.chunks_exact(RECORD_BYTES).map(decode).collect();
+        let records: Vec<_> = bytes.as_chunks().0.iter().map(decode).collect();
         if let Some(corrupt) = records.iter().position(Option::is_none) {
             let offset = corrupt * RECORD_BYTES;
             warn!(path = %files::shown(&path), offset, "ignoring times of revisions with a wrong checksum");
@@ -220,7 +220,7 @@ fn encode(numbers: [u64; 2]) -> Vec<u8> {
     record
 }
 
-fn decode(record: &[u8]) -> Option<[u64; 2]> {
+fn decode(record: &[u8; RECORD_BYTES]) -> Option<[u64; 2]> {
     let ([first, second], checksum) = record.as_chunks::<8>() else { return None };
     let is_valid = *checksum == crc32fast::hash(&record[..16]).to_le_bytes();
     is_valid.then_some([*first, *second].map(u64::from_le_bytes))

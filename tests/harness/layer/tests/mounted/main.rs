@@ -1,5 +1,4 @@
 //! Tests the layer through a real mount.
-#![expect(clippy::unwrap_used, reason = "tests")]
 
 mod log;
 

@@ -109,11 +109,7 @@ fn only_many_searches_in_several_files_merge_them() {
     let store = Store::open(&dir).unwrap();
     let mut sorted_files = SortedFiles::default();
     for number in 1..=5 {
-        add_file(
-            &mut sorted_files,
-            &store,
-            &[b'a', b'z'].map(|first| (vec![first, number], put("v"))).into(),
-        );
+        add_file(&mut sorted_files, &store, &b"az".map(|first| (vec![first, number], put("v"))).into());
     }
     let mut read = |key: &[u8]| {
         for _ in 0..100 {

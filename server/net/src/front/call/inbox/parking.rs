@@ -141,7 +141,7 @@ impl Relay {
     fn wake(&self, mut count: usize) {
         for (word, loops) in self.marked.iter().zip(self.loops.chunks(WORD_BITS)) {
             while count > 0
-                && let Ok(bits) = word.fetch_update(SeqCst, SeqCst, |bits| Some(bits & bits.checked_sub(1)?))
+                && let Ok(bits) = word.try_update(SeqCst, SeqCst, |bits| Some(bits & bits.checked_sub(1)?))
             {
                 let is_woken = loops[bits.trailing_zeros() as usize].wake_if_parked();
                 fault!(LoopFault::ReliesOnRunningLoop, let is_woken = true);
