@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 # The version of the JSON that this code reads. It changes with some releases of Rust.
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 PUBLIC_CRATE = "graven"
 TYPE_KINDS = ("struct", "enum", "union", "trait")
 
