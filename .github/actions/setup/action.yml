@@ -10,6 +10,7 @@ runs:
         rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
         rustup default "$version"
         apt-get update -q
+        apt-get install -y -q --no-install-recommends maven
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - uses: actions/setup-python@v6
       with:
@@ -22,6 +23,10 @@ runs:
       with:
         node-version: 26
         package-manager-cache: false
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

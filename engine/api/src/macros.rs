@@ -95,7 +95,8 @@ macro_rules! field {
     };
     (merge [map $key:ident $kind:ident] $tag:ident, $value:expr, $wire_type:ident, $buf:ident, $ctx:ident) => {{
         use ::prost::encoding::{hash_map, $key as key, $kind as value};
-        hash_map::merge(key::merge, value::merge, &mut $value, $buf, $ctx)
+        ::prost::encoding::check_wire_type(::prost::encoding::WireType::LengthDelimited, $wire_type)
+            .and_then(|()| hash_map::merge(key::merge, value::merge, &mut $value, $buf, $ctx))
     }};
     // A decoder accepts a list both packed and not.
     (merge [$list:ident $kind:ident] $tag:ident, $value:expr, $wire_type:ident, $buf:ident, $ctx:ident) => {

@@ -83,7 +83,6 @@ def put_burst(port: h2.Port, values: list[str]) -> None:
 
 def start_server(program: str, directory: Path, pki: str, programs: ProcessGroup) -> h2.Port:
     [number], tls = free_ports(1), ssl.create_default_context(cafile=f"{pki}/ours.pem")
-    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     tls.set_alpn_protocols(["h2"])
     member = Member(program, directory / str(number), url=f"https://127.0.0.1:{number}", group=programs)
     member.start(f"--cert-file={pki}/server.pem", f"--key-file={pki}/server.key")

@@ -419,7 +419,6 @@ def a_pause_in_a_json_request(port: Port) -> None:
 
 def start(server: str, is_graven: bool, directory: Path, pki: str, programs: ProcessGroup) -> list[Port]:
     tls = ssl.create_default_context(cafile=f"{pki}/ours.pem")
-    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     tls.set_alpn_protocols(["h2"])
     timers = [] if LONG else ["--grpc-keepalive-timeout=1s", "--grpc-keepalive-min-time=1s"]
     flags = [f"--cert-file={pki}/server.pem", f"--key-file={pki}/server.key", *timers]

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from graven_harness.certificates import KEY, openssl, sign
+from graven_harness.certificates import KEY, make_ca, openssl, sign
 from graven_harness.processes import TIMEOUT, ProcessGroup, wait_until
 
 # The address of the bridge, in the network namespace that tests/release/chart/run creates.
@@ -40,7 +40,7 @@ class ControlPlane:
                         "link set bridge0 up"]:
             run("ip", *command.split())
         ca, accounts, config = (str(directory / name) for name in ("ours.pem", "accounts.key", "kubeconfig"))
-        openssl(directory, "req", "-x509", *KEY, "-keyout", "ours.key", "-out", ca, "-subj", "/CN=kubernetes")
+        make_ca(directory, "ours")
         sign(directory, "api", "/CN=api", 1, f"IP:{ADDRESS}")
         openssl(directory, "genrsa", "-out", accounts, "2048")
         (directory / "tokens.csv").write_text(f"{TOKEN},admin,admin,system:masters\n")
@@ -131,6 +131,9 @@ def issue(spec: dict[str, Any], ca: dict[str, str] | None) -> dict[str, str]:
     usages = {"server auth": "serverAuth", "client auth": "clientAuth"}
     extensions = {
         "basicConstraints": f"critical,CA:{'TRUE' if spec.get('isCA') else 'FALSE'}",
+        "keyUsage": "critical,keyCertSign" if spec.get("isCA") else "",
+        "subjectKeyIdentifier": "hash",
+        "authorityKeyIdentifier": "keyid" if ca else "",
         "extendedKeyUsage": ",".join(usages[usage] for usage in spec.get("usages", []) if usage in usages),
         "subjectAltName": ",".join(f"DNS:{name}" for name in spec.get("dnsNames", [])),
     }

@@ -71,6 +71,8 @@ pub(super) struct Committer {
     adds_base: bool,
     /// As of the last step of maintenance.
     compact_revision: i64,
+    /// Since a deletion last found room. A long view must not delay the other writers at each refusal.
+    pauses_for_views: u32,
     /// See [`Settings::unkept_write_bytes`].
     unkept_write_bytes: Option<u64>,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
@@ -293,6 +295,7 @@ impl Committer {
             last_stats: now,
             takes_turns: options.takes_turns(),
             compact_revision: 0,
+            pauses_for_views: 0,
             unkept_write_bytes: options.unkept_write_bytes(),
             adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,

@@ -47,15 +47,15 @@ impl Member {
         })
     }
 
-    /// Deletes the keys that reads already hide, as far as the disk has room for that.
+    /// Deletes the keys that reads already hide. Fails with [`Error::NoSpace`] if some remain.
     pub(crate) fn revoke_expired(&self) -> Result<(), Error> {
         if self.leases.deadlines.expired().is_empty() {
             return Ok(());
         }
-        let revoked = self.begin_exclusive().and_then(|exclusive| {
-            exclusive.queue().with_committer(|committer| committer.revoke_expired(&exclusive.expired))
-        });
-        if matches!(revoked, Err(Error::NoSpace { .. })) { Ok(()) } else { revoked }
+        let exclusive = self.begin_exclusive()?;
+        let refusal =
+            exclusive.queue().with_committer(|committer| committer.revoke_expired(&exclusive.expired))?;
+        refusal.map_or(Ok(()), Err)
     }
 }
 

@@ -53,10 +53,11 @@ impl Store {
         self.check_may_wait()?;
         let member = &self.member;
         member.check_writable()?;
-        member.revoke_expired()?;
+        // The rest may free the space that the expired keys need.
+        let revoked = member.revoke_expired();
         member.compactor.compact_unneeded()?;
         member.wait_for_compaction()?;
-        member.defragment()
+        member.defragment().and(revoked)
     }
 
     /// The size of the database file. It does not include the log, or writes since the last checkpoint.
@@ -70,7 +71,8 @@ impl Store {
     ///
     /// The file has no deleted or replaced value, unless a [`Retention`](crate::Retention) that keeps history is named.
     /// It then has the history from the [oldest revision](Store::oldest_revision) on. Expired keys are deleted first, which
-    /// waits for an exclusive transaction. Where this thread cannot write, they are saved, and stay expired.
+    /// waits for an exclusive transaction. Where this thread cannot write, or the disk is too full, they are saved,
+    /// and stay expired.
     ///
     /// The file has etcd's snapshot format, and [`Store::restore`] makes a store from it. It is written
     /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
@@ -85,7 +87,10 @@ impl Store {
         let hold = Hold::new(Arc::clone(&self.member.shared));
         hold.check_locked()?;
         if self.member.check_writable().is_ok() && !self.is_in_own_exclusive_transaction() {
-            self.member.revoke_expired()?;
+            match self.member.revoke_expired() {
+                Ok(()) | Err(Error::NoSpace { .. }) => {}
+                Err(error) => return Err(error),
+            }
         }
         save_snapshot(&self.member, path)
     }

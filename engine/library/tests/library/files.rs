@@ -125,7 +125,7 @@ fn reopened_on_full_disk(dir: &Path, keys: u64) -> (Store, Disk) {
 /// Waits for a compaction to free space.
 fn write_when_there_is_space(store: &Store, batch: &Batch) -> graven::Result<Revision> {
     let write = || Some(store.write(batch)).filter(|result| !matches!(result, Err(Error::NoSpace { .. })));
-    harness::test_support::poll(write).expect("there is space")
+    harness::test_support::poll(write).unwrap_or_else(|| panic!("no space: {:?}", store.write(batch)))
 }
 
 #[test]

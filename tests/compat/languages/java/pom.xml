@@ -6,7 +6,6 @@
   <version>0.1.0</version>
   <description>The client tour through jetcd, the official Java client of etcd.</description>
   <properties>
-    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
   <dependencies>

@@ -23,12 +23,17 @@ def sign(directory: str | Path, name: str, subject: str, days: int, hosts: str) 
             "-extfile", "extensions", "-out", f"{name}.pem")
 
 
+def make_ca(directory: str, name: str) -> None:
+    """Creates NAME.pem and NAME.key. Python rejects a CA without `keyUsage`."""
+    openssl(directory, "req", "-x509", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", f"/CN={name}",
+            "-days", "30", "-addext", "keyUsage=critical,keyCertSign,cRLSign")
+
+
 def make(directory: str) -> str:
     """Creates two CAs and the certificates signed by `ours`, each as NAME.pem and NAME.key."""
     os.mkdir(directory)
     for name in ("ours", "others"):
-        openssl(directory, "req", "-x509", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", f"/CN={name}",
-                "-days", "30")
+        make_ca(directory, name)
     loopback = "IP:127.0.0.1,DNS:localhost"
     for name, days, hosts in [("server", 30, loopback), ("client", 30, loopback), ("expired", 0, loopback),
                               ("elsewhere", 30, "IP:192.0.2.1,DNS:elsewhere.example")]:

@@ -43,7 +43,9 @@ pub fn is_graven() -> bool {
 /// Builds the binaries next to the running executable and returns their directory.
 fn build() -> anyhow::Result<PathBuf> {
     let executable = env::current_exe()?;
-    let dir = executable.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("no parent")?;
+    // A test is in `PROFILE/build/PACKAGE/HASH/out`, and a program in `PROFILE`.
+    let levels = if executable.parent().is_some_and(|dir| dir.ends_with("out")) { 5 } else { 1 };
+    let dir = executable.ancestors().nth(levels).context("no parent")?;
     let mut cargo = Command::for_test(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--workspace", "--bin=graven", "--bin=gravenctl", "--bin=gravenutl"]);
     cargo.arg("--bin=graven-layer");

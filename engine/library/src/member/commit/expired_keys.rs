@@ -285,18 +285,20 @@ impl Committer {
         Ok(true)
     }
 
-    /// For an exclusive transaction. The leases from the first that finds no room stay expired.
-    pub(in crate::member) fn revoke_expired(&mut self, expired: &Expired) -> Result<(), Error> {
+    /// For an exclusive transaction. The leases from the first that finds no room stay expired, and the result is then
+    /// the error of a full disk.
+    pub(in crate::member) fn revoke_expired(&mut self, expired: &Expired) -> Result<Option<Error>, Error> {
         let mut after = Due::default();
         loop {
             let leases = self.read(|contents| expired.first_leases(contents, after))?;
-            let Some(last) = leases.last() else { return Ok(()) };
+            let Some(last) = leases.last() else { return Ok(None) };
             after = *last;
             for due in leases {
                 // A deletion never rests on the index alone.
                 let has_expired = self.read(|contents| expired.contains(contents, due.id()))?;
                 if has_expired && !self.add_revocation(due.id(), self.expiry_ticket())? {
-                    return self.commit_own_entries();
+                    self.commit_own_entries()?;
+                    return Ok(Some(self.no_space_in_database()));
                 }
             }
             self.commit_own_entries()?;

@@ -31,7 +31,7 @@ impl Committer {
         if std::mem::replace(&mut self.compact_revision, compact_revision) < compact_revision
             && self.with_store(|store| store.has_lost_many_keys())?
         {
-            self.machine.state_mut().store_mut().reclaim_base();
+            self.machine.state_mut().free_space();
         }
 
         // The step holds a checkpoint back until the log has all its entries.

@@ -258,10 +258,12 @@ impl Committer {
         if self.group.has_unapplied() {
             self.commit_partial_group()?;
         }
-        let mut pauses = 0..PAUSES_FOR_VIEWS;
         loop {
             match self.with_store(|store| deletion.decide(store))? {
-                Decision::Accept => return Ok(None),
+                Decision::Accept => {
+                    self.pauses_for_views = 0;
+                    return Ok(None);
+                }
                 Decision::FinishWrite => self.finish_background_write()?,
                 Decision::Checkpoint => {
                     self.commit_partial_group()?;
@@ -271,7 +273,11 @@ impl Committer {
                 }
                 Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
                 Decision::NoSpace
-                    if pauses.next().is_some() && self.shared.sleep(PAUSE_FOR_VIEWS).is_ok() => {}
+                    if self.pauses_for_views < PAUSES_FOR_VIEWS
+                        && self.shared.sleep(PAUSE_FOR_VIEWS).is_ok() =>
+                {
+                    self.pauses_for_views += 1;
+                }
                 Decision::NoSpace => return Ok(Some(self.no_space_in_database())),
             }
         }

@@ -221,8 +221,8 @@ fn a_put_that_is_accepted_without_room_is_found() {
     base::mutants::CommitFault::AddsWithoutRoom.plant();
     let mut history = History::new(1, &[]);
     let store = history.open();
-    history.fill_disk(0);
-    history.put(&store, 100, 8, 3000, false);
+    history.file.max_bytes.store(0, Ordering::SeqCst);
+    (0..1000).for_each(|_| history.put(&store, 10, 8, 3000, false));
 }
 
 #[test]
