@@ -230,9 +230,10 @@ impl Tree {
         }
     }
 
-    /// Whether the gaps hold `pages` of further values beside the dirty pages and the records of deletions. If not, grows
-    /// the file on this thread, and records a failure. True if the disk does not report its space.
-    pub(crate) fn secure_gaps(&mut self, pages: u64) -> Result<bool, Error> {
+    /// Whether the gaps hold `pages` of further values, of up to `longest_run` pages, beside the dirty pages and the
+    /// records of deletions. If not, grows the file on this thread, and records a failure. True if the disk does not
+    /// report its space.
+    pub(crate) fn secure_gaps(&mut self, pages: u64, longest_run: u64) -> Result<bool, Error> {
         let Some(available) = self.available_pages().filter(|_| self.reserve_pages() > 0) else {
             return Ok(true);
         };
@@ -240,7 +241,9 @@ impl Tree {
         if self.pages.file.freelist().is_none() {
             return Ok(needed <= available);
         }
-        let has_gaps = self.make_gaps(needed, (EXTENT_PAGES / 2).into())?;
+        let has_gaps = self.make_gaps(needed, (EXTENT_PAGES / 2).into())?
+            && (longest_run <= EXTENT_PAGES.into()
+                || self.make_gaps(self.pages_to_write() + pages, longest_run)?);
         if !has_gaps {
             self.pager.growth.set_state(DiskState::Low);
         }

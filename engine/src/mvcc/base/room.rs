@@ -120,7 +120,12 @@ impl Store {
 
     /// Lets a step on a full disk add a delta instead of a large fold, and write parts that fit into the holes.
     pub(super) fn fit_to_disk(&self, plan: &mut Plan) {
+        const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
         if self.tree.disk_state().can_grow() {
+            // A disk that does not report its space may be full already, and the gaps of the reserve hold only extents.
+            if self.tree.available_pages().is_none() {
+                plan.writer.max_pages = EXTENT_PAGES;
+            }
             return;
         }
         plan.is_fitted = true;
@@ -134,7 +139,7 @@ impl Store {
         let room = self.tree.deletion_room_pages();
         // A delta would make the segment's fold larger still, so it is only for one that no checkpoint makes room for.
         plan.defers_fold = attempts > 0 || pages > self.later_free_bytes() / PAGE_BYTES as u64;
-        let longest = ((EXTENT_MAX_BYTES / PAGE_BYTES) as u32 >> (2 * attempts)).max(1);
+        let longest = (EXTENT_PAGES >> (2 * attempts)).max(1);
         let mut lengths = (0..=longest.ilog2()).map(|halvings| longest >> halvings);
         let pages = pages.min(room / 2) + self.tree.gap_pages_for_deletions();
         plan.writer.max_pages = lengths.find(|len| self.tree.fits_in_runs(pages, *len)).unwrap_or(1);
@@ -405,7 +410,8 @@ impl Store {
         if self.tree.ample_pages() >= at_most {
             return Ok(Room::Found);
         }
-        let can_grow = self.tree.disk_state().can_grow() && self.tree.secure_gaps(value_pages)?;
+        let longest = values.iter().copied().max().unwrap_or(0);
+        let can_grow = self.tree.disk_state().can_grow() && self.tree.secure_gaps(value_pages, longest)?;
         if can_grow && self.tree.has_room_to_add(at_most) {
             return Ok(Room::Found);
         }

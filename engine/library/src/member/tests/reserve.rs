@@ -226,6 +226,24 @@ fn a_put_that_is_accepted_without_room_is_found() {
 }
 
 #[test]
+fn a_defragmentation_that_leaves_expired_keys_fails() {
+    let mut history = History::new(1, &[]);
+    let store = history.open();
+    history.put(&store, 5000, 200, 10, true);
+    store.defragment().unwrap();
+    history.fill_disk(0);
+    let stored_keys =
+        || store.member().reader().view().contents().count(&engine::KeyRange::all(), 0).unwrap();
+    let before = stored_keys();
+    (history.advance)(TTL_SECONDS + 1);
+    wait_until("the keys expire", || store.view().unwrap().count(..) == Ok(0));
+    match store.defragment() {
+        Ok(()) => assert!(stored_keys() <= before - 5000),
+        Err(error) => assert!(matches!(error, Error::NoSpace { .. }), "{error}"),
+    }
+}
+
+#[test]
 fn tiny_stores_and_long_keys_recover_also_after_closing() {
     for (keys, key_bytes) in [(1, 8), (300, 8), (1, 70_000), (12, 70_000), (3, 600_000), (1, 2_500_000)] {
         for is_closed in [false, true] {
