@@ -226,21 +226,23 @@ fn a_put_that_is_accepted_without_room_is_found() {
 }
 
 #[test]
-fn a_defragmentation_that_leaves_expired_keys_fails() {
+fn a_defragmentation_that_leaves_expired_values_fails() {
+    const SECRET: &str = "an expired secret";
     let mut history = History::new(1, &[]);
     let store = history.open();
-    history.put(&store, 5000, 200, 10, true);
+    let mut batch = Batch::new();
+    (0..2000)
+        .for_each(|_| _ = batch.put_with_ttl(history.bytes(1000), SECRET, Duration::from_secs(TTL_SECONDS)));
+    store.write(&batch).unwrap();
     store.defragment().unwrap();
     history.fill_disk(0);
-    let stored_keys =
-        || store.member().reader().view().contents().count(&engine::KeyRange::all(), 0).unwrap();
-    let before = stored_keys();
     (history.advance)(TTL_SECONDS + 1);
     wait_until("the keys expire", || store.view().unwrap().count(..) == Ok(0));
-    match store.defragment() {
-        Ok(()) => assert!(stored_keys() <= before - 5000),
-        Err(error) => assert!(matches!(error, Error::NoSpace { .. }), "{error}"),
+    if let Err(error) = store.defragment() {
+        return assert!(matches!(error, Error::NoSpace { .. }), "{error}");
     }
+    let file = std::fs::read(history.dir.path().join("db")).unwrap();
+    assert!(!String::from_utf8_lossy(&file).contains(SECRET));
 }
 
 #[test]
