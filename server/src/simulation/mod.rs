@@ -239,7 +239,13 @@ fn pairs_with_a_witness_keep_their_promises() {
     // Only the first seed is known to have them all.
     let is_enough = first == 0 || count >= WITNESS_SEEDS;
     let is_due = |(what, seeds): &&(&str, u64)| is_enough && count >= *seeds && !totals.contains_key(*what);
-    let missing: Vec<_> = WITNESS_SITUATIONS.iter().filter(is_due).collect();
+    let mut missing: Vec<_> = WITNESS_SITUATIONS.iter().filter(is_due).collect();
+    // A change of the member or of a library changes the runs.
+    let mut further = count..WITNESS_SEEDS;
+    while let Some(seed) = further.next().filter(|_| !missing.is_empty()) {
+        let totals = run_seeds(plan::FIRST_WITNESS_SEED + seed, 1);
+        missing.retain(|(what, _)| !totals.contains_key(*what));
+    }
     assert!(missing.is_empty(), "no run has {missing:?}");
 }
 

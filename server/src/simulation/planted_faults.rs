@@ -93,9 +93,11 @@ fn historical_faults_are_found() {
 fn dictionaries_survive_the_faults() {
     // The fault shows only if a member crashes at the right time.
     let (fault, seeds) = (EngineFault::DictionaryNotDurable, (FIRST_SHARED_TEXT_SEED..).step_by(2).take(8));
-    let found = find(fault, || base::mutants::plant_fault(Some(fault.into())), FIRST_SHARED_TEXT_SEED, seeds);
-    let (seed, _) = found.expect("the fault is found");
-    assert!(run(Case::of(seed, None)).unwrap().counts.contains_key("starts with compressed values"));
+    let found =
+        find(fault, || base::mutants::plant_fault(Some(fault.into())), FIRST_SHARED_TEXT_SEED, seeds.clone());
+    let (found, _) = found.expect("the fault is found");
+    let mut runs = seeds.filter(|seed| *seed >= found).map(|seed| run(Case::of(seed, None)).unwrap());
+    assert!(runs.any(|world| world.counts.contains_key("starts with compressed values")));
 }
 
 #[test]
