@@ -51,7 +51,7 @@ pub fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
         certificate_validity_bound_not_after = %params.not_after,
         "automatically generate certificates"
     );
-    let pair = KeyPair::generate()?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let text = params.self_signed(&pair)?.pem();
     let dir = certificate.parent().context("the path has no parent directory")?;
     base::files::create_dirs_on(&base::files::OsDisk, dir)?;

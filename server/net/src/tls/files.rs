@@ -259,7 +259,8 @@ mod tests {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let cert = file("cert", &generated.cert.pem());
         let key = file("key", &generated.signing_key.serialize_pem());
-        let other = file("other", &KeyPair::generate().unwrap().serialize_pem());
+        let other =
+            file("other", &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem());
         let edwards = file("edwards", &KeyPair::generate_for(&PKCS_ED25519).unwrap().serialize_pem());
         let empty = file("empty", "");
         let request =

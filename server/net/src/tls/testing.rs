@@ -43,13 +43,13 @@ impl TestCa {
 
     /// Like `new`, with parameters changed by `adjust`.
     pub fn new_with(adjust: impl FnOnce(&mut CertificateParams)) -> TestCa {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         TestCa(CertifiedIssuer::self_signed(ca_params("authority", adjust), key).expect("a CA certificate"))
     }
 
     /// Issues a CA with this common name, and with parameters changed by `adjust`.
     pub fn intermediate_with(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> TestCa {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         TestCa(CertifiedIssuer::signed_by(ca_params(name, adjust), key, &self.0).expect("a CA certificate"))
     }
 
@@ -86,7 +86,7 @@ impl TestCa {
         let mut params = CertificateParams::new(hosts).expect("a name and an address");
         params.distinguished_name.push(DnType::CommonName, name);
         adjust(&mut params);
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = params.signed_by(&key, &self.0).expect("a certificate").pem();
         Identity { certificate, key: key.serialize_pem() }
     }

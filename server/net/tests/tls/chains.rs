@@ -221,7 +221,8 @@ fn names_a_small_rsa_key() {
     let key = RsaKey(sequence(&[element(2, &[&[0][..], &[0xff; 128]].concat()), element(2, &[3])]));
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "small");
-    let issuer = rcgen::Issuer::from_params(&params, KeyPair::generate().unwrap());
+    let issuer =
+        rcgen::Issuer::from_params(&params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let pem = params.signed_by(&key, &issuer).unwrap().pem();
     assert_verdict(
         &verdict(&pem, &pem),

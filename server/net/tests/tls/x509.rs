@@ -16,7 +16,7 @@ fn parses_a_certificate_and_never_panics_on_corruption() {
     params.serial_number = Some(vec![0, 0x81, 2].into());
     (params.not_before, params.not_after) = (date_time_ymd(2024, 2, 29), date_time_ymd(2051, 1, 1));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let der = params.self_signed(&key).unwrap().der().to_vec();
     let parsed = Certificate::parse(&der).unwrap();
     assert_eq!((parsed.serial, parsed.common_name.as_str()), (&[0x81, 2][..], "root"));
