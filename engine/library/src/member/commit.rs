@@ -71,7 +71,7 @@ pub(super) struct Committer {
     adds_base: bool,
     /// As of the last step of maintenance.
     compact_revision: i64,
-    /// Since a deletion last found room. A long view must not delay the other writers at each refusal.
+    /// Since a write last found room. A long view must not delay the other writers at each refusal.
     pauses_for_views: u32,
     /// See [`Settings::unkept_write_bytes`].
     unkept_write_bytes: Option<u64>,

@@ -104,11 +104,10 @@ impl Settings {
     }
 }
 
-/// The `ring` provider, extended with P-521 and with key exchanges and cipher suites in the order of Go's clients.
+/// The `ring` provider, extended with P-521 and with cipher suites in the order of Go's clients.
 pub fn provider() -> CryptoProvider {
     #[expect(deprecated, reason = "it has no post-quantum key exchange, but builds in seconds")]
     let mut provider = ring::default_provider();
-    provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
     provider.signature_verification_algorithms =
         p521::add_algorithms(provider.signature_verification_algorithms);
     provider.cipher_suites.sort_by_key(|suite| {

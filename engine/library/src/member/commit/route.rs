@@ -196,8 +196,12 @@ impl Committer {
                 store.has_room_to_delete(bytes)
             }
         };
-        (fits_into_file && !store.reserves_for_long_keys())
-            || bytes <= *self.group.ample_bytes.get_or_insert_with(|| store.ample_bytes())
+        let has_room = (fits_into_file && !store.reserves_for_long_keys())
+            || bytes <= *self.group.ample_bytes.get_or_insert_with(|| store.ample_bytes());
+        if has_room {
+            self.pauses_for_views = 0;
+        }
+        has_room
     }
 
     /// For a disk that is nearly full. The write's entry may take `max_memory_bytes`.

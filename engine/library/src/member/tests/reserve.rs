@@ -235,14 +235,22 @@ fn a_defragmentation_that_leaves_expired_values_fails() {
         .for_each(|_| _ = batch.put_with_ttl(history.bytes(1000), SECRET, Duration::from_secs(TTL_SECONDS)));
     store.write(&batch).unwrap();
     store.defragment().unwrap();
+    let path = history.dir.path().join("db");
+    let has_secret = || String::from_utf8_lossy(&std::fs::read(&path).unwrap()).contains(SECRET);
+    assert!(has_secret());
     history.fill_disk(0);
     (history.advance)(TTL_SECONDS + 1);
     wait_until("the keys expire", || store.view().unwrap().count(..) == Ok(0));
     if let Err(error) = store.defragment() {
-        return assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        history.file.max_bytes.store(DISK_BYTES, Ordering::SeqCst);
+        history.is_log_full.store(false, Ordering::SeqCst);
+        wait_until("a defragmentation succeeds", || {
+            (history.advance)(1);
+            store.defragment().is_ok()
+        });
     }
-    let file = std::fs::read(history.dir.path().join("db")).unwrap();
-    assert!(!String::from_utf8_lossy(&file).contains(SECRET));
+    assert!(!has_secret());
 }
 
 #[test]

@@ -261,10 +261,10 @@ mod tests {
         .unwrap();
         let usual = tls.config_for_invalid_server_name(Protocols::EVERYTHING).unwrap();
         // The client sends no key share for this group at first.
-        let p384 =
-            CryptoProvider { kx_groups: vec![kx_group::SECP384R1], ..(**usual.crypto_provider()).clone() };
+        let p256 =
+            CryptoProvider { kx_groups: vec![kx_group::SECP256R1], ..(**usual.crypto_provider()).clone() };
         let retrying =
-            Arc::new(base_config(&tls.settings, p384, None, Arc::clone(&usual.cert_resolver)).unwrap());
+            Arc::new(base_config(&tls.settings, p256, None, Arc::clone(&usual.cert_resolver)).unwrap());
         for (server, versions, fragment_bytes, kind) in [
             (&usual, &[&TLS12], None, HandshakeKind::Full),
             (&usual, &[&TLS13], None, HandshakeKind::Full),
