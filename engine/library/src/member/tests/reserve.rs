@@ -229,6 +229,7 @@ fn a_put_that_is_accepted_without_room_is_found() {
 fn a_defragmentation_that_leaves_expired_values_fails() {
     const SECRET: &str = "an expired secret";
     let mut history = History::new(1, &[]);
+    history.options = history.options.clone().member_options(|settings| settings.retention = None);
     let store = history.open();
     let mut batch = Batch::new();
     (0..2000)
