@@ -193,7 +193,8 @@ impl Options {
     /// is at most 16 MiB.
     ///
     /// A write whose changes would take more than a quarter of the limit goes directly to the database. The limit does not
-    /// count the copies of a request in progress, what views and watchers hold, or the page cache.
+    /// count the copies of a request in progress, what views and watchers hold, a few MiB of old values that are being
+    /// sorted, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {
         self.0.memory_bytes = Some(bytes);
         self
