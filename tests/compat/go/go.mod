@@ -1,6 +1,6 @@
 module graven/peers
 
-go 1.27
+go 1.26
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3

@@ -1,6 +1,6 @@
 module graven/go-3.5.0
 
-go 1.27
+go 1.26
 
 require (
 	go.etcd.io/etcd/client/v3 v3.5.0
