@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 
 /// The pages of the longest extent.
-pub(in crate::btree) const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
+pub(crate) const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
 
 /// A number of pages that is not known. It is larger than any need.
 pub(super) const UNKNOWN: u64 = u64::MAX;

@@ -16,9 +16,9 @@ use std::sync::OnceLock;
 use super::segment::Segment;
 use super::step::{Output, Plan};
 use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
-use crate::btree::{Cursor, Direction, DiskState, NewValue, Room, Skip, pages_of};
+use crate::btree::{Cursor, Direction, DiskState, EXTENT_PAGES, NewValue, Room, Skip, pages_of};
 use crate::error::Error;
-use crate::limits::{EXTENT_MAX_BYTES, MAX_INLINE_BYTES, PAGE_BYTES};
+use crate::limits::{MAX_INLINE_BYTES, PAGE_BYTES};
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::long_keys::{MAX_SHORT_KEY_BYTES, is_long};
@@ -120,7 +120,6 @@ impl Store {
 
     /// Lets a step on a full disk add a delta instead of a large fold, and write parts that fit into the holes.
     pub(super) fn fit_to_disk(&self, plan: &mut Plan) {
-        const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
         if self.tree.disk_state().can_grow() {
             // A disk that does not report its space may be full already, and the gaps of the reserve hold only extents.
             if self.tree.available_pages().is_none() {
