@@ -57,7 +57,7 @@ pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_HELD_BYTES, MAX_WRITE_BYTES};
 pub use member::Retention;
 #[doc(hidden)]
-pub use member::erase_log;
+pub use member::{erase_log, read_to_end};
 pub use options::Options;
 #[cfg(feature = "serde")]
 pub use store::table::Json;

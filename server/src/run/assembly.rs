@@ -112,7 +112,9 @@ impl Assembled {
         drop(self.tasks);
         drop(self.links);
         drop(self.stop_flag);
-        self.driver.stop()?.checkpoint_before_stop()?;
+        let mut machine = self.driver.stop()?;
+        machine.checkpoint_before_stop()?;
+        self.data_dir.record_stop(machine.store());
         Ok(())
     }
 }
@@ -201,6 +203,7 @@ pub(super) fn assemble(
         );
         // The driver writes to the log.
         data_dir.raise_format_for(&config.storage.compression)?;
+        data_dir.forget_stop()?;
         // Other members wait until their peers have this release (`tasks/versions.rs`).
         let members = handles.members.get();
         let ids = members.members.iter().map(|record| record.id);

@@ -149,7 +149,7 @@ pub(super) fn data_dir_of_database(path: &Path) -> Option<PathBuf> {
 }
 
 /// The unresolved path is first, because the file or its directory may be a symlink to another disk.
-fn full_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
+pub(super) fn full_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
     [std::path::absolute(path), fs::canonicalize(path)].into_iter().flatten()
 }
 

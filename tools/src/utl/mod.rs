@@ -10,6 +10,7 @@
 
 mod commands;
 mod data_dir;
+mod database;
 mod examine;
 mod export;
 mod import;

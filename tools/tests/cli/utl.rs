@@ -190,6 +190,15 @@ fn s27_snapshot_restore_is_atomic() {
     let (out, _, _) = run(&[Path::new("hashkv"), &file]);
     let expected = store.reader().view().hash_kv(0).unwrap().hash;
     assert_eq!(out, format!("{expected}, 201, -1\n"));
+
+    let link = dir.path().join("etcdutl");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_gravenutl"), &link).unwrap();
+    fs::write(&file, flipped).unwrap();
+    for command in [&["hashkv"][..], &["snapshot", "status"]] {
+        let output = Command::for_test(&link).args(command).arg(&file).output().unwrap();
+        let err = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && err.contains("SHA-256 does not match"), "{command:?}: {err}");
+    }
 }
 
 /// Writes a snapshot without a hash to the file `saved`.

@@ -96,7 +96,7 @@ fn try_lock(paths: &Paths, options: &Settings) -> Result<DataDir, Error> {
 }
 
 /// The library compares the ids before it waits for the lock. Another store may have created its log meanwhile.
-fn reject_log_of_other_store(paths: &Paths) -> Result<(), Error> {
+pub(super) fn reject_log_of_other_store(paths: &Paths) -> Result<(), Error> {
     let Ok(log_id) = std::fs::read(paths.log.join(ID_FILE)) else { return Ok(()) };
     let is_own = match std::fs::read(files::member(&paths.dir).join(ID_FILE)) {
         Ok(own_id) => own_id == log_id,
@@ -171,7 +171,7 @@ pub(super) fn peer_files(paths: &Paths) -> impl Iterator<Item = PathBuf> {
     [files::first_peers(&paths.dir), files::member(&paths.dir).join("peers")].into_iter()
 }
 
-fn no_log(paths: &Paths) -> Error {
+pub(super) fn no_log(paths: &Paths) -> Error {
     let reason = format!(
         "{} holds no log, so the state is incomplete; name the log's directory if it is elsewhere, or restore the log",
         paths.log.display()

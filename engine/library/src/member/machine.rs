@@ -62,19 +62,25 @@ impl Machine {
         let mut state = Box::new(StateMachine::new(store, parts).map_err(|error| paths.of_engine(error))?);
         let progress = Progress::new(options, shared.status());
 
+        // A caller gets an error where a server would wait for disk space.
+        state.end_waits_when(Box::new(|| true));
         let is_read_only = options.is_read_only;
         if is_read_only {
             // A change that finds no address space is fatal.
             let limit_bytes = options.max_unstored_bytes().min(2 * state.store().max_dirty_bytes());
             state.set_overflow(Overflow::Fail { limit_bytes });
         } else {
-            // A caller gets an error where a server would wait for disk space.
-            state.end_waits_when(Box::new(|| true));
             let limits = base::files::learner_limits(&paths.dir);
             let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
             state.open_learner_limits(locked).map_err(io_error(&limits))?;
         }
         Ok((Machine { state, shared, progress, is_read_only, named: None }, worker))
+    }
+
+    /// Lets the replay of a read-only member store its changes, because its database is a copy.
+    pub(super) fn allow_writes(&mut self) {
+        self.is_read_only = false;
+        self.state.set_overflow(Overflow::Spill);
     }
 
     /// Makes the files that the replay writes follow the stored options, also those that it has yet to apply.

@@ -1,12 +1,12 @@
-//! Erases the log of a stopped member, which may have peers. `gravenutl defrag` does this before it erases the
-//! database.
+//! Applies the log of a stopped member, which may have peers, for `gravenutl`.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use engine::{OsFile, View};
 use entries::Identity;
 use state::cluster::json;
-use state::data_dir::DataDir;
+use state::data_dir::{DataDir, Writers};
 use state::maintenance::ErasureFailure;
 use state::storage::{self, DatabaseFile, StorageError, Stored};
 
@@ -15,7 +15,51 @@ use super::machine::Machine;
 use super::member_state::MemberState;
 use super::open::log_config;
 use super::settings::BLOCK_BYTES;
-use super::{Error, Settings, StoredOptions, directory};
+use super::{Error, Settings, StoredOptions, directory, read_only};
+
+/// The state after the last entry of the log, committed or not. Changes no file of the member. The entries are applied
+/// in memory, which may fail with [`Error::OutOfMemory`], or else to `copy`, a copy of the database.
+pub fn read_to_end(dir: &Path, wal_dir: Option<&Path>, copy: Option<std::fs::File>) -> Result<View, Error> {
+    let paths = Paths::new(dir, wal_dir);
+    let data_dir = DataDir::open_read_only(dir, wal_dir, Writers::All);
+    let data_dir = Arc::new(data_dir.map_err(|error| directory::error(&paths, error))?);
+    if wal_dir.is_some() {
+        directory::reject_log_of_other_store(&paths)?;
+    }
+    let options =
+        Settings { is_read_only: true, auto_defragment: false, scrub_interval: None, ..Settings::new() };
+    let has_copy = copy.is_some();
+    let file = match copy {
+        Some(copy) => Arc::new(OsFile::new(copy).named(&paths.database)),
+        None => read_only::database(&paths, &data_dir, &options)?,
+    };
+
+    let failed = |error| paths.of_storage(error);
+    let stored =
+        Stored::find(&data_dir, Arc::clone(&options.wal_io), DatabaseFile::Given(file)).map_err(failed)?;
+    if !stored.has_log {
+        return Err(directory::no_log(&paths));
+    }
+    let opener = stored.begin_log(&offline_config(&paths, &data_dir, &options)).map_err(failed)?;
+    let member_id = opener.identity().member_id;
+    reject_foreign_log(&paths, opener.identity())?;
+    let store = stored.open_database_unverified().map_err(failed)?;
+    let is_own = store.applied().index == 0
+        || directory::has_peer_file(&paths)
+        || storage::lists_member(&store, member_id).map_err(|error| paths.of_engine(error))?;
+    if !is_own {
+        let (database, log) = (paths.database.clone(), paths.log.clone());
+        return Err(failed(StorageError::ForeignDatabase { database, member_id, log }));
+    }
+
+    let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
+    let (mut machine, _worker) = Machine::new(store, Arc::clone(&shared), &data_dir, &options)?;
+    if has_copy {
+        machine.allow_writes();
+    }
+    read_only::replay(opener, &mut machine, &shared, &data_dir)?;
+    Ok(shared.reader.view())
+}
 
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
 /// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory

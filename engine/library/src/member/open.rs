@@ -141,6 +141,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     // Apply the entries that the checkpoint lacks.
     let (queue, entries) = if is_read_only {
         let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
+        directory::check_replayed(&shared.paths, machine.state().store(), identity.member_id)?;
         options = resolve_options(shared.reader.view().contents())?.settings(named);
         deadlines = resume_deadlines(&shared, identity, named)?;
         (None, entries)
@@ -459,6 +460,7 @@ fn replay(
 
     // The rest of the replay may write a checkpoint.
     data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
+    data_dir.forget_stop().map_err(|error| directory::error(paths, error))?;
     let log = log.apply_as_sole_member(config, machine);
     shared.check()?;
     log.map_err(failed)

@@ -96,15 +96,11 @@ pub(super) fn replay(
     data_dir: &DataDir,
 ) -> Result<u64, Error> {
     let paths = &shared.paths;
-    let id = opener.identity().member_id;
     let replayed = opener.apply_without_writing(machine);
     // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
     shared.check()?;
     let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
-    let from_unsynced_file = apply_unsynced(machine, paths, data_dir)?;
-
-    directory::check_replayed(paths, machine.state().store(), id)?;
-    Ok(from_log + from_unsynced_file)
+    Ok(from_log + apply_unsynced(machine, paths, data_dir)?)
 }
 
 /// Applies the entries of `member/unsynced`, and returns their number. The whole log must be applied.

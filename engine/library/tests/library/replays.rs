@@ -78,6 +78,23 @@ fn a_read_only_store_that_does_not_fit_fails_until_it_is_opened_for_writing() {
     assert_eq!(keys(with_little_memory.read_only(true)), Ok(70));
 }
 
+#[test]
+fn a_tool_applies_the_log_to_a_copy_of_the_database() {
+    let dir = killed_after(MIB, |store| put_mebibytes(store, 8));
+    let database = dir.path().join("member/db");
+    let before = std::fs::read(&database).unwrap();
+    let mut copy = tempfile::tempfile().unwrap();
+    std::io::Write::write_all(&mut copy, &before).unwrap();
+
+    let [in_memory, in_copy] =
+        [None, Some(copy)].map(|copy| graven::read_to_end(dir.path(), None, copy).unwrap());
+    assert_eq!(
+        (in_copy.revision(), in_copy.hash_kv(0).unwrap().hash),
+        (9, in_memory.hash_kv(0).unwrap().hash)
+    );
+    assert!(std::fs::read(&database).unwrap() == before);
+}
+
 /// The resident memory also counts what the allocator keeps, so this needs a process of its own.
 #[cfg(target_os = "linux")]
 #[test]

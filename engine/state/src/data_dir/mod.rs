@@ -14,6 +14,7 @@
 //!   member/revision-times when revisions were applied; safe to delete
 //!   member/replica       the age of a replica's data, and whether its hash has differed
 //!   member/record        figures and events of the last 48 hours; safe to delete
+//!   member/stopped       the last entry of a server that has stopped in order; safe to delete
 //!   member/unsynced      writes of the library that are not yet in the log (see `storage::unsynced`)
 //!   member/lease-clock   when a read of the library last hid an expired key (see `lease::ClockFile`)
 //!   member/witness       the last record of the witness that this member has seen
@@ -52,6 +53,7 @@ mod owner;
 #[cfg(test)]
 mod power_cut_tests;
 mod read_only;
+mod stop_record;
 #[cfg(test)]
 mod tests;
 
@@ -72,6 +74,7 @@ use error::{failed, not_locked};
 use format::{check_format, earlier_writers};
 pub use owner::{ID_FILE, Ownership};
 pub use read_only::Writers;
+pub use stop_record::has_stopped_at;
 use tracing::warn;
 use wal::{Directory, Unavailable};
 

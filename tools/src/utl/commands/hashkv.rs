@@ -4,24 +4,30 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
-use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
-use engine::{Options, OsFile, Store};
 use prost::Message as _;
 use serde::Serialize;
 use state::bolt::{self, Entry, Reader};
 
 use crate::cli::table::draw;
 use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, Mode, usage_error, write_out};
-use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error, path_of};
-use crate::utl::lock::{LockTimeout, SHARED, data_dir_of_database, lock_member_of};
-use crate::utl::snapshot::check_whole_snapshot;
+use crate::utl::data_dir::{opened, path_of};
+use crate::utl::database::{SKIP_LOG, SourceLog, wal_dir_flag};
+use crate::utl::lock::{LockTimeout, SHARED, lock_member_of};
+use crate::utl::snapshot::{check_stored_hash, check_whole_snapshot};
+
+const WAL_DIR: Flag = wal_dir_flag("wal-dir");
 
 pub(super) static HASHKV: Command = Command {
     usage: "hashkv <filename>",
     short: "Prints the KV history hash of a given file",
-    flags: &[Flag::new("rev", Kind::Int(0), "maximum revision to hash (default: latest revision)")],
+    flags: &[
+        Flag::new("rev", Kind::Int(0), "maximum revision to hash (default: latest revision)"),
+        SKIP_LOG,
+        WAL_DIR,
+    ],
+    native_flags: &[SKIP_LOG.name, WAL_DIR.name],
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -46,11 +52,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let print = printer(invocation.flags.text("write-out"))?;
     let path = path_of(path);
     let (at, timeout) = (invocation.flags.int("rev"), LockTimeout::of(&invocation));
-    let hash = match data_dir_of_database(&path) {
-        Some(data_dir) => hash_of_member(&data_dir, at, timeout),
-        None => hash(&path, at, timeout),
-    };
-    let mut hash = hash.map_err(Exit::error)?;
+    let mut hash = hash(&path, at, timeout, &SourceLog::of(&invocation, &WAL_DIR)).map_err(Exit::error)?;
     if at < 0 && invocation.mode() == Mode::Etcd {
         // For a negative revision, etcdutl hashes no records.
         (hash.hash, hash.hash_revision) = (crc32c::crc32c(b"key"), at);
@@ -79,14 +81,18 @@ fn cells(hash: &HashKv) -> Vec<String> {
     vec![hash.hash.to_string(), hash.hash_revision.to_string(), hash.compact_revision.to_string()]
 }
 
-/// Hashes the last checkpoint of a Graven database.
-fn hash_of_member(data_dir: &Path, at: i64, timeout: LockTimeout) -> Result<HashKv, String> {
-    let dir = ExclusiveDataDir::open(data_dir, timeout)?;
-    let file = OsFile::open_read_only(&dir.database).map_err(|error| path_error(&dir.database, &error))?;
-    let store = Store::open(Arc::new(file), Options::default()).map_err(|error| error.to_string())?;
-    let compact_revision = store.compact_revision();
-    let hash_revision = resolve_revision(at, compact_revision, store.revision())?;
-    let hash = store.reader().view().hash_kv(hash_revision).map_err(|error| error.to_string())?.hash;
+fn hash(path: &Path, at: i64, timeout: LockTimeout, log: &SourceLog) -> Result<HashKv, String> {
+    let file = opened("stat", path)?;
+    let _locks = lock_member_of(path, timeout)?;
+    check_whole_snapshot(path, &file)?;
+    let Some(view) = log.read(path, &std::env::temp_dir())? else {
+        timeout.lock(path, &file, path, SHARED)?;
+        check_stored_hash(&file)?;
+        return hash_of_snapshot(path, file, at);
+    };
+    let compact_revision = view.compact_revision();
+    let hash_revision = resolve_revision(at, compact_revision, view.revision())?;
+    let hash = view.hash_kv(hash_revision).map_err(|error| error.to_string())?.hash;
     Ok(HashKv { hash, hash_revision, compact_revision })
 }
 
@@ -101,11 +107,7 @@ fn resolve_revision(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
 
 /// Hashes the history up to revision `at`, or all of it if `at` is 0. Records that compaction will drop are excluded
 /// even if they are still present. To identify them, a first pass finds the newest record of each key.
-fn hash(path: &Path, at: i64, timeout: LockTimeout) -> Result<HashKv, String> {
-    let file = opened("stat", path)?;
-    let _locks = lock_member_of(path, timeout)?;
-    timeout.lock(path, &file, path, SHARED)?;
-    check_whole_snapshot(path, &file)?;
+fn hash_of_snapshot(path: &Path, file: File, at: i64) -> Result<HashKv, String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let reader = Reader::open(file).map_err(|error| failed(&error))?;
     let compact_revision = compacted(&reader).map_err(|error| failed(&error))?;

@@ -61,6 +61,14 @@ fn hash_mismatch(file: &File) -> io::Result<Option<(Hash, Hash)>> {
     Ok((stored != found).then_some((stored, found)))
 }
 
+/// Fails if the file has a hash that does not match.
+pub(super) fn check_stored_hash(file: &File) -> Result<(), String> {
+    match hash_mismatch(file).map_err(|error| error.to_string())? {
+        Some(_) => Err("the snapshot is corrupt: its SHA-256 does not match the stored hash".into()),
+        None => Ok(()),
+    }
+}
+
 /// Loads a snapshot file into a scratch store, for `gravenctl undo`.
 ///
 /// Verifies the file's hash and fills the empty store. Returns the IDs of the members that the file names.
@@ -72,9 +80,7 @@ pub(crate) fn load_snapshot(path: &Path, store: &mut Store) -> Result<Vec<u64>, 
         if hash_offset(&file)?.is_none() {
             return Err("it does not end in a hash, so it is not a file of `snapshot save`".into());
         }
-        if hash_mismatch(&file)?.is_some() {
-            return Err("the snapshot is corrupt: its SHA-256 does not match the stored hash".into());
-        }
+        check_stored_hash(&file)?;
         let (reader, mut members) = (Reader::open(file)?, Vec::new());
         state::snapshot::restore(&reader, store, Compacted::AsSaved)?;
         if let Some(bucket) = reader.bucket(b"members")? {

@@ -4,13 +4,12 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io::BufWriter;
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
 use base::files;
 use base::text::Progress;
-use engine::{OsFile, Store};
+use engine::{OsFile, View};
 use etcd_store::convert::CountedFile;
 use replication::InitialMember;
 use serde_json::Value;
@@ -23,10 +22,13 @@ use super::destination::{self, Destination};
 use super::{check_whole_snapshot, ends_within_hash, hash_mismatch, hash_offset};
 use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind, write_err};
 use crate::utl::data_dir::{opened, path_error, path_of};
+use crate::utl::database::{SKIP_LOG, SourceLog, wal_dir_flag};
 use crate::utl::lock::{LockTimeout, lock_member_of};
 use crate::utl::log;
 
 pub(in crate::utl) const ETCD_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
+
+const SOURCE_WAL_DIR: Flag = wal_dir_flag("source-wal-dir");
 
 pub(super) static RESTORE: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
@@ -43,13 +45,20 @@ pub(super) static RESTORE: Command = Command {
             Kind::Bool(false),
             "Ignore snapshot integrity hash value (required if copied from data directory)",
         ),
+        SKIP_LOG,
+        SOURCE_WAL_DIR,
         Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), ETCD_MAP_SIZE),
         destination::BUMP,
         destination::MARK_COMPACTED,
         destination::COMPRESSION,
         destination::UNCOMPRESSED_PREFIXES,
     ],
-    native_flags: &[destination::COMPRESSION.name, destination::UNCOMPRESSED_PREFIXES.name],
+    native_flags: &[
+        SKIP_LOG.name,
+        SOURCE_WAL_DIR.name,
+        destination::COMPRESSION.name,
+        destination::UNCOMPRESSED_PREFIXES.name,
+    ],
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -74,7 +83,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     ];
     log::info("restoring snapshot", &fields);
     let (cluster_id, members) = (beginning.identity.cluster_id, beginning.members.clone());
-    let revision = restore(&snapshot, flags.bool("skip-hash-check"), destination).map_err(Exit::error)?;
+    let source_log = SourceLog::of(&invocation, &SOURCE_WAL_DIR);
+    let revision =
+        restore(&snapshot, flags.bool("skip-hash-check"), &source_log, destination).map_err(Exit::error)?;
     log_changes(revision, compacted, cluster_id, &members);
     log::info("restored snapshot", &fields);
     write_err(&format!(
@@ -108,7 +119,12 @@ fn log_changes(revision: i64, compacted: Compacted, cluster_id: u64, members: &[
 }
 
 /// Returns the newest revision.
-fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> Result<i64, String> {
+fn restore(
+    snapshot: &Path,
+    skip_hash_check: bool,
+    log: &SourceLog,
+    destination: Destination,
+) -> Result<i64, String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
     let mut new = destination.begin().map_err(|error| error.to_string())?;
     let Destination { data_dir, beginning, compacted, .. } = destination;
@@ -118,8 +134,8 @@ fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> 
         return Err(missing_hash(snapshot, file));
     }
     let scratch = files::member(&data_dir);
-    let converted = if skip_hash_check { snapshot_of_database(snapshot, &scratch) } else { Ok(None) };
-    let file = converted.map_err(|error| failed(&error))?.unwrap_or(file);
+    let view = if skip_hash_check { log.read(snapshot, &scratch)? } else { None };
+    let file = view.map_or(Ok(file), |view| snapshot_of(view, &scratch)).map_err(|error| failed(&error))?;
     // Hash and load in parallel. The reader validates its input anyway, and an incomplete directory is unusable.
     thread::scope(|scope| {
         let check = || if skip_hash_check { Ok(()) } else { check_hash(snapshot, &file) };
@@ -186,30 +202,9 @@ fn missing_hash(path: &Path, file: File) -> String {
     }
 }
 
-/// If `path` is a Graven database, converts it to a snapshot in an unlinked file.
-fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, snapshot::Error> {
-    let database = OsFile::open_read_only(path)?;
-    let applied = match engine::applied(&database) {
-        Err(engine::Error::Foreign(_) | engine::Error::Io { .. }) => return Ok(None),
-        applied => applied?,
-    };
-    let store = match Store::open(Arc::new(database), engine::Options::default()) {
-        // The file is empty, and the engine failed to initialize it because it is read-only.
-        Err(engine::Error::Io { .. }) if applied.index == 0 => return Ok(None),
-        store => store?,
-    };
-    if store.open_info().generation == 0 {
-        return Err(snapshot::Error::Foreign("a member's database before its first checkpoint".into()));
-    }
-    write_err(&format!(
-        "{} is a member's database, which ends at its last checkpoint. Later writes are only in that member's log: to keep \
-         them, start the member with --force-new-cluster instead\n",
-        path.display()
-    ));
-    let name = scratch.join("converted-snapshot");
-    let file = File::create_new(&name)?;
-    std::fs::remove_file(name)?;
-    let view = store.reader().view();
+/// Converts a member's state to a snapshot in an unlinked file.
+fn snapshot_of(view: View, scratch: &Path) -> Result<File, snapshot::Error> {
+    let file = tempfile::tempfile_in(scratch)?;
     let reading = ClockReading::stored_until(view.contents(), view.applied().term)?;
     let writer = match reading.filter(|reading| reading.continues) {
         Some(reading) => {
@@ -220,7 +215,7 @@ fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, sna
         None => SnapshotWriter::for_client(view, || true)?,
     };
     writer.write(BufWriter::new(&file))?;
-    Ok(Some(file))
+    Ok(file)
 }
 
 fn check_hash(snapshot: &Path, file: &File) -> Result<(), String> {

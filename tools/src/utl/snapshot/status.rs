@@ -11,7 +11,7 @@ use prost::Message as _;
 use serde::Serialize;
 use state::bolt::{self, Bucket, Entry, Error, Reader};
 
-use super::{check_whole_snapshot, ends_within_hash, hash_mismatch};
+use super::{check_stored_hash, check_whole_snapshot, ends_within_hash};
 use crate::cli::table::draw;
 use crate::cli::{Action, Code, Command, Exit, Invocation, Mode, write_out};
 use crate::utl::data_dir::{opened, path_of};
@@ -41,10 +41,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let _locks = lock_member_of(&path, timeout).map_err(Exit::error)?;
     timeout.lock(&path, &file, &path, SHARED).map_err(Exit::error)?;
     check_whole_snapshot(&path, &file).map_err(Exit::error)?;
-    // etcdutl verifies the hash only on restore.
-    if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(Exit::error)?.is_some() {
-        return Err(Exit::error("the snapshot is corrupt: its SHA-256 does not match the stored hash"));
-    }
+    check_stored_hash(&file).map_err(Exit::error)?;
     let is_truncated = ends_within_hash(&file);
     let reader = bolt::Reader::open(file).map_err(|error| match (error, invocation.mode()) {
         (bolt::Error::Foreign(_), Mode::Etcd) => Exit::error("invalid database"),
