@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use crate::phase::{Context, Cost, Settings};
+use crate::verdict::rules::P99_US;
 use series::{CpuWait, Series};
 
 pub(crate) use load::{Load, LoadResult};
@@ -119,14 +120,20 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     }
     let peak = closed.iter().map(|point| point.achieved).fold(1.0, f64::max);
     let mut open: Vec<Point> = Vec::new();
+    let mut run = |search: &mut KneeSearch| -> Result<()> {
+        while let Some(rate) = search.next() {
+            let point = measure(Load::PerSecond(rate))?;
+            search.trials.push(Trial::of(&point, rate));
+            open.push(point);
+        }
+        Ok(())
+    };
     let mut search = KneeSearch::new(peak);
-    while let Some(rate) = search.next() {
-        let point = measure(Load::PerSecond(rate))?;
-        search.trials.push(Trial::of(&point, rate));
-        open.push(point);
-    }
+    run(&mut search)?;
+    let knee = search.knee();
+    run(&mut search.within(P99_US))?;
     open.sort_by(|one, other| one.offered.unwrap_or(0.0).total_cmp(&other.offered.unwrap_or(0.0)));
-    Ok(Commit { method: log.method(), record_bytes: RECORD_BYTES, closed, open, knee: search.knee() })
+    Ok(Commit { method: log.method(), record_bytes: RECORD_BYTES, closed, open, knee })
 }
 
 // Finds the knee: the rate above which latency rises sharply.
@@ -135,7 +142,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
 // that at low load. Low load is 5 % of the peak, or less if that rate fails. A p99 of up to 1 ms always passes,
 // because ratios of microseconds do not matter. A record is achieved if it is durable within two sync times after the
 // last arrival; missing that means a growing backlog. The search raises the rate in steps until one fails, then
-// bisects geometrically down to 10 %.
+// bisects geometrically down to 10 %. It then goes on to the highest rate within a fixed p99, by which disks are compared.
 
 /// The rates to try, as shares of the closed-loop peak.
 const SHARES: [f64; 7] = [0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0];
@@ -151,8 +158,7 @@ pub(crate) const MIN_ACHIEVED: f64 = 0.99;
 const RESOLUTION: f64 = 1.1;
 const MAX_BISECTIONS: usize = 4;
 /// The maximum number of rates that a search tries.
-const MAX_POINTS: usize = SHARES.len() + MAX_BISECTIONS;
-const _: () = assert!(1 + LOWER_SHARES.len() + MAX_BISECTIONS <= MAX_POINTS);
+const MAX_POINTS: usize = SHARES.len() + LOWER_SHARES.len() + 2 * MAX_BISECTIONS;
 
 /// The result at one rate.
 #[derive(Clone, Copy, Debug)]
@@ -175,12 +181,19 @@ struct KneeSearch {
     peak: f64,
     trials: Vec<Trial>,
     bisections: usize,
+    /// Replaces the bound that follows from the p99 at low load.
+    max_p99_us: Option<f64>,
 }
 
 impl KneeSearch {
     /// `peak` is the highest closed-loop rate in records per second.
     fn new(peak: f64) -> KneeSearch {
-        KneeSearch { peak: peak.max(1.0), trials: Vec::new(), bisections: 0 }
+        KneeSearch { peak: peak.max(1.0), trials: Vec::new(), bisections: 0, max_p99_us: None }
+    }
+
+    /// Continues with a fixed bound on the p99.
+    fn within(self, p99_us: f64) -> KneeSearch {
+        KneeSearch { bisections: 0, max_p99_us: Some(p99_us), ..self }
     }
 
     /// Returns `None` when the search is finished.
@@ -188,9 +201,10 @@ impl KneeSearch {
         let best = self.best().map(|trial| trial.rate);
         let worst =
             self.trials.iter().filter(|trial| !self.passes(trial)).map(|trial| trial.rate).reduce(f64::min);
+        let rate = |share: &f64| share * self.peak;
         match (best, worst) {
-            (None, Some(_)) => LOWER_SHARES.get(self.trials.len() - 1).map(|share| share * self.peak),
-            (_, None) => SHARES.get(self.trials.len()).map(|share| share * self.peak),
+            (None, Some(worst)) => LOWER_SHARES.iter().map(rate).find(|rate| *rate < worst),
+            (_, None) => SHARES.iter().map(rate).find(|rate| Some(*rate) > best),
             (Some(best), Some(worst)) if worst / best > RESOLUTION && self.bisections < MAX_BISECTIONS => {
                 self.bisections += 1;
                 Some((best * worst).sqrt())
@@ -208,7 +222,7 @@ impl KneeSearch {
     }
 
     fn passes(&self, trial: &Trial) -> bool {
-        let limit = (self.low_p99_us() * MAX_P99_RATIO).max(ALLOWED_P99_US);
+        let limit = self.max_p99_us.unwrap_or((self.low_p99_us() * MAX_P99_RATIO).max(ALLOWED_P99_US));
         trial.achieved >= trial.offered * MIN_ACHIEVED && trial.p99_us <= limit
     }
 
@@ -350,14 +364,31 @@ mod tests {
     /// Searches against a queueing model that serves `capacity` records per second.
     fn find_knee(peak: f64, capacity: f64, base_us: f64) -> (Option<Knee>, usize) {
         let mut search = KneeSearch::new(peak);
-        let mut points = 0;
+        search_in_model(&mut search, capacity, base_us);
+        (search.knee(), search.trials.len())
+    }
+
+    fn search_in_model(search: &mut KneeSearch, capacity: f64, base_us: f64) {
         while let Some(rate) = search.next() {
             let load = rate / capacity;
             let p99_us = if load < 1.0 { base_us / (1.0 - load) } else { 1e6 };
             search.trials.push(Trial { rate, offered: rate, achieved: rate.min(capacity), p99_us });
-            points += 1;
         }
-        (search.knee(), points)
+    }
+
+    #[test]
+    fn a_fixed_bound_favors_the_disk_with_faster_syncs() {
+        let [fast, slow] = [2_000.0, 9_000.0].map(|base_us| {
+            let mut search = KneeSearch::new(100_000.0);
+            search_in_model(&mut search, 100_000.0, base_us);
+            let mut search = search.within(P99_US);
+            search_in_model(&mut search, 100_000.0, base_us);
+            assert!(search.trials.len() <= MAX_POINTS);
+            let (found, highest) = (search.best().unwrap().rate, 100_000.0 * (1.0 - base_us / P99_US));
+            assert!((highest / RESOLUTION..=highest).contains(&found), "{found} of {highest}");
+            found
+        });
+        assert!(fast > slow);
     }
 
     #[test]

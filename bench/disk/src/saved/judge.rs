@@ -173,14 +173,17 @@ impl Estimate<'_> {
             _ if is_fast && syncs.longest_us > STALL_FACTOR * syncs.p50_us[1] => {
                 (format!(": the disk stalls for {}", micros(syncs.longest_us)), STALL_REMEDY)
             }
-            _ => (format!(": the p99 of a {what} is {}", bounds_text(syncs.p99_us)), LATENCY_REMEDY),
+            _ => {
+                let write = if syncs.shown_us()[1] == syncs.p99_us { "" } else { " and its write" };
+                (format!(": the p99 of a {what}{write} is {}", bounds_text(syncs.p99_us)), LATENCY_REMEDY)
+            }
         }
     }
 }
 
 /// As with `check DIR`, it is shown and does not decide.
 pub(super) fn guidance(results: &Results) -> Size {
-    let p99 = |all| worst(all, |syncs| syncs.p99_us);
+    let p99 = |all| worst(all, |syncs| syncs.shown_us()[1]);
     let mut demands = vec![at_most("p99 of a sync", p99(&results.syncs), SYNC_P99_US)];
     if !results.commits.is_empty() {
         demands.push(at_most("p99 of a backend commit", p99(&results.commits), COMMIT_P99_US));

@@ -117,8 +117,7 @@ fn source(results: &Results) -> String {
     let count = all.iter().map(|syncs| syncs.count).sum::<Option<f64>>();
     let count = count.map_or("an unknown number of".to_owned(), number);
     let timed = Vec::from_iter(all.iter().filter(|syncs| syncs.source != Source::FioRate).cloned());
-    let [p50, p99] =
-        [worst(&timed, |syncs| syncs.p50_us), worst(&timed, |syncs| syncs.p99_us)].map(bounds_text);
+    let [p50, p99] = [0, 1].map(|figure| bounds_text(worst(&timed, |syncs| syncs.shown_us()[figure])));
     let of = if all.len() > 1 { "; the worst have" } else { "," };
     format!("From {source}: {count} syncs{of} p50 {p50}, p99 {p99}")
 }

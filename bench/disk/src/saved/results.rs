@@ -26,6 +26,8 @@ pub(super) struct Syncs {
     pub(super) count: Option<f64>,
     pub(super) p50_us: Bounds,
     pub(super) p99_us: Bounds,
+    /// The p50 and the p99 of the sync alone, if those above include the write before it.
+    pub(super) without_write_us: Option<[Bounds; 2]>,
     /// The p99 of the time that a new write waits for the sync in progress.
     pub(super) wait_us: Bounds,
     /// The longest sync took at least this long.
@@ -64,6 +66,13 @@ pub(super) struct LeftOut {
     pub(super) why: String,
     /// If so, the other parts cannot show that the disk is fit.
     pub(super) looks_bad: bool,
+}
+
+impl Syncs {
+    /// The p50 and the p99 that are shown, and that etcd's guidance is about.
+    pub(super) fn shown_us(&self) -> [Bounds; 2] {
+        self.without_write_us.unwrap_or([self.p50_us, self.p99_us])
+    }
 }
 
 impl Source {

@@ -84,6 +84,20 @@ impl Direction {
 }
 
 impl Job {
+    /// With `--status-interval`, fio reports a job again and again, each time from its start, so no total falls. `None`
+    /// if one does, and otherwise whether one has risen.
+    pub(super) fn continues(&self, earlier: &Job) -> Option<bool> {
+        let totals = |job: &Job| {
+            let Job { runtime_ms, reads, writes, syncs, .. } = job;
+            [*runtime_ms, reads.count, writes.count, writes.completion.max, syncs.max]
+                .map(|total| total.unwrap_or(0.0))
+        };
+        let (now, before) = (totals(self), totals(earlier));
+        // The normal format rounds a maximum when its unit changes.
+        let has_fallen = now.iter().zip(before).any(|(now, before)| *now < before * 0.99);
+        (self.name == earlier.name && !has_fallen).then(|| now != before)
+    }
+
     pub(super) fn result(&self, name: String) -> Result<Syncs, LeftOut> {
         let syncs = if self.has_failed {
             Err("ended with an error")
@@ -119,7 +133,9 @@ impl Job {
         let latencies = if is_timed { self.syncs.after(&writes) } else { writes };
         let is_synchronous = self.options.has_synchronous_writes && !latencies.is_empty();
         if is_timed || is_synchronous {
-            let syncs = latencies.syncs();
+            let without_write = is_timed && !is_synchronous;
+            let without_write_us = without_write.then(|| [0.5, 0.99].map(|share| self.syncs.bounds(share)));
+            let syncs = Syncs { without_write_us, ..latencies.syncs() };
             // With libaio and a deep queue, fio can report such a sync.
             if self.runtime_ms.is_some_and(|ms| syncs.longest_us > (ms + 1.0) * 1.1e3) {
                 let why =

@@ -9,28 +9,53 @@ use crate::saved::results::MAX_RESULTS;
 use crate::verdict::rules::P99_US;
 
 /// The objects of a job, in fio's order.
-const SECTIONS: [&str; 5] = ["job options", "read", "write", "trim", "sync"];
+const SECTIONS: [&str; 6] = ["job options", "read", "write", "trim", "mixed", "sync"];
 /// Before version 3, the latencies were in microseconds.
 const LATENCIES: [&str; 6] = ["slat_ns", "clat_ns", "lat_ns", "slat", "clat", "lat"];
 /// No option that matters has a longer value.
 const MAX_OPTION_BYTES: usize = 64;
+/// fio rounds both the time of a report and the time since its start.
+const START_ERROR_SECONDS: f64 = 2.0;
 
 pub(super) fn jobs(text: &str) -> Vec<Job> {
     let (mut jobs, mut rest, mut other) = (Vec::new(), text.as_bytes(), Vec::new());
+    // When the run of the previous report has started, and the index of its first job.
+    let mut previous = None::<(f64, usize)>;
     while let Some(start) = rest.iter().position(|byte| *byte == b'{').filter(|_| jobs.len() <= MAX_RESULTS) {
         // The parser advances `after`, also if it fails, so that no byte is parsed twice.
         let mut after = &rest[start..];
         let report =
             Value::deserialize(&mut serde_json::Deserializer::from_reader(&mut after)).unwrap_or_default();
         let listed = ["jobs", "client_stats"].into_iter().filter_map(|key| report[key].as_array()).flatten();
-        let before = jobs.len();
-        jobs.extend(listed.take(MAX_RESULTS + 1).map(|one| job(one, &report["global options"])));
-        other.extend(&rest[..if jobs.len() > before { start } else { rest.len() - after.len() }]);
+        let found =
+            Vec::from_iter(listed.take(MAX_RESULTS + 1).map(|one| job(one, &report["global options"])));
+        other.extend(&rest[..if found.is_empty() { rest.len() - after.len() } else { start }]);
         rest = after;
+        if found.is_empty() {
+            continue;
+        }
+
+        let started = number(&report["timestamp"]).zip(number(&report["jobs"][0]["elapsed"]));
+        let started = started.map(|(now, elapsed)| now - elapsed);
+        if let Some((started, (earlier, first))) = started.zip(previous)
+            && (started - earlier).abs() <= START_ERROR_SECONDS
+            && continues(&found, &jobs[first..])
+        {
+            jobs.truncate(first);
+        }
+        previous = started.map(|started| (started, jobs.len()));
+        jobs.extend(found);
     }
     other.extend(rest);
     jobs.extend(Excerpt::jobs(&String::from_utf8_lossy(&other)));
     jobs
+}
+
+/// Whether `jobs` are a later report of the `earlier` ones.
+fn continues(jobs: &[Job], earlier: &[Job]) -> bool {
+    let progress: Option<Vec<_>> =
+        jobs.iter().zip(earlier).map(|(job, earlier)| job.continues(earlier)).collect();
+    jobs.len() >= earlier.len() && progress.is_some_and(|progress| progress.contains(&true))
 }
 
 fn job(job: &Value, global: &Value) -> Job {
@@ -38,8 +63,9 @@ fn job(job: &Value, global: &Value) -> Job {
         Value::String(text) => Some(text.chars().take(MAX_OPTION_BYTES).collect()),
         value => number(value).map(|number| number.to_string()),
     });
-    let (sync, runtime_ms) =
-        (&job["sync"], positive(&job["write"]["runtime"]).or(positive(&job["read"]["runtime"])));
+    // `--unified_rw_reporting` adds up the reads and the writes.
+    let (sync, write) = (&job["sync"], job.get("write").unwrap_or(&job["mixed"]));
+    let runtime_ms = positive(&write["runtime"]).or(positive(&job["read"]["runtime"]));
     Job {
         name: job["jobname"].as_str().unwrap_or_default().to_owned(),
         has_failed: positive(&job["error"]).is_some(),
@@ -47,7 +73,7 @@ fn job(job: &Value, global: &Value) -> Job {
         threads: positive(&job["job_runtime"]).zip(runtime_ms).map(|(all, one)| all / one),
         runtime_ms,
         reads: direction(&job["read"]),
-        writes: direction(&job["write"]),
+        writes: direction(write),
         syncs: latencies(sync, "lat"),
         sync_count: positive(&sync["lat_ns"]["N"]).or(positive(&sync["total_ios"])),
         has_stray_percentiles: job["has_stray_percentiles"] == true,

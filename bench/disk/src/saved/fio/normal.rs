@@ -1,9 +1,10 @@
 //! Reads the jobs from fio's normal output, of versions 2 and 3. It looks only for the headings and the fields after
 //! them, so that white space, prefixes of lines and missing lines do no harm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::job::{Direction, Job, Latencies, MAX_PERCENTILES, Options};
+use super::commands::Commands;
+use super::job::{Direction, Job, Latencies, MAX_PERCENTILES};
 use crate::saved::results::MAX_RESULTS;
 use crate::verdict::rules::STALL_US;
 
@@ -40,31 +41,48 @@ const HEADINGS: [(&str, Heading); 14] = [
 ];
 
 pub(super) fn jobs(text: &str) -> Vec<Job> {
-    let (mut jobs, mut before, mut options) = (Vec::<Job>::new(), None::<&str>, Options::default());
+    let (mut jobs, mut before, mut commands) = (Vec::<Job>::new(), None::<&str>, Commands::default());
+    // The jobs of the current run, by their names and process ids.
+    let mut reported = BTreeMap::<_, usize>::new();
     let values = percentile_values(text);
     for part in text.split("(groupid=") {
         let compact: String = part.split_whitespace().collect();
-        let mut job = Job::default();
+        let (mut job, mut process) = (Job::default(), None);
         if let Some(before) = before {
             let name = before.split_whitespace().next_back().unwrap_or_default().trim_end_matches(':');
-            // The copies of `--numjobs` follow each other directly.
-            let is_copy = jobs.last().is_some_and(|last| last.name == name)
-                && !["Run status", "(g=", "-name"].iter().any(|words| before.contains(words));
-            if !is_copy {
-                options = command_options(before, name);
+            let after_status = before.rsplit_once("Run status").map(|(_, rest)| rest);
+            let found = Commands::read(after_status.unwrap_or(before));
+            if found.has_jobs() {
+                reported.clear();
             }
+            // The jobs of one run follow each other directly.
+            if found.has_jobs() || after_status.is_some() {
+                commands = found;
+            }
+            process = field(&compact, "pid=").map(|pid| (name, pid as u64));
+            let earlier = process.and_then(|process| reported.get(&process));
             job.name = name.to_owned();
-            job.options = options;
+            job.options = earlier.map_or_else(|| commands.options_of(name), |index| jobs[*index].options);
             job.threads = field(&compact, ",jobs=").filter(|jobs| *jobs >= 1.0);
             job.has_failed = field(&compact, "err=").is_some_and(|error| error != 0.0);
         } else {
-            job.options = command_options(part, "");
+            commands = Commands::read(part);
+            job.options = commands.options_of("");
         }
         let first = compact.char_indices().find(|(at, _)| heading(&compact[*at..]).is_some());
         let start = &compact[..first.map_or(compact.len(), |(at, _)| at)];
         job.has_stray_percentiles =
             start.contains("0th=[") && (before.is_some() || !is_quotation(start, &values));
+        let index = jobs.len();
         read_part(&compact, &values, job, &mut jobs);
+        if let Some(process) = process.filter(|_| jobs.len() > index) {
+            match reported.get(&process) {
+                Some(&earlier) if jobs[index].continues(&jobs[earlier]) == Some(true) => {
+                    jobs[earlier] = jobs.remove(index);
+                }
+                _ => _ = reported.insert(process, index),
+            }
+        }
         if jobs.len() > MAX_RESULTS {
             break;
         }
@@ -89,27 +107,6 @@ fn is_quotation(part: &str, all: &Values<'_>) -> bool {
     percentile_values(part)
         .into_iter()
         .all(|(value, count)| all.get(value).is_some_and(|total| *total > count))
-}
-
-/// The options of the command line or job file in `text`. An option counts only if it surely belongs to the job `name`.
-fn command_options(text: &str, name: &str) -> Options {
-    let text = text.rsplit("Run status").next().unwrap_or(text);
-    let values = |option: &str| {
-        let pairs = text.split_whitespace().filter_map(|word| word.trim_start_matches('-').split_once('='));
-        let found = pairs.filter(|pair| pair.0 == option).map(|pair| pair.1.trim_matches(['"', '\'', ',']));
-        BTreeSet::from_iter(found)
-    };
-    let names = values("name");
-    let is_only_job = names.len() <= 1 && (name.is_empty() || names.iter().all(|other| *other == name));
-    let options = Options::new(|option| {
-        let values = values(option);
-        values.first().filter(|_| is_only_job && values.len() == 1).map(|value| (*value).to_owned())
-    });
-    // This option can lead to "fit", so the text must have exactly one command.
-    Options {
-        has_synchronous_writes: options.has_synchronous_writes && text.matches("-name=").count() == 1,
-        ..options
-    }
 }
 
 /// Reads the text up to the next job's first line. Excerpts lack that line, so a heading out of order begins a job too.

@@ -1,6 +1,8 @@
 //! The samples are from fio 3.33 and etcd 3.7.
 
+mod commands;
 mod damaged;
+mod reports;
 
 use super::*;
 use crate::document::Fitness;
@@ -127,7 +129,7 @@ fn stalls_count_although_the_percentiles_hide_them() {
 fn the_writes_before_the_syncs_count() {
     let direct = TEXT.replace("clat (usec): min=3, max=2757", "clat (msec): min=3, max=60");
     let direct = direct.replace("clat percentiles (usec)", "clat percentiles (msec)");
-    assert!(summary(&direct).contains("p50 25.4 ms, p99 62.1 ms"), "{}", summary(&direct));
+    assert!(summary(&direct).contains("a sync and its write is 62.1 ms"), "{}", summary(&direct));
     for slow in [direct, TEXT.replace("max=2757", "max=4000.1k"), JSON.replace("112791", "4000000000")] {
         assert_eq!(outcomes(&slow), [Unfit; 2]);
     }
@@ -406,7 +408,7 @@ fn two_runs_of_the_same_name_and_length_both_count() {
 fn an_edited_excerpt_keeps_its_signs_of_a_slow_disk() {
     expect("sync percentiles (usec): | 50.00th=[ 40,100], 99.00th=[ 95,000]", [Unfit; 2], "p99 95 ms");
     let writes = "clat percentiles (usec): | 50.00th=[ 10], 99.00th=[ 300000]";
-    expect(&format!("{writes}\n{FAST}"), [Unfit; 2], "p99 302 ms");
+    expect(&format!("{writes}\n{FAST}"), [Unfit; 2], "estimated p99 of a write 303 ms");
     let end = &TEXT[TEXT.find("sync (usec)").unwrap()..];
     expect(end, [Fit; 2], "911 syncs");
     expect(&end.replace("4947", "91100"), [CouldNotTell; 2], "took 100 ms for each sync by its rate");
