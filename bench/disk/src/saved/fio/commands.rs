@@ -38,7 +38,9 @@ impl<'a> Commands<'a> {
             while let Some(word) = words.next().filter(|_| commands.sections.len() <= MAX_RESULTS) {
                 let (key, value) =
                     word.split_once('=').map_or((word, None), |(key, value)| (key, Some(value)));
-                if word == "fio" || word.ends_with("/fio") {
+                // A directory may be called fio too.
+                let is_value = value.is_some() || previous.starts_with('-') || previous.ends_with('=');
+                if (word == "fio" || word.ends_with("/fio")) && !is_value {
                     commands.global.clear();
                     commands.is_in_section = false;
                 } else if key == "(g" {
@@ -50,14 +52,17 @@ impl<'a> Commands<'a> {
                     commands.begin(name, false);
                 } else if let Some(option) = flag(key) {
                     let value = value.or_else(|| words.next_if(|next| !next.starts_with('-')));
-                    commands.set(option, value.unwrap_or("1"));
+                    match unquoted(value.unwrap_or("1")) {
+                        name if option == "name" => commands.begin(name, false),
+                        value => commands.set(option, value),
+                    }
                 } else if let Some(option) = OPTIONS.into_iter().find(|option| *option == key)
                     && (is_quoted || !has_mark)
                 {
                     let value = value.or_else(|| words.next_if(|next| next.starts_with('='))?.get(1..));
                     let value =
                         value.map(|value| if value.is_empty() { words.next().unwrap_or("") } else { value });
-                    value.into_iter().for_each(|value| commands.set(option, value));
+                    value.into_iter().for_each(|value| commands.set(option, unquoted(value)));
                 }
                 has_mark |= word.starts_with(['#', ';']);
                 previous = word;
@@ -96,13 +101,16 @@ impl<'a> Commands<'a> {
     }
 
     fn set(&mut self, option: &'static str, value: &'a str) {
-        let value = value.trim_matches(['"', '\'', ',']);
         match self.sections.last_mut().filter(|_| self.is_in_section) {
-            _ if option == "name" => self.begin(value, false),
+            Some(section) if option == "name" => section.name = value,
             Some(section) => _ = section.values.insert(option, value),
             None => _ = self.global.insert(option, value),
         }
     }
+}
+
+fn unquoted(value: &str) -> &str {
+    value.trim_matches(['"', '\'', ','])
 }
 
 /// The name in `[name]`.
