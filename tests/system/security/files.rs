@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use harness::test_support::{Process, Signal, TestCommand, member_command, memory_dir, wrapped};
+use harness::test_support::{Process, Signal, TestCommand, member_command, memory_dir, wait_until, wrapped};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 
 use super::client::{Client, RANGE};
@@ -27,20 +27,29 @@ fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn s24_only_the_owner_can_read_stored_files() {
     let dir = memory_dir();
-    let [data, wal] = ["data", "wal"].map(|name| dir.path().join(name));
+    let [data, wal, backup, log, old_log] =
+        ["data", "wal", "backup", "log", "old-log"].map(|name| dir.path().join(name));
+    fs::write(&old_log, "").unwrap();
+    fs::set_permissions(&old_log, fs::Permissions::from_mode(0o640)).unwrap();
     let mut plain = member_command(&data);
     plain.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
-    plain.arg("--wal-dir").arg(&wal);
+    plain.arg("--wal-dir").arg(&wal).arg("--backup-url").arg(&backup);
+    plain.arg(format!("--log-outputs=stderr,{},{}", log.display(), old_log.display()));
     // The most permissive umask.
     let mut member = Process::start(wrapped(&["sh", "-c", "umask 0 && exec \"$@\"", "sh"], &plain));
     Client::connect(member.address()).await.put("k", "v").await.unwrap();
+    let has_object = |history: fs::DirEntry| history.path().join("heads").exists();
+    wait_until("the backup has objects", || {
+        fs::read_dir(&backup).into_iter().flatten().flatten().any(has_object)
+    });
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
-    for (path, mode) in [&data, &wal].into_iter().flat_map(|path| modes(path)) {
+    for (path, mode) in [&data, &wal, &backup, &log, &old_log].into_iter().flat_map(|path| modes(path)) {
         let expected = match path.is_dir() {
             true => 0o700,
             // A certificate is public.
             false if path.ends_with("cert.pem") => 0o644,
+            false if path == old_log => 0o640,
             false => 0o600,
         };
         assert_eq!(format!("{mode:o}"), format!("{expected:o}"), "{}", path.display());

@@ -1,11 +1,14 @@
 //! Blocking access to the directory or object store.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use base::files;
 use base::threads::lock;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
@@ -161,7 +164,7 @@ impl Remote {
 
     /// Creates the directory with owner-only permissions. The operator must create buckets.
     pub(crate) fn create_directory(&self) -> Result<()> {
-        let make = |directory| base::files::create_dirs_on(&base::files::OsDisk, directory);
+        let make = |directory| files::create_dirs_on(&files::OsDisk, directory);
         self.location.directory().map_or(Ok(()), make).map_err(|error| self.failed("make", "", &error))
     }
 
@@ -174,7 +177,12 @@ impl Remote {
             if is_retry && if_found(store.get(&name.into()).await)?.is_some() {
                 return Ok(());
             }
-            store.put(&name.into(), stored.clone().into()).await.map(drop)
+            match self.location.directory() {
+                Some(directory) => write_private(&directory.join(name), &stored).map_err(|error| {
+                    object_store::Error::Generic { store: "directory", source: error.into() }
+                }),
+                None => store.put(&name.into(), stored.clone().into()).await.map(drop),
+            }
         };
         self.request("write", name, async |store| {
             let mut backoff = self.policy.backoff();
@@ -335,7 +343,7 @@ impl Remote {
         Ok(Arc::clone(cached.insert(Arc::new(Connection { store, settings }))))
     }
 
-    fn ca_file(&self, settings: &Settings) -> Option<(&'static str, std::path::PathBuf)> {
+    fn ca_file(&self, settings: &Settings) -> Option<(&'static str, PathBuf)> {
         settings.ca_file("--backup-ca-file", self.location.ca_file.clone())
     }
 
@@ -367,6 +375,18 @@ impl From<ObjectMeta> for StoredObject {
         let modified = Time(object.last_modified.timestamp_micros());
         StoredObject { name: object.location.into(), bytes: object.size, modified }
     }
+}
+
+/// Writes an object as `LocalFileSystem` does, which cannot set the modes of its files and directories.
+fn write_private(path: &std::path::Path, contents: &[u8]) -> std::io::Result<()> {
+    if let Some(missing) = path.parent().filter(|parent| !parent.is_dir()) {
+        files::create_dirs_on(&files::OsDisk, missing)?;
+    }
+    // Listings leave out such names. Another member may write the same object at the same time.
+    let temporary = PathBuf::from(format!("{}#{}", path.display(), RandomState::new().hash_one(path)));
+    files::create_synced(&temporary, 0o600, contents)
+        .and_then(|()| files::rename_synced(&temporary, path))
+        .inspect_err(|_| _ = std::fs::remove_file(&temporary))
 }
 
 fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
