@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::document::{Document, write_json, write_page};
+use crate::document::{Document, write_page};
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
 use crate::measure::report::Page;
@@ -184,7 +184,7 @@ fn run_load(kind: Kind, shared: &LoadArguments) -> Result<()> {
 fn run_ssd(arguments: &Arguments) -> Result<()> {
     let (report, result) = ssd::run(arguments)?;
     report.print();
-    let json = arguments.json.iter().try_for_each(|path| write_json(&report, path));
+    let json = arguments.json.iter().try_for_each(|path| measure::write_json(&report, path));
     let html = arguments.html.iter().try_for_each(|path| write_page(&report, path));
     result?;
     json.and(html)

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
 use crate::measure::report::Page;
-use crate::measure::{Timeline, hdr_log, write_output};
+use crate::measure::{Timeline, hdr_log, write_json, write_output};
 
 pub(crate) const FORMAT: &str = "graven-bench";
 /// Incremented when an older reader would misinterpret a document.
@@ -25,16 +25,8 @@ pub(crate) trait Document: serde::Serialize + DeserializeOwned {
     }
 }
 
-/// Writes indented JSON with a final newline.
-pub(crate) fn write_json(document: &impl serde::Serialize, path: &Path) -> Result<()> {
-    let mut text = serde_json::to_string_pretty(document).expect("documents have only string keys");
-    text.push('\n');
-    write_output(path, |out| out.write_all(text.as_bytes()))
-}
-
 pub(crate) fn write_page(document: &impl Document, path: &Path) -> Result<()> {
-    let page = document.page().html();
-    write_output(path, |out| out.write_all(page.as_bytes()))
+    write_output(path, document.page().html())
 }
 
 /// Writes the files of `--json` and `--html`, if they were requested.
@@ -50,5 +42,7 @@ pub(crate) fn write_log(document: &impl Document, path: &Path) -> Result<()> {
         return Err(Error::Usage(format!("--hdr {path}: only loads have latencies over time; leave it out")));
     };
     let tracks = Vec::from_iter(timelines.into_iter().map(|(tag, timeline)| (tag, Duration::ZERO, timeline)));
-    write_output(path, |mut out| hdr_log::write_from(&mut out, started, &tracks))
+    let mut log = Vec::new();
+    hdr_log::write_from(&mut log, started, &tracks).map_err(Error::io("write", path))?;
+    write_output(path, log)
 }

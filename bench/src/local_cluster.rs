@@ -1,7 +1,7 @@
 //! `graven-bench cluster`: runs a local cluster for experiments until Ctrl-C.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{self, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::client::Target;
 use crate::error::{Error, Result};
-use crate::measure::{DirOwner, Reserve, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
+use crate::measure::{DirOwner, Reserve, ScratchDir, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
 use crate::server::{Cluster, MemberAddresses, Reaper, Server, find_program};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
@@ -36,14 +36,20 @@ pub(crate) struct Arguments {
     flags: Vec<OsString>,
 }
 
-/// Prints the endpoints on one line when all members are ready. The cluster keeps running if some members are killed.
+/// Prints the endpoints on one line when all members are ready. The directories and ports of members that exit stay
+/// until Ctrl-C.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let stop = Stop::listen()?;
-    let dir = WorkDir::create(&arguments.dir, DIR_OWNER)?;
+    // The command that restarts a member must work in another directory.
+    let parent = path::absolute(&arguments.dir).map_err(Error::io("use", &arguments.dir))?;
+    let dir = WorkDir::create(&parent, DIR_OWNER)?;
     // The members take as much as their clients put, and they handle a full directory themselves.
     let guard = SpaceGuard::new(&arguments.dir, Reserve::Small);
     guard.check(SpaceNeed::overwrites(1, 1), "free some space, or choose another --dir")?;
-    let mut cluster = start(arguments, &dir, &stop)?;
+    let place = |addresses: MemberAddresses| Ok((Rc::new(dir.scratch_dir(&addresses.name)?), addresses));
+    let places =
+        MemberAddresses::reserve(arguments.members)?.into_iter().map(place).collect::<Result<Vec<_>>>()?;
+    let mut cluster = start(arguments, &places, &stop)?;
     for member in &cluster.members {
         note(format_args!("{}: {}, process {}", member.name, member.target.name(0), member.pid()));
     }
@@ -52,28 +58,33 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     while stop.sleep(POLL_INTERVAL).is_ok() {
         guard.ensure_images_can_grow(0)?;
         cluster.members.retain_mut(|member| {
-            member.ended().inspect(|exit| note(format_args!("{} exited with {exit}", member.name))).is_none()
+            let Some(exit) = member.ended() else { return true };
+            note(format_args!("{} exited with {exit}", member.name));
+            note("Its directory stays until Ctrl-C, which does not stop a member that you start. To restart it:");
+            note(format_args!("  {}", member.command_line()));
+            false
         });
-        if cluster.members.is_empty() {
-            return Err(Error::ServerLost("all members have exited".to_owned()));
-        }
     }
     Ok(())
 }
 
-fn start(arguments: &Arguments, dir: &WorkDir, stop: &Stop) -> Result<Cluster> {
+fn start(
+    arguments: &Arguments,
+    places: &[(Rc<ScratchDir>, MemberAddresses)],
+    stop: &Stop,
+) -> Result<Cluster> {
     let reaper = Rc::new(Reaper::start()?);
     let programs =
         if arguments.server.is_empty() { &[find_program("graven")][..] } else { &arguments.server };
     let mut members = Vec::new();
-    let reserved = MemberAddresses::reserve(arguments.members)?;
-    for (addresses, program) in reserved.iter().zip(programs.iter().cycle()) {
-        let member_dir = dir.scratch_dir(&addresses.name)?;
-        let mut command = Command::new(program);
+    for ((member_dir, addresses), program) in places.iter().zip(programs.iter().cycle()) {
+        // A bare name is looked up on the PATH.
+        let absolute = path::absolute(program).ok().filter(|_| program.components().count() > 1);
+        let mut command = Command::new(absolute.as_ref().unwrap_or(program));
         command.args(addresses.flags(member_dir.path())).args(&arguments.flags);
         let flag = format!("--server {}", program.display());
         let target = Target::local(addresses.client, None);
-        members.push(Server::spawn(command, &flag, &addresses.name, target, member_dir, &reaper)?);
+        members.push(Server::spawn(command, &flag, &addresses.name, target, Rc::clone(member_dir), &reaper)?);
     }
     Cluster::form(members, stop)
 }

@@ -45,7 +45,7 @@ watching="--streams 5 --watchers 60 --watched-keys 12"
 	load watch-get $watching --fill --key-space 300 --serializable
 	load watch-get $watching --history 400 --key-space 300
 }
-load kubernetes --prefix /cluster --nodes 30 --pods-per-node 10 --speed 300 --page 40 --compact-every 500ms
+load kubernetes --allow-other-keys --prefix /cluster --nodes 30 --pods-per-node 10 --speed 300 --page 40 --compact-every 500ms
 
 ctl() { "$etcdctl" --endpoints "$endpoint" --dial-timeout=60s --command-timeout=60s "$@" >/dev/null; }
 etcdctl=$2
@@ -55,7 +55,7 @@ ctl auth enable
 load put --user root:secret
 load range --user root:secret
 load watch --user root:secret
-total=300 load kubernetes --user root:secret --prefix /cluster --nodes 10 --pods-per-node 2 --speed 300
+total=300 load kubernetes --allow-other-keys --user root:secret --prefix /cluster --nodes 10 --pods-per-node 2 --speed 300
 if out=$("$bench" put --user root:wrong --endpoints "$endpoint" 2>&1); then
 	echo "a wrong password was not rejected" >&2
 	exit 1

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use bench::measure::units::micros;
 use bench::measure::{
-    Error, Latencies, Result, Table, check_outputs_beside, parse_duration_or_zero, print_line,
+    Error, Latencies, Result, Table, check_outputs_beside, parse_duration_or_zero, print_line, write_json,
 };
 use clap::Args;
 use rand::{RngExt, SeedableRng};
@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 
 use crate::Outcome;
-use crate::document::{Document, FORMAT, Timeouts, write_json};
+use crate::document::{Document, FORMAT, Timeouts};
 use crate::overtime::Finding;
 
 /// The cost of a request beyond its sync on an ordinary machine, for reports that did not measure it.

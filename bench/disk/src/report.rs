@@ -1,12 +1,11 @@
 //! Renders a report as tables, an HTML page or an HdrHistogram log. Also implements `graven-disk report`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bench::measure::report::{Block, Fact, Page, Section, Verdict as Banner};
 use bench::measure::units::{bytes, micros, rounded};
-use bench::measure::{Error, Result, Tone, check_outputs_beside, hdr_log, print_line};
+use bench::measure::{Error, Result, Tone, check_outputs_beside, hdr_log, print_line, write_output};
 use clap::Args;
 
 use crate::document::{Document, Verdict};
@@ -57,7 +56,7 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
     let tracks = [("sync", Duration::ZERO, &time.syncs), ("record", steady, &time.steady)];
     let mut log = Vec::new();
     hdr_log::write_from(&mut log, begun, &tracks).map_err(Error::io("write", path))?;
-    fs::write(path, log).map_err(Error::io("write", path))
+    write_output(path, log)
 }
 
 /// Prints the report as tables.
@@ -85,7 +84,7 @@ pub(crate) fn show(document: &Document) {
 
 /// Writes the report as an HTML page.
 pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
-    fs::write(path, page(document).html()).map_err(Error::io("write", path))
+    write_output(path, page(document).html())
 }
 
 /// The whole report as one HTML page.

@@ -137,7 +137,7 @@ pub(crate) struct LoadArguments {
     /// The size of a random value, a range of sizes (64-1024), or `pods` for generated pods of 3 to 20 KB.
     #[arg(long, visible_alias = "val-size", value_name = "BYTES", default_value = "256", help_heading = DATA)]
     pub(crate) value_size: ValueSizes,
-    /// Write even if the prefix of the keys has keys that are not from graven-bench.
+    /// Write among keys that are not from graven-bench. With `kubernetes`, compact the history of any other keys.
     #[arg(long, help_heading = DATA)]
     pub(crate) allow_other_keys: bool,
     /// The random seed. The same seed gives the same requests. [default: a new one, which is printed]

@@ -54,6 +54,7 @@ pub use kubernetes::control_plane_writes;
 pub(crate) use lease::LeaseLoad;
 pub(crate) use limit::Limit;
 pub(crate) use login::LoginArguments;
+pub(crate) use other_keys::check_store;
 pub(crate) use plan::{End, Kind, OPEN_CLIENTS, Pace, Plan, range_options};
 pub(crate) use process::Process;
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};

@@ -1,4 +1,4 @@
-//! Checks that a load does not write among the keys of an application.
+//! Checks that a load does not write among the keys of an application, nor compact their history.
 //!
 //! Keys from earlier loads are recognized by their names, so a load can be repeated on the same server.
 
@@ -10,7 +10,7 @@ use server_base::prefix::end_of;
 
 use super::plan::Plan;
 use crate::calls::{CallResult, CallSource, NextCall, drive};
-use crate::client::{Client, Method};
+use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
 
@@ -48,6 +48,30 @@ pub(super) fn check_prefix(
 ) -> Result<()> {
     let (next, end) = (Some(prefix.into()), end_of(prefix.as_bytes()));
     Scan { is_ours, remedy, next, end, place: format!("below {prefix}") }.run(plan, stop)
+}
+
+/// For a load that compacts or defragments the whole store. Fails with [`Error::Usage`] if there is any key that does
+/// not have the load's `prefix`, or if that cannot be read.
+pub(crate) fn check_store(target: &Target, prefix: &str) -> Result<()> {
+    const NO_BOUND: &[u8] = b"\0";
+    let rejected = |why: String| {
+        Error::Usage(format!(
+            "the load would compact or defragment the whole store at {}, {why}; use an empty test cluster, or give \
+             --allow-other-keys",
+            target.name(0)
+        ))
+    };
+    let mut client = Client::connect(target, 1)?;
+    for (key, end) in [(NO_BOUND.to_vec(), prefix.as_bytes()), (end_of(prefix.as_bytes()), NO_BOUND)] {
+        let (key, range_end) = (key.into(), end.to_vec().into());
+        let request = RangeRequest { key, range_end, limit: 1, keys_only: true, ..RangeRequest::default() };
+        let found: RangeResponse = call_unary(&mut client, 0, Method::Range, &request)
+            .map_err(|failure| rejected(format!("whose keys cannot be read: {failure}")))?;
+        if let Some(other) = found.kvs.first() {
+            return Err(rejected(format!("which has the key \"{}\"", other.key.escape_ascii())));
+        }
+    }
+    Ok(())
 }
 
 fn successor(key: &[u8]) -> Vec<u8> {

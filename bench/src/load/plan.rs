@@ -172,15 +172,11 @@ impl Kind {
     fn writes_key_space(&self) -> bool {
         match self {
             Kind::Put | Kind::TxnPut { .. } | Kind::Stm(_) | Kind::Watch(_) | Kind::WatchLatency(_) => true,
-            Kind::Replay(_) => true,
+            Kind::Replay(_) | Kind::Kubernetes(_) => true,
             Kind::TxnMixed { reads, .. } | Kind::Mixed { reads, .. } => *reads < 1.0,
             Kind::Lease(load) => load.keys_per_lease > 0,
             Kind::Snapshot(load) => load.puts.is_some(),
-            Kind::Range(_)
-            | Kind::List { .. }
-            | Kind::Login { .. }
-            | Kind::WatchGet { .. }
-            | Kind::Kubernetes(_) => false,
+            Kind::Range(_) | Kind::List { .. } | Kind::Login { .. } | Kind::WatchGet { .. } => false,
         }
     }
 

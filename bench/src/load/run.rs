@@ -102,6 +102,7 @@ fn measure_as(
     match &plan.kind {
         _ if !plan.checks_other_keys => {}
         Kind::Replay(load) => plan.kind = Kind::Replay(load.after_earlier_copies(&plan, stop)?),
+        Kind::Kubernetes(cluster) => other_keys::check_store(&plan.target, &format!("{}/", cluster.prefix))?,
         _ => other_keys::check(&plan, stop)?,
     }
     if plan.fills {

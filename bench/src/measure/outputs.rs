@@ -1,13 +1,16 @@
 //! Output files: they are checked before a long measurement, and written after it.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write as _};
+use std::path::Path;
 
+use server_base::output::{Content, Destination, Output};
+
+use super::progress::print_results_to_stderr;
+use super::stop::has_signal;
 use crate::error::{Error, Result};
 
-/// Checks that each (option, path) pair names a writable file, and that no two name the same file. Existing files are
-/// not modified.
+/// Checks that each (option, path) pair can be written, and that no two name the same file or pipe. Existing files are
+/// not modified. If one is stdout, the tables go to stderr from now on.
 pub fn check_outputs<'a>(outputs: impl IntoIterator<Item = (&'a str, Option<&'a Path>)>) -> Result<()> {
     check_outputs_beside([], outputs)
 }
@@ -18,92 +21,73 @@ pub fn check_outputs_beside<'a>(
     outputs: impl IntoIterator<Item = (&'a str, Option<&'a Path>)>,
 ) -> Result<()> {
     // A missing input cannot be overwritten, and its reader reports the error.
-    let inputs: Vec<PathBuf> = inputs.into_iter().filter_map(|path| canonical(path).ok()).collect();
-    let mut seen: Vec<(&str, PathBuf)> = Vec::new();
+    let files = inputs.into_iter().filter(|path| path.is_file());
+    let inputs = Vec::from_iter(files.filter_map(|path| Destination::of(&path.canonicalize().ok()?).ok()));
+    let mut seen: Vec<(&str, Destination)> = Vec::new();
     for (option, path) in outputs.into_iter().filter_map(|(option, path)| Some((option, path?))) {
-        let canonical = canonical(path).and_then(|canonical| try_to_write(path).map(|()| canonical));
-        let canonical = canonical.map_err(|error| {
-            let what = "give a file that can be written, in a directory that exists";
-            Error::Usage(format!("{option} {}: cannot be written: {error}; {what}", path.display()))
+        let checked = Destination::of(path).and_then(|output| output.check().map(|()| output));
+        let path = path.display();
+        let output = checked.map_err(|error| {
+            let what = "give a file in a directory that exists and can be written";
+            Error::Usage(format!("{option} {path}: cannot be written: {error}; {what}"))
         })?;
-        if let Some((other, _)) = seen.iter().find(|(_, taken)| *taken == canonical) {
-            let path = path.display();
+        if let Some((other, _)) = seen.iter().find(|(_, taken)| taken.overlaps(&output)) {
             return Err(Error::Usage(format!("{other} and {option} both name {path}; give two files")));
         }
-        if inputs.contains(&canonical) && canonical.is_file() {
-            let path = path.display();
+        if inputs.iter().any(|input| input.overlaps(&output)) {
             return Err(Error::Usage(format!(
                 "{option} {path}: is the input report and would be overwritten; give another file"
             )));
         }
-        // Several outputs may share a device or a pipe.
-        if !canonical.exists() || canonical.is_file() {
-            seen.push((option, canonical));
+        if output.is_stdout() {
+            print_results_to_stderr();
         }
+        seen.push((option, output));
     }
     Ok(())
 }
 
-/// Writes an output file through a temporary file and a rename, so that a failure keeps the old contents. It does not
-/// sync.
+/// Whether `path` is a pipe, a device or a descriptor. Those get only the final results.
+pub fn is_stream(path: &Path) -> bool {
+    Destination::of(path).is_ok_and(|output| output.is_stream())
+}
+
+/// Writes a report. A failure keeps the old file.
 ///
 /// # Errors
 /// [`Error::Usage`] if the write fails, for example on a full disk.
-pub(crate) fn write_output(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<()> {
-    let to = canonical(path);
-    let written = match &to {
-        // A device or a pipe cannot be replaced by a rename.
-        Ok(to) if to.exists() && !to.is_file() => write_all(File::options().write(true).open(to), write),
-        Ok(to) => {
-            let mut name = to.file_name().unwrap_or_default().to_owned();
-            name.push(format!(".{}.new", std::process::id()));
-            let new = to.with_file_name(name);
-            match File::create_new(&new) {
-                Ok(file) => {
-                    let written = write_all(Ok(file), write).and_then(|()| fs::rename(&new, to));
-                    if written.is_err() {
-                        let _ = fs::remove_file(&new);
-                    }
-                    written
-                }
-                // The existing file may be writable even if the directory is not.
-                Err(_) => write_all(File::create(to), write),
-            }
-        }
-        Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
-    };
-    written.map_err(|error| {
-        let what = "give a file in a writable location";
-        Error::Usage(format!("cannot write {}: {error}; {what}", path.display()))
-    })
+pub fn write_output(path: &Path, contents: impl AsRef<[u8]>) -> Result<()> {
+    let mut output = open_output(path, Content::Report)?;
+    output.write_all(contents.as_ref()).and_then(|()| output.complete()).map_err(unwritable(path))
 }
 
-fn write_all(file: io::Result<File>, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
-    let mut out = BufWriter::new(file?);
-    write(&mut out)?;
-    out.flush()
+/// Like [`write_output`], for indented JSON with a final newline.
+pub fn write_json(document: &impl serde::Serialize, path: &Path) -> Result<()> {
+    write_output(
+        path,
+        serde_json::to_string_pretty(document).expect("documents have only string keys") + "\n",
+    )
 }
 
-/// The canonical path of a file that may not exist yet.
-fn canonical(path: &Path) -> io::Result<PathBuf> {
-    if path.exists() {
-        return path.canonicalize();
+/// After Ctrl-C, the output no longer waits for a reader.
+pub(crate) fn open_output(path: &Path, content: Content) -> Result<Output> {
+    Destination::of(path).and_then(|output| output.open(content, has_signal)).map_err(unwritable(path))
+}
+
+fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| {
+        Error::Usage(format!("cannot write {}: {error}; give a file in a writable location", path.display()))
     }
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    Ok(dir.canonicalize()?.join(name))
-}
-
-fn try_to_write(path: &Path) -> io::Result<()> {
-    if path.exists() {
-        return File::options().append(true).open(path).map(drop);
-    }
-    File::create_new(path)?;
-    fs::remove_file(path)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{self, File, Permissions};
+    use std::os::fd::AsRawFd as _;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, lchown, symlink};
+
+    use rustix::fs::{CWD, Mode, mkfifoat};
+
     use super::*;
 
     fn rejected(outputs: &[(&str, &Path)]) -> String {
@@ -134,7 +118,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (file, link, other) = (dir.path().join("a"), dir.path().join("b"), dir.path().join("c"));
         fs::write(&file, "content").unwrap();
-        std::os::unix::fs::symlink(&file, &link).unwrap();
+        symlink(&file, &link).unwrap();
         let check = |out: &Path| check_outputs_beside([other.as_path(), &file], [("--html", Some(out))]);
         for name in [&file, &link] {
             let message = check(name).unwrap_err().to_string();
@@ -148,37 +132,90 @@ mod tests {
     }
 
     #[test]
-    fn replaces_a_file_atomically() {
+    fn replaces_the_target_of_a_link_only_with_a_complete_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("a"), dir.path().join("b"));
-        fs::write(&file, "old").unwrap();
-        std::os::unix::fs::symlink(&file, &link).unwrap();
-        let fails = |path: &Path| {
-            let failed = write_output(path, |out| {
-                out.write_all(b"half")?;
-                Err(io::ErrorKind::StorageFull.into())
-            });
-            failed.unwrap_err()
-        };
-        let message = fails(&file);
-        assert_eq!(
-            (message.exit_code(), fs::read_to_string(&file).unwrap().as_str()),
-            (2, "old"),
-            "{message}"
-        );
-        assert_eq!(fails(&dir.path().join("new")).exit_code(), 2);
-        write_output(&link, |out| out.write_all(b"new")).unwrap();
+        let [inner, link, first] = ["inner", "link", "first"].map(|name| dir.path().join(name));
+        let file = inner.join("file");
+        fs::create_dir(&inner).unwrap();
+        symlink("inner/file", &link).unwrap();
+        symlink(&link, &first).unwrap();
+        assert_eq!(rejected(&[("--json", &first)]), "");
+        write_output(&first, "old").unwrap();
+
+        let mut unfinished = open_output(&first, Content::Report).unwrap();
+        unfinished.write_all(b"half").unwrap();
+        assert!(inner.join("file.part").exists());
+        drop(unfinished);
+        assert_eq!(fs::read_to_string(&file).unwrap(), "old");
+
+        write_output(&first, "new").unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "new");
-        assert!(link.is_symlink());
-        write_output(Path::new("/dev/null"), |out| out.write_all(b"new")).unwrap();
-        let mut left: Vec<_> =
-            fs::read_dir(dir.path()).unwrap().map(|one| one.unwrap().file_name()).collect();
-        left.sort();
-        assert_eq!(left, ["a", "b"]);
-        assert_eq!(
-            write_output(Path::new("/dev/full"), |out| out.write_all(b"x")).unwrap_err().exit_code(),
-            2
-        );
+        assert!(link.is_symlink() && first.is_symlink() && fs::read_dir(&inner).unwrap().count() == 1);
+
+        fs::remove_file(&link).unwrap();
+        symlink(&first, &link).unwrap();
+        assert!(rejected(&[("--json", &first)]).contains("symbolic links"));
+    }
+
+    #[test]
+    fn keeps_the_mode_and_the_owner_and_creates_user_data_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let rights =
+            || file.metadata().map(|found| (found.mode() & 0o777, found.uid(), found.gid())).unwrap();
+        open_output(&file, Content::UserData).unwrap().complete().unwrap();
+        assert_eq!(rights().0, 0o600);
+        fs::set_permissions(&file, Permissions::from_mode(0o660)).unwrap();
+        // This succeeds only for root.
+        let _ = chown(&file, Some(1), Some(2));
+        let before = rights();
+        for content in [Content::Report, Content::UserData] {
+            open_output(&file, content).unwrap().complete().unwrap();
+            assert_eq!(rights(), before);
+        }
+    }
+
+    #[test]
+    fn another_user_cannot_prepare_a_name_in_a_shared_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+        fs::set_permissions(&dir, Permissions::from_mode(0o1777)).unwrap();
+        fs::write(&file, "").unwrap();
+        symlink(&file, &link).unwrap();
+        if [&file, &link].iter().any(|path| lchown(path, Some(1), None).is_err()) {
+            return harness::test_size::skip("only root can create files of another user");
+        }
+        assert!(rejected(&[("--json", &link)]).contains("another user has created it"));
+        open_output(&file, Content::UserData).unwrap().complete().unwrap();
+        assert_eq!(file.metadata().map(|found| (found.mode() & 0o777, found.uid())).unwrap(), (0o600, 0));
+    }
+
+    #[test]
+    fn writes_to_devices_and_appends_to_descriptors() {
+        write_output(Path::new("/dev/null"), "new").unwrap();
+        assert_eq!(write_output(Path::new("/dev/full"), "new").unwrap_err().exit_code(), 2);
+        let log = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&log, "old\n").unwrap();
+        write_output(Path::new(&format!("/dev/fd/{}", log.as_raw_fd())), "new\n").unwrap();
+        assert_eq!(fs::read_to_string(&log).unwrap(), "old\nnew\n");
+    }
+
+    #[test]
+    fn a_pipe_gets_one_output_and_its_writer_can_give_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let (pipe, long) = (dir.path().join("pipe"), "x".repeat(2 << 20));
+        mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+        assert_eq!(rejected(&[("--json", &pipe)]), "", "the check needs no reader");
+        assert!(rejected(&[("--json", &pipe), ("--html", &pipe)]).contains("both name"));
+        std::thread::scope(|scope| {
+            scope.spawn(|| write_output(&pipe, &long).unwrap());
+            assert!(fs::read_to_string(&pipe).unwrap() == long);
+        });
+
+        let write = || Destination::of(&pipe)?.open(Content::Report, || true)?.write_all(long.as_bytes());
+        assert_eq!(write().unwrap_err().to_string(), "nothing reads from it");
+        let _idle_reader = File::options().read(true).write(true).open(&pipe).unwrap();
+        assert_eq!(write().unwrap_err().to_string(), "nothing reads from it");
     }
 
     #[test]
@@ -192,7 +229,7 @@ mod tests {
             "{message}"
         );
         fs::write(&file, "content").unwrap();
-        std::os::unix::fs::symlink(&file, &link).unwrap();
+        symlink(&file, &link).unwrap();
         assert!(rejected(&[("--json", &link), ("--hdr", &file)]).starts_with("--json and --hdr both name "));
     }
 }

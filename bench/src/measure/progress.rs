@@ -4,6 +4,7 @@
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::latencies::Latencies;
@@ -123,10 +124,19 @@ impl Drop for Progress {
     }
 }
 
+static IS_STDOUT_TAKEN: AtomicBool = AtomicBool::new(false);
+
+/// Leaves stdout to an output file.
+pub(super) fn print_results_to_stderr() {
+    IS_STDOUT_TAKEN.store(true, Ordering::Relaxed);
+}
+
 /// Prints a line to stdout. A closed pipe is ignored, because the results may also go to a JSON file.
 pub fn print_line(line: impl Display) {
     static REPORTED: Once = Once::new();
-    if let Err(error) = writeln!(io::stdout().lock(), "{line}")
+    if IS_STDOUT_TAKEN.load(Ordering::Relaxed) {
+        note(line);
+    } else if let Err(error) = writeln!(io::stdout().lock(), "{line}")
         && error.kind() != io::ErrorKind::BrokenPipe
     {
         REPORTED.call_once(|| note(format!("cannot write the results to stdout: {error}")));

@@ -59,7 +59,8 @@ fn is_keyword(argument: &str, before: &[String]) -> bool {
     is_flag || argument.starts_with("--for=") || before.last().is_some_and(|flag| flag == "--for")
 }
 
-fn quoted(word: String) -> String {
+/// One word for a shell.
+pub(crate) fn quoted(word: String) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:,=%+@".contains(letter);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io, panic, thread};
 
@@ -15,6 +15,13 @@ use crate::error::{Error, Result};
 /// The longest delay before a sleeping thread notices Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+static SIGNALED: LazyLock<Stop> = LazyLock::new(Stop::default);
+
+/// Whether this process has caught a stop signal.
+pub(super) fn has_signal() -> bool {
+    SIGNALED.check().is_err()
+}
+
 /// A flag that is set by a stop signal.
 #[derive(Clone, Default)]
 pub struct Stop {
@@ -24,7 +31,7 @@ pub struct Stop {
 impl Stop {
     /// Installs handlers for SIGINT and SIGTERM, and for SIGHUP unless the process runs under `nohup`.
     pub fn listen() -> Result<Stop> {
-        let stop = Stop::default();
+        let stop = SIGNALED.clone();
         let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
         for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
             signal_hook::flag::register(signal, Arc::clone(&stop.requested))

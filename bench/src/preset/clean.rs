@@ -11,10 +11,15 @@ use super::CheckConfig;
 use crate::calls::{CallResult, CallSource, Login, NextCall, drive};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
+use crate::load::check_store;
 use crate::measure::{PanicCleanup, Stop, print_line};
 
-/// Fails if the prefix has a key.
-pub(super) fn check_empty(target: &Target, prefix: &str) -> Result<()> {
+/// Fails if the prefix has a key, or if the cleanup would compact or defragment other keys.
+pub(super) fn check_empty(config: &CheckConfig<'_>) -> Result<()> {
+    let (target, prefix) = (&config.target, config.prefix);
+    if (config.auto_compact || config.auto_defrag) && !config.allow_other_keys {
+        check_store(target, prefix)?;
+    }
     let request = RangeRequest {
         key: prefix.as_bytes().to_vec().into(),
         range_end: end_of(prefix.as_bytes()).into(),

@@ -29,7 +29,7 @@ pub(crate) fn check(
     let (usual, clients) = config.size.datascale();
     let keys = keys.unwrap_or(usual);
     let (target, prefix) = (&config.target, config.prefix);
-    check_empty(target, prefix)?;
+    check_empty(config)?;
     let _cleanup = clean_on_panic(target, prefix);
     let before = memory(target, "before")?;
     print_line(format_args!(

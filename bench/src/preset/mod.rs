@@ -33,6 +33,7 @@ pub(crate) struct CheckConfig<'a> {
     pub(crate) prefix: &'a str,
     pub(crate) auto_compact: bool,
     pub(crate) auto_defrag: bool,
+    pub(crate) allow_other_keys: bool,
     pub(crate) target: Target,
     pub(crate) login: Option<&'a dyn Login>,
     pub(crate) server: Server,
@@ -94,6 +95,9 @@ pub(crate) struct CheckFlags {
     /// Defragment every endpoint after the check.
     #[arg(long)]
     auto_defrag: bool,
+    /// Compact or defragment even if the store has other keys.
+    #[arg(long)]
+    allow_other_keys: bool,
     #[command(flatten)]
     servers: Servers,
     /// Write all results to FILE as JSON.
@@ -152,10 +156,19 @@ impl CheckFlags {
         check_outputs([("--json", self.json.as_deref()), ("--html", self.html.as_deref())])?;
         let mut target = self.servers.target()?;
         let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
-        let (size, auto_compact, auto_defrag) = (self.load, self.auto_compact, self.auto_defrag);
+        let CheckFlags { load: size, auto_compact, auto_defrag, allow_other_keys, .. } = *self;
         let server_name = ActivityMeter::start(&target).and_then(|meter| meter.server_name());
         let server = Server::new(&target, version, server_name);
-        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, server };
+        let config = CheckConfig {
+            size,
+            prefix,
+            auto_compact,
+            auto_defrag,
+            allow_other_keys,
+            target,
+            login: None,
+            server,
+        };
         let (document, ending) = check(&config, &stop)?;
         write_files(&document, self.json.as_deref(), self.html.as_deref())?;
         ending
@@ -201,6 +214,8 @@ pub struct CheckRequest {
     pub auto_compact: bool,
     /// Defragment every endpoint after the check.
     pub auto_defrag: bool,
+    /// Do either even if the store has other keys.
+    pub allow_other_keys: bool,
 }
 
 /// Why a check did not pass.
@@ -258,8 +273,9 @@ impl EtcdCheck {
         };
         let version = log_in(&mut target, None)?;
         let (server, login) = (Server::new(&target, version, None), Some(login));
-        let CheckRequest { ref prefix, auto_compact, auto_defrag, .. } = *request;
-        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login, server };
+        let CheckRequest { ref prefix, auto_compact, auto_defrag, allow_other_keys, .. } = *request;
+        let config =
+            CheckConfig { size, prefix, auto_compact, auto_defrag, allow_other_keys, target, login, server };
         let (_, ending) = match self {
             EtcdCheck::Perf => perf::check(&config, PERF_DURATION, &stop)?,
             EtcdCheck::Datascale => datascale::check(&config, None, &stop)?,

@@ -24,7 +24,7 @@ const MAX_DEVIATION: f64 = 0.1;
 pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Result<(Document, Result<()>)> {
     let (per_second, clients) = config.size.perf();
     let (target, prefix) = (&config.target, config.prefix);
-    check_empty(target, prefix)?;
+    check_empty(config)?;
     let _cleanup = clean_on_panic(target, prefix);
     note(format_args!(
         "{per_second} puts/s from {clients} clients for {} s under the prefix {prefix:?}; the keys are deleted \

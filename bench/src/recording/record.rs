@@ -3,9 +3,7 @@
 //! It only reads: the calls are Authenticate, Status, MemberList, Range and Watch. A recording has no gaps. After a
 //! lost connection it continues at the next revision, and it ends with an error if that revision is compacted.
 
-use std::fs::{self, File};
 use std::io::BufWriter;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -15,7 +13,11 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use clap::Args;
 use prost::Message;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use server_base::output::{Content, Output};
 use server_base::prefix::end_of;
+use state::compression::Compression;
 
 use super::write_change;
 use crate::client::{
@@ -23,7 +25,9 @@ use crate::client::{
     log_in,
 };
 use crate::error::{Error, Result};
-use crate::measure::{Stop, note, parse_duration_or_zero, print_line, units};
+use crate::measure::{
+    Stop, check_outputs, is_stream, note, open_output, parse_duration_or_zero, print_line, units,
+};
 
 const PAGE_KEYS: i64 = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,11 +39,13 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// With `--prefix`, the last revision may have no event. After `--duration`, this much silence then ends the watch.
 const QUIET_PERIOD: Duration = Duration::from_millis(500);
 const COMPRESSION_LEVEL: i32 = 3;
+/// In the keys of Kubernetes' Secrets, whatever its `--etcd-prefix`.
+const SECRETS: &[u8] = b"/secrets/";
 
 /// `graven-bench record`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// The file to create. It will hold the keys and values, including secrets, without encryption.
+    /// The file to create, or - for stdout. Values of keys with /secrets/ in their name become random bytes.
     file: PathBuf,
     /// Record changes for this long; 0 saves only the keys. [default: until Ctrl-C]
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero)]
@@ -50,6 +56,9 @@ pub(crate) struct Arguments {
     /// Record only the keys with this prefix.
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     prefix: String,
+    /// Further prefixes whose values become random bytes, separated by commas. Give those of the members' flag.
+    #[arg(long, value_name = "KEYS")]
+    uncompressed_prefixes: Vec<String>,
     #[command(flatten)]
     servers: Servers,
 }
@@ -59,7 +68,10 @@ struct Recorder<'a> {
     target: Target,
     credentials: Option<Credentials>,
     stop: Stop,
-    out: zstd::Encoder<'static, BufWriter<File>>,
+    out: zstd::Encoder<'static, BufWriter<Output>>,
+    /// Knows the secret prefixes.
+    compression: Compression,
+    random: ChaCha8Rng,
     /// The revision up to which the file is complete.
     revision: i64,
     /// The cluster of the keys. Its revisions mean nothing in another one.
@@ -81,13 +93,14 @@ enum WatchEnd {
 /// If the keys cannot be read completely, no file is left. A later error keeps the changes up to then.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let path = &arguments.file;
+    if path.is_file() && !is_stream(path) {
+        return Err(Error::Usage(format!("{} exists; give the name of a new file", path.display())));
+    }
+    check_outputs([("record", Some(path.as_path()))])?;
     let stop = Stop::listen()?;
     let (mut target, credentials) = (arguments.servers.target()?, arguments.servers.credentials()?);
     log_in(&mut target, credentials.as_ref())?;
-    let file = File::options().write(true).create_new(true).mode(0o600).open(path).map_err(|error| {
-        Error::Usage(format!("cannot create {}: {error}; give the name of a new file", path.display()))
-    })?;
-    note(format_args!("{} will hold the keys and values, including secrets: protect it", path.display()));
+    let file = open_output(path, Content::UserData)?;
     let mut out =
         zstd::Encoder::new(BufWriter::new(file), COMPRESSION_LEVEL).map_err(Error::io("write", path))?;
     out.include_checksum(true).map_err(Error::io("write", path))?;
@@ -97,23 +110,21 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         credentials,
         stop,
         out,
+        compression: Compression::of_flags(true, &arguments.uncompressed_prefixes.join(",")),
+        random: ChaCha8Rng::seed_from_u64(0),
         revision: arguments.from_revision.unwrap_or(0),
         cluster_id: 0,
         keys: 0,
         changes: 0,
         reached_at: Instant::now(),
     };
-    if let Err(error) = recorder.save_keys() {
-        // Some of the keys would look like a complete recording.
-        let _ = fs::remove_file(path);
-        return Err(error);
-    }
+    recorder.save_keys()?;
     let first = recorder.revision;
     note(format_args!("saved {} keys at revision {first}", units::number(recorder.keys as f64)));
     let result = recorder.save_changes();
     let Recorder { out, revision, keys, changes, .. } = recorder;
     let file = out.finish().and_then(|out| Ok(out.into_inner()?));
-    file.and_then(|file| file.sync_all()).map_err(Error::io("write", path))?;
+    file.and_then(Output::complete).map_err(Error::io("write", path))?;
     print_line(format_args!(
         "{}: {} keys at revision {first}, and {} changes up to revision {revision}",
         path.display(),
@@ -152,7 +163,13 @@ impl Recorder<'_> {
     }
 
     fn write(&mut self, kv: &KeyValue, value: Option<&[u8]>) -> Result<()> {
-        write_change(&mut self.out, &kv.key, value).map_err(Error::io("write", &self.arguments.file))
+        let is_secret =
+            self.compression.is_secret(&kv.key) || kv.key.windows(SECRETS.len()).any(|part| part == SECRETS);
+        // A member compresses no secret, so random bytes cost it the same.
+        let mut random = value.filter(|_| is_secret).map(|value| vec![0; value.len()]);
+        random.iter_mut().for_each(|bytes| self.random.fill_bytes(bytes));
+        write_change(&mut self.out, &kv.key, random.as_deref().or(value))
+            .map_err(Error::io("write", &self.arguments.file))
     }
 
     fn save_changes(&mut self) -> Result<()> {

@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_pr
 
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
-use crate::measure::{PanicCleanup, ScratchDir, Stop};
+use crate::measure::{PanicCleanup, ScratchDir, Stop, quoted};
 use crate::process;
 
 pub(crate) use self::cluster::{Cluster, MemberAddresses, Relay};
@@ -53,7 +53,7 @@ pub(crate) struct Server {
     /// The data from before each [`Server::rejoin_empty`].
     old_dirs: Vec<ScratchDir>,
     /// Declared last, so that the directory is removed after the processes have stopped.
-    dir: ScratchDir,
+    dir: Rc<ScratchDir>,
 }
 
 impl Server {
@@ -63,7 +63,7 @@ impl Server {
         flag: &str,
         name: &str,
         target: Target,
-        dir: ScratchDir,
+        dir: impl Into<Rc<ScratchDir>>,
         reaper: &Rc<Reaper>,
     ) -> Result<Server> {
         // With its own group, the server does not get the terminal's Ctrl-C, and its children can be stopped with it.
@@ -86,7 +86,7 @@ impl Server {
             reaper,
             _cleanup,
             old_dirs: Vec::new(),
-            dir,
+            dir: dir.into(),
         })
     }
 
@@ -155,6 +155,12 @@ impl Server {
             }
             stop.sleep(Duration::from_millis(2))?;
         }
+    }
+
+    /// The line with which a shell starts the same server.
+    pub(crate) fn command_line(&self) -> String {
+        let words = [self.command.get_program()].into_iter().chain(self.command.get_args());
+        Vec::from_iter(words.map(|word| quoted(word.to_string_lossy().into_owned()))).join(" ")
     }
 
     pub(crate) fn dir(&self) -> &Path {

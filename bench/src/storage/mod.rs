@@ -24,12 +24,11 @@ use clap::Args;
 use engine::CheckpointPolicy;
 use graven::{Options, Retention, Store};
 
-use crate::document::write_json;
 use crate::error::{Error, Result};
 use crate::measure::machine::{Device, Machine};
 use crate::measure::{
-    DirOwner, DiskBaseline, Probe, Stop, WalMethod, WorkDir, check_outputs, free_bytes, guard, note,
-    print_line,
+    DirOwner, DiskBaseline, Probe, Stop, WalMethod, WorkDir, check_outputs, free_bytes, guard, is_stream,
+    note, print_line, write_json,
 };
 use report::{BaselineProbes, FORMAT, Measure, Rounds, Row, Spec};
 use rows::RowKind;
@@ -88,7 +87,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         return Ok(());
     }
     let sizes = Sizes::of(arguments);
+    let stream = arguments.json.as_deref().filter(|path| is_stream(path));
     let mut earlier = match (&arguments.json, arguments.resume) {
+        (Some(_), true) if stream.is_some() => {
+            return Err(Error::Usage("--resume reads the file of --json: give a regular file".to_owned()));
+        }
         (Some(path), true) if path.exists() => Some(Report::read(path)?),
         _ => None,
     };
@@ -122,7 +125,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     });
     let device = Device::of(dir.path());
     let mut bench = Bench { arguments: arguments.clone(), sizes, method, baseline, device, stop, dir };
-    for kind in wanted {
+    let measured = wanted.into_iter().try_for_each(|kind| {
         note(format_args!("{}: {}", kind.name, kind.title));
         // Ctrl-C also stops a row's child processes. Report the interruption instead of their exit.
         let row = (kind.run)(kind, &mut bench).or_else(|error| bench.stop.check().and(Err(error)))?;
@@ -133,10 +136,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         report.rows.push(row);
         let position = |name: &str| rows::ALL.iter().position(|kind| kind.name == name);
         report.rows.sort_by_key(|row| position(&row.name));
-        if let Some(path) = &arguments.json {
-            write_json(&report, path)?;
-        }
-    }
+        arguments.json.iter().filter(|_| stream.is_none()).try_for_each(|path| write_json(&report, path))
+    });
+    let written = stream.map_or(Ok(()), |path| write_json(&report, path));
+    measured.and(written)?;
     print_line(report.machine.line());
     if report.quick {
         print_line("--quick: this is a smoke test, and its results are meaningless");

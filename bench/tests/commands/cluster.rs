@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use harness::test_support::{memory_dir, server_binary};
+use harness::test_support::{Process, TestCommand, memory_dir, server_binary};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -39,6 +40,32 @@ fn a_local_cluster_serves_its_endpoints_and_cleans_up() {
     assert!(put.status.success(), "{}", text(&put.stderr));
     assert!(text(&put.stdout).contains(" a second, limited by stage "), "{}", text(&put.stdout));
     assert_eq!((endpoints.split(',').count(), entries(dir.path()).len()), (3, 0));
+}
+
+#[test]
+fn a_killed_member_keeps_its_data_and_restarts_with_the_printed_command() {
+    let dir = memory_dir();
+    std::fs::create_dir(dir.path().join("it's here")).unwrap();
+    let mut cluster = command(&["cluster", "--members", "1", "--dir", "it's here", "--server"]);
+    let mut cluster = Process::spawn(cluster.arg(server_binary()).current_dir(&dir)).unwrap();
+    let started = cluster.wait_for_line(", process ").unwrap();
+    let (endpoint, pid) = started.strip_prefix("m1: ").unwrap().split_once(", process ").unwrap();
+    let put = command(&["put", "--total", "1", "--warm-up", "0", "--endpoints", endpoint]).output().unwrap();
+    assert!(put.status.success(), "{put:?}");
+    kill_process(Pid::from_raw(pid.trim().parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+
+    let line = format!("exec {}", cluster.wait_for_line("--initial-cluster=").unwrap());
+    let mut member = Process::start({
+        let mut shell = Command::for_test("sh");
+        shell.args(["-c", &line]);
+        shell
+    });
+    assert_eq!(member.address().to_string(), endpoint);
+    let record = command(&["record", "-", "--duration", "0", "--endpoints", endpoint]).output().unwrap();
+    assert!(text(&record.stderr).contains("saved 1 keys"), "{record:?}");
+    drop(member);
+    assert!(cluster.terminate().unwrap().success(), "{}", cluster.log());
+    assert_eq!(entries(&dir.path().join("it's here")).len(), 0);
 }
 
 #[test]

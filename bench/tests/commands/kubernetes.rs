@@ -93,7 +93,7 @@ fn does_not_touch_existing_keys() {
     let message = text(&output.stderr);
     assert!(message.contains("--prefix /registry: ") && message.contains("keys exist already"), "{message}");
     assert_eq!(fake.keys(), keys);
-    let elsewhere = ["--prefix", "/elsewhere", "--duration", "300ms"];
+    let elsewhere = ["--prefix", "/elsewhere", "--duration", "300ms", "--allow-other-keys"];
     measured(load(&fake, &[&CLUSTER[..], &elsewhere].concat()), 0);
     assert_eq!(fake.keys(), keys);
 }

@@ -16,6 +16,7 @@ mod load;
 mod maintenance;
 mod member_disks;
 mod other_keys;
+mod outputs;
 mod parts;
 mod presets;
 mod replay;

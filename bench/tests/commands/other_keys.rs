@@ -1,7 +1,7 @@
-//! No load writes among the keys of an application, unless it is told to.
+//! No load writes among the keys of an application or compacts their history, unless it is told to.
 
 use crate::fake::{Fake, Faults};
-use crate::{assert_error, load_line, measured};
+use crate::{assert_error, command, load_line, measured};
 
 #[test]
 fn every_load_that_writes_rejects_the_store_of_kubernetes() {
@@ -53,4 +53,19 @@ fn the_check_reads_beyond_its_first_page() {
     (0..50_001).for_each(|number| fake.put(&format!("key-{number:012}")));
     fake.put("key-of-an-application");
     assert_error(&load_line(&fake, "put --total 1").output().unwrap(), "key-of-an-application");
+}
+
+#[test]
+fn a_load_that_compacts_or_defragments_rejects_any_other_key() {
+    // Before and after the prefixes.
+    for other in ["/app/mode", "/registry0"] {
+        let fake = Fake::start(Faults::default());
+        fake.put(other);
+        for line in ["kubernetes", "perf --auto-compact", "datascale --auto-defrag"] {
+            let mut load = command(&Vec::from_iter(line.split(' ')));
+            let output = load.args(["--endpoints", &fake.address.to_string()]).output().unwrap();
+            assert_error(&output, &format!("which has the key \"{other}\""));
+            assert_eq!(fake.keys(), [other], "{line}");
+        }
+    }
 }

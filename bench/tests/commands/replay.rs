@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
@@ -13,7 +14,7 @@ use tempfile::TempDir;
 use crate::cluster::graven_member;
 use crate::fake::watch::Fault;
 use crate::fake::{Fake, Faults};
-use crate::{command, measured, rejected, send_ctrl_c, text};
+use crate::{assert_error, command, measured, rejected, send_ctrl_c, text};
 
 /// A key and its value. `None` is a deletion.
 type Change = (String, Option<String>);
@@ -36,12 +37,17 @@ fn encode(changes: &[Change]) -> Vec<u8> {
 }
 
 fn decode(path: &Path) -> Vec<Change> {
-    let bytes = zstd::decode_all(&fs::read(path).unwrap()[..]).unwrap();
+    decode_bytes(&fs::read(path).unwrap())
+}
+
+/// Each byte is one character.
+fn decode_bytes(compressed: &[u8]) -> Vec<Change> {
+    let bytes = zstd::decode_all(compressed).unwrap();
     let (mut rest, mut changes) = (&bytes[..], Vec::new());
     while let Some(header) = rest.split_off(..9) {
         let [key, value] = [1, 5].map(|at| {
             let length = u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
-            text(rest.split_off(..length as usize).unwrap())
+            String::from_iter(rest.split_off(..length as usize).unwrap().iter().copied().map(char::from))
         });
         changes.push((key, (header[0] == 0).then_some(value)));
     }
@@ -80,8 +86,7 @@ impl Store {
         let path = self.dir.path().join("recording");
         let mut record = command(&["record", "--endpoints", &self.endpoint, "--duration", "0"]);
         let output = record.args(more).arg(&path).output().unwrap();
-        let stderr = text(&output.stderr);
-        assert!(output.status.success() && stderr.contains("including secrets"), "{stderr}");
+        assert!(output.status.success(), "{}", text(&output.stderr));
         path
     }
 }
@@ -104,6 +109,32 @@ fn a_replay_of_a_recording_makes_the_same_changes() {
     assert_eq!(decode(&recording), in_first_copy(history()));
     second.replay(&recording, "1", "1");
     assert_eq!(decode(&second.record(&["--from-revision", "1"])), in_first_copy(decode(&recording)));
+}
+
+#[test]
+fn a_recording_is_private_and_has_random_bytes_for_secrets() {
+    let store = Store::start();
+    let keys = ["/registry/secrets/a/b", "/other-prefix/secrets/a/b", "/vault/a", "/registry/pods/a/b"];
+    let file = store.dir.path().join("history");
+    fs::write(&file, encode(&keys.map(|key| (key.to_owned(), Some(VALUE.to_owned()))))).unwrap();
+    store.replay(&file, "1", "1");
+    let flags = ["--uncompressed-prefixes", "/none/, /graven-bench/copy-0000:/vault/"];
+    let saved_keys = store.record(&flags);
+    assert_eq!(saved_keys.metadata().unwrap().mode() & 0o777, 0o600);
+    let record = || command(&["record", "--duration", "0", "--endpoints", &store.endpoint]);
+    assert_error(&record().arg(&saved_keys).output().unwrap(), "give the name of a new file");
+    let saved_changes = record().args(flags).args(["--from-revision", "1", "-"]).output().unwrap();
+    for changes in [decode(&saved_keys), decode_bytes(&saved_changes.stdout)] {
+        let values = Vec::from_iter(changes.into_iter().map(|(key, value)| (key, value.unwrap())));
+        for (key, value) in &values {
+            assert_eq!(
+                (value.chars().count(), value == VALUE),
+                (VALUE.len(), key.contains("/pods/")),
+                "{key}"
+            );
+        }
+        assert_eq!(values.iter().map(|(_, value)| value).collect::<HashSet<_>>().len(), keys.len());
+    }
 }
 
 #[test]

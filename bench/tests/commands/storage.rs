@@ -48,6 +48,15 @@ fn names(report: &Value) -> Vec<String> {
 
 /// The only row of `storage` that starts a server. The server and its data must be gone afterwards.
 #[test]
+fn stdout_gets_one_document_for_all_rows() {
+    let dir = memory_dir();
+    let output = run(dir.path(), &["--only", "wal-1,wal-64", "--json", "-"]);
+    assert!(output.status.success(), "{}", errors(&output));
+    assert_eq!(names(&serde_json::from_slice(&output.stdout).unwrap()), ["wal-1", "wal-64"]);
+    assert_error(&run(dir.path(), &["--json", "-", "--resume"]), "give a regular file");
+}
+
+#[test]
 fn the_memory_of_a_member_is_measured() {
     let dir = memory_dir();
     let out = memory_dir();

@@ -15,13 +15,14 @@ use std::time::Duration;
 
 use bench::measure::{
     Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration, units,
+    write_json,
 };
 use clap::Args;
 use find_nodes::Finder;
 use turns::MIN_NODES;
 pub(crate) use turns::Plan;
 
-use crate::document::{Document, Ending, Kind, Verdict, write_json};
+use crate::document::{Document, Ending, Kind, Verdict};
 pub(crate) use crate::phase::Target;
 use crate::phase::Thresholds;
 use crate::stall_monitor::StallMonitor;

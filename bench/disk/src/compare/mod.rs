@@ -9,12 +9,11 @@ mod page;
 mod ranking;
 mod rows;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use bench::measure::units::{number, percent};
 use bench::measure::{
-    Error, Result, Table, check_outputs_beside, print_line, printable, public_path, read_text,
+    Error, Result, Table, check_outputs_beside, print_line, printable, public_path, read_text, write_output,
 };
 use bench::ssd;
 use bench::ssd::report::Report;
@@ -59,7 +58,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
             Reports::Disks(disks) => page::page(disks),
             Reports::Drives(drives) => drives::page(drives),
         };
-        fs::write(path, page.html()).map_err(Error::io("write", path))?;
+        write_output(path, page.html())?;
     }
     Ok(Outcome::Fit)
 }

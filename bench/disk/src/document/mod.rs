@@ -2,7 +2,6 @@
 
 mod measurement;
 
-use std::fs;
 use std::path::Path;
 
 use bench::measure::report::Fact;
@@ -141,7 +140,7 @@ impl Document {
         first && disturbance.is_none() && over_time.is_none() && prediction.is_none() && verdict.is_none()
     }
 
-    /// Reads a file written by [`write_json`].
+    /// Reads a file written by [`bench::measure::write_json`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
         Document::parse(path, read_text(path)?)
     }
@@ -160,12 +159,6 @@ impl Document {
         commit.chain(prediction).for_each(normalize_method);
         Ok(document)
     }
-}
-
-/// Writes indented JSON with a final newline.
-pub(crate) fn write_json(report: &impl Serialize, path: &Path) -> Result<()> {
-    let text = serde_json::to_string_pretty(report).expect("a report is plain data");
-    fs::write(path, text + "\n").map_err(Error::io("write", path))
 }
 
 /// Replaces a sync method name from an older report with the server's name for it.
@@ -301,6 +294,10 @@ pub(crate) struct Timeouts {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use bench::measure::write_json;
+
     use super::*;
 
     #[test]

@@ -14,11 +14,11 @@ use std::time::Duration;
 use bench::measure::disks::{DeviceStack, WriteCache};
 use bench::measure::{
     BLOCK, DeviceCounter, Error, Result, Setup, check_outputs, guard, number_and_unit, parse_bytes,
-    parse_duration,
+    parse_duration, write_json,
 };
 use clap::Args;
 
-use crate::document::{Document, Ending, Fitness, Kind, Measurement, Program, write_json};
+use crate::document::{Document, Ending, Fitness, Kind, Measurement, Program};
 use crate::endurance::{EndedBy, Endurance, Load, LoadResult, Recovery, Sample, Wear, is_at_rate, last};
 use crate::phase::{Target, Thresholds};
 use crate::stall_monitor::StallMonitor;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use bench::measure::{Error, HOST, Result, Setup, guard, note, print_line, public_command};
+use bench::measure::{Error, HOST, Result, Setup, guard, note, print_line, public_command, write_json};
 use clap::Args;
 
 use super::cut::record::{self, RecordedRun, Runs};
@@ -10,7 +10,7 @@ use super::cut::reporter::fetch;
 use super::cut::run_dir::{self, RUN_DIR, RunDir, Uptime, location, public_location};
 use super::cut::verify::{Finding, Kind, Verdict, seconds, verify};
 use crate::Outcome;
-use crate::document::{FORMAT, write_json};
+use crate::document::FORMAT;
 
 /// Further findings are only counted.
 const MAX_SHOWN: usize = 20;

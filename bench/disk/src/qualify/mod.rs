@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bench::measure::units::bytes;
 use bench::measure::{
-    Error, Result, Setup, Stop, WalMethod, check_outputs, free_bytes, guard, note, parse_duration,
-    public_path,
+    Error, Result, Setup, Stop, WalMethod, check_outputs, free_bytes, guard, is_stream, note, parse_duration,
+    public_path, write_json,
 };
 use clap::Args;
 
-use crate::document::{Document, Ending, write_json};
+use crate::document::{Document, Ending};
 use crate::phase::{Context, Settings, Target, Thresholds};
 use crate::report::{self, show, write_page};
 use crate::stall_monitor::StallMonitor;
@@ -84,11 +84,12 @@ fn measure(
 ) -> Result<(), (&'static str, Error)> {
     for phase in phases {
         let failed = |error| (phase.name, error);
-        session.run(phase).map_err(failed)?;
-        // Save after each phase, so that the results survive a later failure.
-        if let Some(path) = json {
-            write_json(&session.document, path).map_err(failed)?;
-        }
+        let result = session.run(phase);
+        // The results must survive a failure. So a file is saved after each phase, and a stream once a phase has failed.
+        let has_failed = result.as_ref().is_err_and(|error| !matches!(error, Error::Interrupted));
+        let due = json.filter(|path| if is_stream(path) { has_failed } else { result.is_ok() });
+        let saved = due.map_or(Ok(()), |path| write_json(&session.document, path));
+        result.and(saved).map_err(failed)?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use base::threads::lock;
-use bench::measure::{Error, Result, guard};
+use bench::measure::{Error, Result, guard, write_output};
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
 use prometheus::{
@@ -176,8 +176,6 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// so that stale figures do not look current.
 pub(super) struct TextFile {
     path: PathBuf,
-    /// The temporary file. The collector ignores its extension.
-    next: PathBuf,
     writer: Option<(Sender<()>, JoinHandle<()>)>,
     failed: Arc<Mutex<Option<Error>>>,
 }
@@ -191,22 +189,19 @@ impl TextFile {
                 "--textfile {path}: the collector reads only names that end in .prom: give such a name"
             )));
         }
-        let next = path.with_extension(format!("prom.{}", std::process::id()));
-        for path in [path, &next] {
-            guard::check_output("--textfile", path)?;
-            check_is_ours(path)?;
-        }
-        Ok(TextFile { path: path.to_owned(), next, writer: None, failed: Arc::default() })
+        guard::check_output("--textfile", path)?;
+        check_is_ours(path)?;
+        Ok(TextFile { path: path.to_owned(), writer: None, failed: Arc::default() })
     }
 
     /// Writes the metrics now and then periodically.
     pub(super) fn start(&mut self, interval: Duration, metrics: Arc<Metrics>) -> Result<()> {
-        replace(&self.next, &self.path, &metrics)?;
+        write_output(&self.path, metrics.text())?;
         let (wake, woken) = mpsc::channel();
-        let (next, path, failed) = (self.next.clone(), self.path.clone(), Arc::clone(&self.failed));
+        let (path, failed) = (self.path.clone(), Arc::clone(&self.failed));
         let thread = thread::Builder::new().name("textfile".to_owned()).spawn(move || {
             while woken.recv_timeout(interval) != Err(RecvTimeoutError::Disconnected) {
-                if let Err(error) = replace(&next, &path, &metrics) {
+                if let Err(error) = write_output(&path, metrics.text()) {
                     *lock(&failed) = Some(error);
                     return;
                 }
@@ -237,7 +232,6 @@ impl Drop for TextFile {
         let _ = thread.join();
         // If removal fails, the timestamp metric shows that the file is stale.
         let _ = fs::remove_file(&self.path);
-        let _ = fs::remove_file(&self.next);
     }
 }
 
@@ -245,19 +239,14 @@ impl Drop for TextFile {
 fn check_is_ours(path: &Path) -> Result<()> {
     let Ok(found) = path.symlink_metadata() else { return Ok(()) };
     let mut begin = vec![0; PREFIX.len()];
-    let read = File::open(path).and_then(|mut file| file.read_exact(&mut begin));
-    if found.is_file() && read.is_ok() && begin == PREFIX.as_bytes() {
+    let mut read = || File::open(path).and_then(|mut file| file.read_exact(&mut begin));
+    if found.is_file() && read().is_ok() && begin == PREFIX.as_bytes() {
         return Ok(());
     }
     Err(Error::Usage(format!(
         "--textfile {}: exists and was not written by graven-disk watch: give another name, or move it away",
         path.display()
     )))
-}
-
-fn replace(next: &Path, path: &Path, metrics: &Metrics) -> Result<()> {
-    fs::write(next, metrics.text()).map_err(Error::io("write", next))?;
-    fs::rename(next, path).map_err(Error::io("replace", path))
 }
 
 #[cfg(test)]

@@ -41,8 +41,8 @@ pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
         return Ok(());
     }
     Err(rejected(format!(
-        "{} keys exist already. If they are Kubernetes' own, use a test cluster: under any prefix, this load compacts the \
-         history of the whole store. If a killed load has left them, delete them",
+        "{} keys exist already. If they are Kubernetes' own, use a test cluster. If a killed load has left \
+         them, delete them",
         there.count
     )))
 }

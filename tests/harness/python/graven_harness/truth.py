@@ -112,7 +112,7 @@ def control_plane(member: Member, bench: Path, device: Device, limits: contextli
         # The rates do not depend on the pods, and long lists would measure the CPU.
         flags = [f"--nodes={device.disk.nodes}", "--pods-per-node=1", f"--speed={SPEED}", f"--duration={SECONDS}s",
                  f"--warm-up={WARM_UP_SECONDS}s", f"--endpoints={member.endpoint}", f"--json={out}/load.json"]
-        command = [*disks.priority(arguments), str(bench), "kubernetes", *flags]
+        command = [*disks.priority(arguments), str(bench), "kubernetes", "--allow-other-keys", *flags]
         load = group.start("the load", command, **disks.OWN_SESSION)
         created_last = {"key": b64("/registry/configmaps/"), "range_end": b64("/registry/configmaps0")}
         wait_until("objects exist", lambda: member.request("kv/range", count_only=True, **created_last).get("count"))

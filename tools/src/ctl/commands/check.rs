@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use bench::{CheckError, CheckRequest, EtcdCheck, Login};
 use net::discovery::{Address, Target};
 
-use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind};
+use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
 
@@ -25,6 +25,11 @@ const AUTO_COMPACT: Flag = Flag::new(
 );
 const AUTO_DEFRAG: Flag =
     Flag::new("auto-defrag", Kind::Bool(false), "Defragment storage after test is finished.");
+const ALLOW_OTHER_KEYS: Flag = Flag::new(
+    "allow-other-keys",
+    Kind::Bool(false),
+    "Compact or defragment even if the store has other keys.",
+);
 
 static PERF: Command = Command {
     usage: "perf [options]",
@@ -43,7 +48,9 @@ static PERF: Command = Command {
         ),
         AUTO_COMPACT,
         AUTO_DEFRAG,
+        ALLOW_OTHER_KEYS,
     ],
+    native_flags: &[ALLOW_OTHER_KEYS.name],
     arguments: Arguments::Rejected,
     action: Action::Run(|invocation| run(EtcdCheck::Perf, invocation)),
     ..Command::EMPTY
@@ -66,7 +73,9 @@ static DATASCALE: Command = Command {
         ),
         AUTO_COMPACT,
         AUTO_DEFRAG,
+        ALLOW_OTHER_KEYS,
     ],
+    native_flags: &[ALLOW_OTHER_KEYS.name],
     arguments: Arguments::Rejected,
     action: Action::Run(|invocation| run(EtcdCheck::Datascale, invocation)),
     ..Command::EMPTY
@@ -142,5 +151,6 @@ fn request(session: &Session, flags: &Flags) -> Result<CheckRequest, Exit> {
         prefix: flags.text("prefix").to_owned(),
         auto_compact: flags.bool("auto-compact"),
         auto_defrag: flags.bool("auto-defrag"),
+        allow_other_keys: flags.bool(ALLOW_OTHER_KEYS.name) || session.style.mode == Mode::Etcd,
     })
 }

@@ -96,6 +96,15 @@ fn run_to_the_verdict() -> anyhow::Result<()> {
 
 /// After Ctrl-C in the second phase, the results of the first are shown, saved and marked as incomplete.
 #[test]
+fn stdout_gets_one_document_for_all_phases() {
+    let dir = TempDir::new().unwrap();
+    let output = super::quick(dir.path(), &["--allow-tmpfs", "--phases", "environment", "--json", "-"]);
+    assert!(output.status.success(), "{output:?}");
+    let document: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(document["ending"], "complete");
+}
+
+#[test]
 fn every_output_marks_an_interrupted_run() {
     let dir = TempDir::new().unwrap();
     let measured = dir.path().join("disk");
