@@ -30,6 +30,7 @@ mod replica_flags;
 mod replicas;
 mod restore;
 pub(crate) mod retry;
+mod snapshot_save;
 pub(crate) mod snapshots;
 mod thread_limits;
 mod usage;

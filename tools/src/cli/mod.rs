@@ -127,7 +127,7 @@ pub(crate) fn os_error(error: &std::io::Error) -> String {
     error.to_string().split(" (os error").next().unwrap_or_default().to_lowercase()
 }
 
-/// etcd's exit codes, plus `Undecided` and `Incomplete`.
+/// etcd's exit codes, plus `Undecided`, `Incomplete` and `MayBeOld`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     Success,
@@ -142,6 +142,8 @@ pub(crate) enum Code {
     Interrupted,
     /// `changes` or `undo` did its work, but has left out what it reported.
     Incomplete,
+    /// `snapshot save` has saved a file, but its member has not caught up with a leader.
+    MayBeOld,
     BadArgs,
     /// The exit code of a child process, or any code without a name.
     Other(u8),
@@ -157,6 +159,7 @@ impl Code {
             Code::BadFeature => 4,
             Code::Interrupted => 5,
             Code::Incomplete => 7,
+            Code::MayBeOld => 8,
             Code::BadArgs => 128,
             Code::Other(number) => number,
         }

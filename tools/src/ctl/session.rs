@@ -46,7 +46,9 @@ impl Session {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(Exit::error)?;
-        let mut settings = Settings::from_flags(flags, mode, || password::prompt("Password: ", mode))?;
+        // etcdctl prompts on stdout, which may get the snapshot.
+        let prompt_mode = if is_save { Mode::Native } else { mode };
+        let mut settings = Settings::from_flags(flags, mode, || password::prompt("Password: ", prompt_mode))?;
         if is_save && !flags.is_changed("keepalive-timeout") {
             settings.keepalive_timeout = SAVE_KEEPALIVE_TIMEOUT;
         }

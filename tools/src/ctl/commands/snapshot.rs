@@ -1,25 +1,26 @@
-//! The `snapshot save` command: atomically saves a member's state to a file.
+//! The `snapshot save` command: saves a member's state to a file or a stream.
 
 use std::ffi::OsString;
-use std::fs;
-use std::fs::{File, OpenOptions};
 use std::io::{IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use base::text::{Progress, byte_size};
 use rustix::process::Signal;
+use server_base::admin_api::gravenpb::LimitExpiriesRequest;
+use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::output::{Content, Destination, Output};
 use sha2::{Digest as _, Sha256};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::mutex::StopSignals;
 use crate::cli::{Action, Code, Command, Exit, Group, Invocation, Mode, os_error, write_err, write_out};
-use crate::ctl::client::CallError;
+use crate::ctl::client::{CallError, Client, Deadline};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
 
@@ -59,8 +60,11 @@ const EXAMPLES: &str = "  # Save snapshot to a given file
   # Save snapshot with desirable time format
   {ctl} snapshot save /mnt/backup/etcd/backup_$(date +%Y%m%d_%H%M%S).db";
 
-/// Applies unless `--dial-timeout` is longer. The transfer itself is limited only by an explicit `--command-timeout`.
+/// For connecting, and again for catching up, unless `--dial-timeout` is longer. The transfer itself is limited only by an
+/// explicit `--command-timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before a member without a leader is asked again.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// In characters.
 const BAR_WIDTH: u64 = 30;
@@ -87,16 +91,14 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         .run(session.client.authenticate(login_deadline))
         .map_err(|exit| Exit { code: Code::Interrupted, ..exit })?;
     let limit = invocation.flags.is_changed("command-timeout").then(|| session.deadline()).flatten();
-    let connect_timeout = match invocation.mode() {
-        Mode::Native => CONNECT_TIMEOUT.max(session.dial_timeout),
-        // etcdctl waits forever.
-        Mode::Etcd => Duration::MAX,
-    };
+    let destination = Destination::of(&path).map_err(|error| interrupted(&cannot_open(&path, &error)))?;
     let saved = session.run(async {
         let work = async {
             tokio::select! {
-                saved = receive(&session, &path, connect_timeout) => saved,
-                name = stopped() => Err(format!("stopped by {name}")),
+                // The signals must be caught before the file exists. A stream leaves nothing to remove.
+                biased;
+                name = stopped(), if !destination.is_stream() => Err(format!("stopped by {name}")),
+                saved = receive(&session, &path, &destination, limit) => saved,
             }
         };
         match limit {
@@ -106,12 +108,24 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 .unwrap_or_else(|_| Err("context deadline exceeded".to_owned())),
         }
     });
-    let version = saved.map_err(|why| interrupted(&why))?;
-    write_out(format!("Snapshot saved at {}\n", path.display()).as_bytes());
+    let Saved { version, doubt } = saved.map_err(|why| interrupted(&why))?;
+    let mut text = format!("Snapshot saved at {}\n", path.display());
     if !version.is_empty() {
-        write_out(format!("Server version {version}\n").as_bytes());
+        text += &format!("Server version {version}\n");
     }
-    Ok(())
+    if destination.is_stream() {
+        write_err(&text)
+    } else {
+        write_out(text.as_bytes())
+    }
+    doubt.map_or(Ok(()), |why| {
+        let member = &endpoints[0];
+        let message = format!(
+            "the snapshot is complete, but may be old: {member} has not caught up with a leader ({why}). Save another \
+             from a voter that has a quorum. If there is none, compare the revisions with `gravenutl snapshot status`"
+        );
+        Err(Exit::new(Code::MayBeOld, message))
+    })
 }
 
 /// Catches SIGINT and SIGTERM, so that the partial file gets removed.
@@ -120,9 +134,20 @@ async fn stopped() -> &'static str {
     if signals.next().await == Signal::INT { "SIGINT" } else { "SIGTERM" }
 }
 
-async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> Result<String, String> {
-    let mut file = SnapshotFile::create(path)?;
-    let (mut next, mut snapshot) = open(session, connect_timeout).await?;
+struct Saved {
+    version: String,
+    /// Why the snapshot may lack acknowledged writes.
+    doubt: Option<String>,
+}
+
+async fn receive(
+    session: &Session,
+    path: &Path,
+    destination: &Destination,
+    limit: Deadline,
+) -> Result<Saved, String> {
+    let mut file = SnapshotFile::create(path, destination, limit)?;
+    let ((mut next, mut snapshot), doubt) = open(session, limit).await?;
     let mut display = Display { progress: None, drawn: None, is_terminal: std::io::stderr().is_terminal() };
     let mut version = String::new();
     while let Some(message) = next {
@@ -133,23 +158,66 @@ async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> R
     }
     display.clear();
     file.complete()?;
-    Ok(version)
+    Ok(Saved { version, doubt })
 }
 
 /// The first message, and the stream of the others.
 type Opened = (Option<pb::SnapshotResponse>, Streaming<pb::SnapshotResponse>);
 
-async fn open(session: &Session, connect_timeout: Duration) -> Result<Opened, String> {
+/// Also returns [`Saved::doubt`].
+async fn open(session: &Session, limit: Deadline) -> Result<(Opened, Option<String>), String> {
     let (client, mut renewal) = (&session.client, Renewal::default());
+    let is_native = session.style.mode == Mode::Native;
+    // etcdctl waits forever.
+    let timeout = if is_native { CONNECT_TIMEOUT.max(session.dial_timeout) } else { Duration::MAX };
     loop {
-        let connected = tokio::time::timeout(connect_timeout, client.connected()).await;
-        let (_, channel) = connected.map_err(|_| format!("no connection within {connect_timeout:?}"))?;
+        let connected = tokio::time::timeout(timeout, client.connected()).await;
+        let (_, channel) = connected.map_err(|_| format!("no connection within {timeout:?}"))?;
+        // Half of the remaining time is left for the transfer.
+        let patience =
+            limit.map_or(timeout, |limit| timeout.min(limit.saturating_duration_since(Instant::now()) / 2));
+        let doubt = if is_native { catch_up(client, &channel, patience).await.err() } else { None };
         match request(session, &channel).await {
             Err(status) if renewal.may_cure(client, status.message()) => {
                 renewal.log_in(client, session.deadline()).await.map_err(|failure| failure.to_string())?;
             }
-            opened => return opened.map_err(|status| CallError::from(status).to_string()),
+            Err(status) => return Err(CallError::from(status).to_string()),
+            Ok(opened) => return Ok((opened, doubt)),
         }
+    }
+}
+
+/// Waits until the member at `channel` has every write that was acknowledged before this call. It outlasts an election.
+async fn catch_up(client: &Client, channel: &Channel, patience: Duration) -> Result<(), String> {
+    let attempts = async {
+        loop {
+            match read_linearizably(client, channel).await {
+                Err(status)
+                    if status.code() == tonic::Code::Unavailable
+                        && status.message().starts_with("etcdserver: ") => {}
+                read => return read.map_err(|status| CallError::from(status).to_string()),
+            }
+            tokio::time::sleep(CATCH_UP_INTERVAL).await;
+        }
+    };
+    let result = tokio::time::timeout(patience, attempts).await;
+    result.unwrap_or_else(|_| Err(format!("waited for {patience:.1?}")))
+}
+
+async fn read_linearizably(client: &Client, channel: &Channel) -> Result<(), Status> {
+    let range = pb::RangeRequest { key: "\0".into(), count_only: true, ..pb::RangeRequest::default() };
+    match client.send(channel, KvClient::range, range).await {
+        // A learner of Graven serves this linearizable call. One of etcd serves none.
+        Err(status) if status.message() == "etcdserver: rpc not supported for learner" => {
+            match client
+                .send(channel, LimitsClient::expiries, LimitExpiriesRequest { linearizable: true })
+                .await
+            {
+                Err(other) if other.code() == tonic::Code::Unimplemented => Err(status),
+                read => read.map(drop),
+            }
+        }
+        read => read.map(drop),
     }
 }
 
@@ -196,50 +264,47 @@ impl Display {
 /// The length of the SHA-256 hash that follows the database.
 const HASH_BYTES: usize = 32;
 
-/// The output file of `snapshot save`. It keeps a temporary name until it is complete and its checksum matches.
-///
-/// Removes the temporary file if dropped before [`SnapshotFile::complete`].
-pub(super) struct SnapshotFile {
+/// The output of `snapshot save`. A file keeps a temporary name until it is complete and its checksum matches.
+struct SnapshotFile {
     path: PathBuf,
-    part: PathBuf,
-    file: File,
+    /// The name that is being written.
+    written: PathBuf,
+    output: Output,
     hash: Sha256,
     /// The size of the database, from the first message.
     total: Option<u64>,
     received: u64,
     trailer: Vec<u8>,
-    is_complete: bool,
+}
+
+fn cannot_open(path: &Path, error: &std::io::Error) -> String {
+    format!("could not open {0} (open {0}: {1})", path.display(), os_error(error))
 }
 
 impl SnapshotFile {
-    pub(super) fn create(path: &Path) -> Result<SnapshotFile, String> {
-        let mut part = path.as_os_str().to_owned();
-        part.push(".part");
-        let part = PathBuf::from(part);
-        // An existing file of that name may be a symlink, or readable by others.
-        let _ = fs::remove_file(&part);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part);
-        let name = part.display();
-        let file =
-            file.map_err(|error| format!("could not open {name} (open {name}: {})", os_error(&error)))?;
+    /// A stream waits for its reader until `limit`.
+    fn create(path: &Path, destination: &Destination, limit: Deadline) -> Result<SnapshotFile, String> {
+        let written = destination.part().unwrap_or_else(|| path.to_owned());
+        let is_late = move || limit.is_some_and(|limit| Instant::now() >= limit);
         Ok(SnapshotFile {
             path: path.to_owned(),
-            part,
-            file,
+            output: destination
+                .open(Content::UserData, is_late)
+                .map_err(|error| cannot_open(&written, &error))?,
+            written,
             hash: Sha256::new(),
             total: None,
             received: 0,
             trailer: Vec::new(),
-            is_complete: false,
         })
     }
 
-    pub(super) fn total(&self) -> u64 {
+    fn total(&self) -> u64 {
         self.total.unwrap_or_default()
     }
 
     /// Appends a chunk. `remaining` is the number of database bytes after it.
-    pub(super) fn take(&mut self, blob: &[u8], remaining: u64) -> Result<(), String> {
+    fn take(&mut self, blob: &[u8], remaining: u64) -> Result<(), String> {
         let total = *self.total.get_or_insert((blob.len() as u64).saturating_add(remaining));
         if self.received < total {
             self.received += blob.len() as u64;
@@ -253,13 +318,13 @@ impl SnapshotFile {
                 return Err(format!("received more than the announced {total} bytes"));
             }
         }
-        self.file.write_all(blob).map_err(|error| {
-            format!("could not write snapshot: write {}: {}", self.part.display(), os_error(&error))
+        self.output.write_all(blob).map_err(|error| {
+            format!("could not write snapshot: write {}: {}", self.written.display(), os_error(&error))
         })
     }
 
     /// Verifies the hash, syncs the file and renames it to its final name.
-    pub(super) fn complete(mut self) -> Result<(), String> {
+    fn complete(mut self) -> Result<(), String> {
         if self.trailer.len() != HASH_BYTES || self.received < self.total() {
             let bytes = self.received + self.trailer.len() as u64;
             return Err(format!("sha256 checksum not found [bytes: {bytes}]"));
@@ -267,35 +332,12 @@ impl SnapshotFile {
         if std::mem::take(&mut self.hash).finalize()[..] != self.trailer[..] {
             return Err("the received snapshot is corrupt: sha256 checksum mismatch".to_owned());
         }
-        self.file.sync_all().map_err(|error| format!("could not fsync snapshot: {error}"))?;
-        let (part, path) = (self.part.display(), self.path.display());
-        if !self.owns_part_file() {
-            return Err(format!(
-                "could not rename {part} to {path} (it was removed, or replaced by another save)"
-            ));
-        }
-        fs::rename(&self.part, &self.path).map_err(|error| {
+        let (part, path) = (self.written.display(), self.path.display());
+        self.output.complete().map_err(|error| match self.path.is_dir() {
             // Go checks for a directory before it calls rename.
-            let why = if self.path.is_dir() { "file exists".to_owned() } else { os_error(&error) };
-            format!("could not rename {part} to {path} (rename {part} {path}: {why})")
-        })?;
-        self.is_complete = true;
-        base::files::sync_parent(&self.path)
-            .map_err(|error| format!("could not fsync the directory of {path}: {error}"))
-    }
-
-    /// False if the temporary file was removed, or replaced by a later save to the same path.
-    fn owns_part_file(&self) -> bool {
-        let id = |found: fs::Metadata| (found.dev(), found.ino());
-        self.part.symlink_metadata().map(id).ok() == self.file.metadata().map(id).ok()
-    }
-}
-
-impl Drop for SnapshotFile {
-    fn drop(&mut self) {
-        if !self.is_complete && self.owns_part_file() {
-            let _ = fs::remove_file(&self.part);
-        }
+            true => format!("could not rename {part} to {path} (rename {part} {path}: file exists)"),
+            false => format!("could not save {path}: {}", os_error(&error)),
+        })
     }
 }
 
@@ -329,13 +371,19 @@ mod tests {
 
 #[cfg(test)]
 mod snapshot_file_tests {
+    use std::fs;
+
     use super::*;
 
     /// Each chunk with the number of bytes that remain after it.
     type Messages<'m> = &'m [(&'m [u8], u64)];
 
+    fn create(path: &Path) -> SnapshotFile {
+        SnapshotFile::create(path, &Destination::of(path).unwrap(), None).unwrap()
+    }
+
     fn save(path: &Path, messages: Messages<'_>) -> Result<(), String> {
-        let mut file = SnapshotFile::create(path)?;
+        let mut file = create(path);
         messages.iter().try_for_each(|(blob, remaining)| file.take(blob, *remaining))?;
         file.complete()
     }
@@ -355,13 +403,15 @@ mod snapshot_file_tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         fs::write(&path, "last night").unwrap();
-        let mut first = SnapshotFile::create(&path).unwrap();
-        let second = SnapshotFile::create(&path).unwrap();
+        let mut first = create(&path);
+        let mut second = create(&path);
         first.take(b"data", 0).unwrap();
         first.take(&Sha256::digest(b"data"), 0).unwrap();
-        assert!(first.complete().unwrap_err().contains("another save"));
+        assert!(first.complete().unwrap_err().contains("another command"));
         assert_eq!(fs::read(&path).unwrap(), b"last night");
-        assert!(second.owns_part_file());
+        second.take(b"more", 0).unwrap();
+        second.take(&Sha256::digest(b"more"), 0).unwrap();
+        second.complete().unwrap();
     }
 
     #[test]
