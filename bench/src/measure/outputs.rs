@@ -28,7 +28,7 @@ pub fn check_outputs_beside<'a>(
         let checked = Destination::of(path).and_then(|output| output.check().map(|()| output));
         let path = path.display();
         let output = checked.map_err(|error| {
-            let what = "give a file in a directory that exists and can be written";
+            let what = "give a file that can be written, in a directory that exists";
             Error::Usage(format!("{option} {path}: cannot be written: {error}; {what}"))
         })?;
         if let Some((other, _)) = seen.iter().find(|(_, taken)| taken.overlaps(&output)) {

@@ -60,7 +60,7 @@ fn a_killed_member_keeps_its_data_and_restarts_with_the_printed_command() {
         shell.args(["-c", &line]);
         shell
     });
-    assert_eq!(member.address().to_string(), endpoint);
+    assert_eq!(format!("http://{}", member.address()), endpoint);
     let record = command(&["record", "-", "--duration", "0", "--endpoints", endpoint]).output().unwrap();
     assert!(text(&record.stderr).contains("saved 1 keys"), "{record:?}");
     drop(member);

@@ -36,12 +36,13 @@ fn a_named_pipe_gets_the_document_and_ctrl_c_ends_the_wait_for_its_reader() {
     let pipe = dir.path().join("pipe");
     mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let start = || {
-        let mut load = load_line(&fake, "put --total 5 --json");
-        load.arg(&pipe).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap()
+        let mut load = load_line(&fake, "put --total 5");
+        load.arg("--json").arg(&pipe).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap()
     };
-    let load = start();
-    serde_json::from_slice::<Value>(&fs::read(&pipe).unwrap()).unwrap();
-    assert!(load.wait_with_output().unwrap().status.success());
+    let read = pipe.clone();
+    let reader = std::thread::spawn(|| fs::read(read).unwrap());
+    assert!(start().wait_with_output().unwrap().status.success());
+    serde_json::from_slice::<Value>(&reader.join().unwrap()).unwrap();
 
     let mut load = start();
     let mut table = BufReader::new(load.stdout.take().unwrap()).lines();

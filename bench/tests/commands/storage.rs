@@ -50,7 +50,7 @@ fn names(report: &Value) -> Vec<String> {
 #[test]
 fn stdout_gets_one_document_for_all_rows() {
     let dir = memory_dir();
-    let output = run(dir.path(), &["--only", "wal-1,wal-64", "--json", "-"]);
+    let output = run(dir.path(), &["--only", "wal-1", "--only", "wal-64", "--json", "-"]);
     assert!(output.status.success(), "{}", errors(&output));
     assert_eq!(names(&serde_json::from_slice(&output.stdout).unwrap()), ["wal-1", "wal-64"]);
     assert_error(&run(dir.path(), &["--json", "-", "--resume"]), "give a regular file");
