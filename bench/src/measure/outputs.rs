@@ -169,9 +169,9 @@ mod tests {
         // This succeeds only for root.
         let _ = chown(&file, Some(1), Some(2));
         let before = rights();
-        for content in [Content::Report, Content::UserData] {
+        for (content, mode) in [(Content::Report, before.0), (Content::UserData, 0o600)] {
             open_output(&file, content).unwrap().complete().unwrap();
-            assert_eq!(rights(), before);
+            assert_eq!(rights(), (mode, before.1, before.2));
         }
     }
 

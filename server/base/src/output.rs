@@ -2,7 +2,7 @@
 //!
 //! | the path leads to | how it is written |
 //! |---|---|
-//! | a regular file, or nothing | as `FILE.part`, which is renamed when it is complete. An old file's mode and owner stay |
+//! | a regular file, or nothing | as `FILE.part`, which is renamed when it is complete. An old file's owner stays, and so does a report's mode |
 //! | a pipe or a device | it is opened once, and stays what it is |
 //! | a descriptor, such as `/dev/stdout` or `-` | at its end, even if it is that of a regular file |
 //!
@@ -34,7 +34,7 @@ const WRITE_PATIENCE: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 pub enum Content {
     /// Measurements. A new file has the usual mode, and is not synced.
     Report,
-    /// Keys and values. Only its owner can read a new file, and it is synced.
+    /// Keys and values. Only its owner can read the file, and it is synced.
     UserData,
 }
 
@@ -164,8 +164,10 @@ impl Destination {
             let has_group = fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()
                 || fchown(&file, None, Some(old.gid())).is_ok();
             let kept = if has_group { 0o777 } else { 0o707 };
-            // Some file systems have no modes.
-            let _ = file.set_permissions(Permissions::from_mode(old.mode() & kept));
+            if content == Content::Report {
+                // Some file systems have no modes.
+                let _ = file.set_permissions(Permissions::from_mode(old.mode() & kept));
+            }
         }
         Ok(file)
     }
