@@ -170,6 +170,9 @@ impl Client {
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
         let thread = threads::spawn(threads::Kind::Peers, move || _ = runtime.block_on(stopped))?;
         let (dialer, thread) = (Dialer::new(options), Mutex::new(Some((stop, thread))));
+        if let Some(task) = dialer.tls.close_untrusted_connections() {
+            handle.spawn(task);
+        }
         Ok(Client(Arc::new(ClientState { runtime: handle, dialer, pools: Mutex::default(), thread })))
     }
 

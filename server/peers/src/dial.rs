@@ -27,6 +27,8 @@ pub struct DialOptions {
     pub identity: Option<(PathBuf, PathBuf)>,
     /// The CA file for peer certificates; the system's CAs if `None`.
     pub authorities: Option<PathBuf>,
+    /// A list of revoked peer certificates.
+    pub revoked: Option<PathBuf>,
     /// Whether to verify peer certificates.
     pub verify: bool,
     /// The name to verify instead of the URL's host.
@@ -48,6 +50,7 @@ impl Default for DialOptions {
         DialOptions {
             identity: None,
             authorities: None,
+            revoked: None,
             verify: true,
             server_name: None,
             allowed: AllowedNames::Anyone,
@@ -82,7 +85,7 @@ impl Drop for Connection {
 
 pub(crate) struct Dialer {
     options: DialOptions,
-    tls: Arc<Connector>,
+    pub(crate) tls: Arc<Connector>,
 }
 
 impl Dialer {
@@ -91,7 +94,8 @@ impl Dialer {
         let cacert = options.authorities.clone();
         let files =
             net::tls::Settings { cacert, cert, key, skip_verify: !options.verify, trusts_nobody: false };
-        Dialer { tls: Arc::new(Connector::new(files, options.suites.clone(), options.versions)), options }
+        let tls = Connector::new(files, options.revoked.clone(), options.suites.clone(), options.versions);
+        Dialer { tls: Arc::new(tls), options }
     }
 
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {

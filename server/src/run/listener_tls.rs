@@ -72,6 +72,14 @@ impl ListenerTls {
         });
     }
 
+    /// From now on a changed CA file or revocation list closes the connections that it no longer admits.
+    pub(super) fn close_untrusted_connections(&self, member: &Member) {
+        for task in self.clients.iter().chain(&self.peers).filter_map(|tls| tls.close_untrusted_connections())
+        {
+            member.tasks.spawn(task);
+        }
+    }
+
     /// Shows failed handshakes in the member's metrics and diagnosis.
     pub(super) fn report_failures(&self, member: &Member) {
         let mut listeners = Vec::new();

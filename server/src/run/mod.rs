@@ -159,6 +159,7 @@ impl Server {
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
         assembled.member.health.availability.set_start_phase(StartPhase::Starting);
         listener_tls.report_failures(&assembled.member);
+        listener_tls.close_untrusted_connections(&assembled.member);
         record.attach(config, &assembled.member, &assembled.data_dir);
         let dropped = assembled.member.metrics().audit_dropped_lines_total.clone();
         let audit = audit.map(|file| AuditWriter::start(file, dropped)).transpose()?;

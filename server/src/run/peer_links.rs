@@ -39,14 +39,10 @@ pub(super) fn client(config: &Config) -> Result<Client> {
     let dialing = DialOptions {
         identity: tls.dials_with.clone().or(listens_with),
         authorities,
+        revoked: settings.callers.as_ref().and_then(|callers| callers.revoked.clone()),
         verify,
         server_name,
-        allowed: settings
-            .callers
-            .as_ref()
-            .filter(|_| verify)
-            .map(|callers| callers.allowed.clone())
-            .unwrap_or_default(),
+        allowed: settings.callers.as_ref().map(|callers| callers.allowed.clone()).unwrap_or_default(),
         suites: settings.suites.clone(),
         versions: settings.versions,
         local_address: config.cluster.local_address,

@@ -1,4 +1,4 @@
-//! Certificates, keys, the CA and the revocation list are replaced under load, and no call fails.
+//! Certificates, keys, the CA and the revocation list are replaced. Only the connections that they no longer admit end.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use api::etcdserverpb::{
     RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
-use harness::test_support::{Process, member_command, memory_dir};
+use cluster_tests::{Plan, eventually};
+use harness::test_support::{Process, http, member_command, memory_dir, until};
 use net::tls::testing::{Identity, TestCa, client_config};
 use prost::Message;
 use rustls::client::Resumption;
@@ -17,7 +18,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
 
-use super::client::{Client, RANGE, framed, tls_connect};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::client::{Client, Messages, RANGE, framed, tls_connect, with_timeout};
 
 /// The number of clients that reconnect after every few calls.
 const RECONNECTING_CLIENTS: usize = 6;
@@ -96,13 +99,18 @@ impl Load {
     }
 }
 
-/// Uses one connection for the whole test: puts, and a watch that must report each of them.
-async fn put_and_watch(load: Arc<Load>, client: Client) {
+async fn watch(client: &Client) -> (Messages, h2::SendStream<bytes::Bytes>) {
     let (mut events, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
     let create = WatchCreateRequest { key: "long-lived".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
     sending.send_data(framed(&create), false).unwrap();
     events.next().await.unwrap().unwrap();
+    (events, sending)
+}
+
+/// Uses one connection for the whole test: puts, and a watch that must report each of them.
+async fn put_and_watch(load: Arc<Load>, client: Client) {
+    let (mut events, _sending) = watch(&client).await;
     while !load.is_stopped.load(Ordering::SeqCst) {
         let revision = client.put("long-lived", "v").await.unwrap();
         let seen = WatchResponse::decode(events.next().await.unwrap().unwrap()).unwrap();
@@ -179,6 +187,87 @@ async fn resumes_sessions_only_without_client_certificates() {
     assert_eq!(kinds, [HandshakeKind::Full, HandshakeKind::Resumed, HandshakeKind::Full]);
 }
 
+#[tokio::test]
+async fn a_changed_list_or_ca_file_closes_only_the_connections_that_it_no_longer_admits() {
+    let (dir, kept, removed) = (memory_dir(), TestCa::new(), TestCa::new());
+    let files = Files(dir.path().to_owned());
+    kept.identity("server").write(dir.path(), "server");
+    fs::write(files.path("ca.crt"), kept.pem() + &removed.pem()).unwrap();
+    fs::write(files.path("crl"), kept.crl(&[1])).unwrap();
+    let mut member = files.member();
+    let address = member.address();
+    let connect = async |identity: &Identity, protocol: &str| {
+        let mut config = client_config(&[&kept], Some(identity), DEFAULT_VERSIONS);
+        config.alpn_protocols = vec![protocol.into()];
+        tls_connect(address, Arc::new(config)).await.unwrap()
+    };
+    let survivor = Client::over(connect(&kept.identity("survivor"), "h2").await).await.unwrap();
+    let mut surviving_watch = watch(&survivor).await;
+
+    let revoked = kept.identity_with("revoked", |params| params.serial_number = Some(7.into()));
+    for (identity, file, contents) in
+        [(revoked, "crl", kept.crl(&[1, 7])), (removed.identity("other"), "ca.crt", kept.pem().into_bytes())]
+    {
+        let client = Client::over(connect(&identity, "h2").await).await.unwrap();
+        let mut lost_watch = watch(&client).await;
+        let mut others = Vec::new();
+        for request in [
+            http::request("GET", "/version", &[("Connection", "keep-alive")], ""),
+            http::request("POST", "/v3/watch", &[], r#"{"create_request":{"key":"YQ=="}}"#),
+        ] {
+            let mut stream = connect(&identity, "http/1.1").await;
+            stream.write_all(&request).await.unwrap();
+            with_timeout(stream.read_u8()).await.unwrap();
+            others.push(stream);
+        }
+        // The member's own certificate is renewed too, and no further handshake makes it look at the files.
+        kept.identity("server").write(dir.path(), "server");
+        replace(&files.path(file), contents);
+
+        lost_watch.0.next().await.unwrap_err();
+        for mut stream in others {
+            let _ = with_timeout(stream.read_to_end(&mut Vec::new())).await;
+        }
+        assert!(member.line("no longer trusted").contains(r#""connections":3"#), "{}", member.log());
+        survivor.put("long-lived", "v").await.unwrap();
+        surviving_watch.0.next().await.unwrap().unwrap();
+    }
+}
+
+/// A member reads raft's messages from connections that it has dialed, so both directions must end.
+#[tokio::test]
+async fn a_revoked_peer_loses_its_connections_in_both_directions() -> anyhow::Result<()> {
+    let mut cluster = Plan::of(3).peer_tls().prepare()?;
+    let (ca, dir) = (TestCa::new(), cluster.dir().to_owned());
+    fs::write(dir.join("ca.crt"), ca.pem())?;
+    fs::write(dir.join("crl"), ca.crl(&[1]))?;
+    ca.identity("peer").write(&dir, "peer");
+    ca.identity_with("revoked", |params| params.serial_number = Some(7.into())).write(&dir, "revoked");
+    cluster[2].set_flag(&format!("--peer-cert-file={}/revoked.crt", dir.display()));
+    cluster[2].set_flag(&format!("--peer-key-file={}/revoked.key", dir.display()));
+    for number in 0..2 {
+        cluster[number].set_flag(&format!("--peer-crl-file={}/crl", dir.display()));
+    }
+    cluster.start().await?;
+    for number in 0..2 {
+        let has_streams = |log: String| {
+            let lines = log.lines().filter(|line| line.contains("established TCP streaming connection"));
+            lines.count() >= 8
+        };
+        until("all streams are open", async || Ok(has_streams(cluster[number].log()))).await?;
+    }
+
+    replace(&dir.join("crl"), ca.crl(&[1, 7]));
+    for number in 0..2 {
+        let closed = || cluster[number].log().matches("closed connections whose certificate").count();
+        until("the listener and the dialer close them", async || Ok(closed() >= 2)).await?;
+        cluster[number].logs("certificate serial 07 revoked").await?;
+    }
+    eventually("a put", async || Ok(cluster[0].client().put("later", "value").await?)).await?;
+    assert_eq!(cluster[2].client().get_local("later").await?, None);
+    Ok(())
+}
+
 mod long {
     use super::*;
 
@@ -202,9 +291,7 @@ mod long {
             rounds: Default::default(),
             is_stopped: AtomicBool::new(false),
         });
-        let long_lived = load.connect().await;
         let mut clients = tokio::task::JoinSet::new();
-        clients.spawn(put_and_watch(Arc::clone(&load), long_lived));
         for number in 0..RECONNECTING_CLIENTS {
             clients.spawn(Arc::clone(&load).reconnect_loop(number));
         }
@@ -213,6 +300,7 @@ mod long {
         // The member and its clients trust both CAs, and the clients have new certificates.
         replace(&files.path("ca.crt"), old.pem() + &new.pem());
         load.switch(client_config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
+        clients.spawn(put_and_watch(Arc::clone(&load), load.connect().await));
         // Certificate and key are two files. While they do not match, the member keeps using the old pair.
         replace(&files.path("server.crt"), &new_server.certificate);
         load.wait_for_new_connections().await;

@@ -14,6 +14,8 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::front::tls::{Direction, Revocable};
+
 /// The largest `TCP_USER_TIMEOUT` that the kernel accepts.
 const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
 
@@ -79,6 +81,8 @@ pub enum NetStream {
     Unix(UnixStream),
     /// TLS over one of the other variants.
     Tls(Box<tokio_rustls::TlsStream<NetStream>>),
+    /// The socket below TLS, if the other side's certificate is verified.
+    Revocable(Box<Revocable>),
 }
 
 impl NetStream {
@@ -112,6 +116,7 @@ impl NetStream {
                 *socket = UnixStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?
             }
             NetStream::Tls(stream) => stream.get_mut().0.register_with(runtime)?,
+            NetStream::Revocable(inner) => inner.socket.register_with(runtime)?,
         }
         Ok(())
     }
@@ -136,6 +141,7 @@ impl NetStream {
             // The kernel always notices when a local peer exits.
             NetStream::Unix(_) => Ok(()),
             NetStream::Tls(stream) => stream.get_ref().0.set_user_timeout(limit),
+            NetStream::Revocable(inner) => inner.socket.set_user_timeout(limit),
         }
     }
 
@@ -152,7 +158,7 @@ impl NetStream {
             NetStream::Tcp(socket) => socket.readable().await,
             NetStream::Unix(socket) => socket.readable().await,
             // TLS may have buffered input.
-            NetStream::Tls(_) => Ok(()),
+            NetStream::Tls(_) | NetStream::Revocable(_) => Ok(()),
         }
     }
 
@@ -175,7 +181,7 @@ impl NetStream {
         let count = match self {
             NetStream::Tcp(socket) => socket.async_io(Interest::READABLE, peek).await?,
             NetStream::Unix(socket) => socket.async_io(Interest::READABLE, peek).await?,
-            NetStream::Tls(_) => return Err(io::ErrorKind::Unsupported.into()),
+            NetStream::Tls(_) | NetStream::Revocable(_) => return Err(io::ErrorKind::Unsupported.into()),
         };
         Ok((count == 1).then_some(first[0]))
     }
@@ -187,6 +193,7 @@ impl AsFd for NetStream {
             NetStream::Tcp(socket) => socket.as_fd(),
             NetStream::Unix(socket) => socket.as_fd(),
             NetStream::Tls(stream) => stream.get_ref().0.as_fd(),
+            NetStream::Revocable(inner) => inner.socket.as_fd(),
         }
     }
 }
@@ -197,6 +204,9 @@ impl AsyncRead for NetStream {
             NetStream::Tcp(socket) => Pin::new(socket).poll_read(cx, into),
             NetStream::Unix(socket) => Pin::new(socket).poll_read(cx, into),
             NetStream::Tls(stream) => Pin::new(stream).poll_read(cx, into),
+            NetStream::Revocable(inner) => {
+                inner.poll(Direction::Read, cx, |socket, cx| socket.poll_read(cx, into))
+            }
         }
     }
 }
@@ -207,6 +217,9 @@ impl AsyncWrite for NetStream {
             NetStream::Tcp(socket) => Pin::new(socket).poll_write(cx, bytes),
             NetStream::Unix(socket) => Pin::new(socket).poll_write(cx, bytes),
             NetStream::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            NetStream::Revocable(inner) => {
+                inner.poll(Direction::Write, cx, |socket, cx| socket.poll_write(cx, bytes))
+            }
         }
     }
 
@@ -219,13 +232,16 @@ impl AsyncWrite for NetStream {
             NetStream::Tcp(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
             NetStream::Unix(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
             NetStream::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            NetStream::Revocable(inner) => {
+                inner.poll(Direction::Write, cx, |socket, cx| socket.poll_write_vectored(cx, slices))
+            }
         }
     }
 
     /// TLS buffers its output, so written bytes may leave only after a flush.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            NetStream::Tcp(_) | NetStream::Unix(_) => Poll::Ready(Ok(())),
+            NetStream::Tcp(_) | NetStream::Unix(_) | NetStream::Revocable(_) => Poll::Ready(Ok(())),
             NetStream::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
@@ -239,6 +255,7 @@ impl AsyncWrite for NetStream {
                 Poll::Pending => Pin::new(stream.get_mut().0).poll_shutdown(cx),
                 ended => ended,
             },
+            NetStream::Revocable(inner) => Pin::new(&mut inner.socket).poll_shutdown(cx),
         }
     }
 }

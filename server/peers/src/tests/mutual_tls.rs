@@ -122,6 +122,19 @@ fn a_dialed_peer_must_have_an_allowed_name() {
 }
 
 #[test]
+fn a_dialed_peer_must_not_be_revoked() {
+    let files = Files::new();
+    let dial = DialOptions { revoked: Some(files.path("list")), ..files.dial_as("good") };
+    let (one, client) = (files.member(options(1)), Client::start(dial).unwrap());
+    vote(&client, &one).unwrap();
+    fs::copy(files.path("good"), files.path("kept")).unwrap();
+    fs::copy(files.path("revoked"), files.path("good")).unwrap();
+    let dial = DialOptions { revoked: Some(files.path("list")), ..files.dial_as("kept") };
+    let error = vote(&Client::start(dial).unwrap(), &one).unwrap_err();
+    assert!(error.to_string().contains("revoked"), "{error}");
+}
+
+#[test]
 fn the_next_connection_uses_a_rotated_certificate_unless_it_is_invalid() {
     let files = Files::new();
     let (one, client) = (files.member(options(1)), Client::start(files.dial_as("revoked")).unwrap());

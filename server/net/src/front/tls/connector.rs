@@ -1,5 +1,6 @@
 //! The client side of TLS, for connections to peers.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::ClientConfig;
@@ -7,9 +8,10 @@ use tokio_rustls::TlsConnector;
 
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
-use super::{AllowedNames, Suite, TlsError, Version, suites};
+use super::trust::Trust;
+use super::{AllowedNames, Revocable, Suite, TlsError, Version, suites};
 use crate::front::net::NetStream;
-use crate::tls::ParsedCertificate;
+use crate::tls::{ParsedCertificate, Side};
 
 /// Why there is no connection. The texts are Go's.
 #[derive(Debug, thiserror::Error)]
@@ -30,12 +32,26 @@ pub struct Connector {
     suites: Vec<Suite>,
     versions: (Version, Version),
     loaded: Mutex<Option<Reloadable<Arc<ClientConfig>>>>,
+    /// `None` if no file says which servers are trusted.
+    trust: Option<Arc<Trust>>,
 }
 
 impl Connector {
-    /// Creates a connector without reading the files.
-    pub fn new(files: crate::tls::Settings, suites: Vec<Suite>, versions: (Version, Version)) -> Connector {
-        Connector { files, suites, versions, loaded: Mutex::default() }
+    /// Creates a connector without reading the files. `revoked` is a revocation list for the servers' certificates.
+    pub fn new(
+        files: crate::tls::Settings,
+        revoked: Option<PathBuf>,
+        suites: Vec<Suite>,
+        versions: (Version, Version),
+    ) -> Connector {
+        let has_rules = !files.skip_verify && (files.cacert.is_some() || revoked.is_some());
+        let trust = has_rules.then(|| Trust::new(Side::Server, files.cacert.clone(), revoked));
+        Connector { files, suites, versions, loaded: Mutex::default(), trust }
+    }
+
+    /// A task that closes the connections which changed files no longer admit. The owner must run it.
+    pub fn close_untrusted_connections(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.trust.clone().map(Trust::close_untrusted_connections)
     }
 
     /// Performs the handshake and offers HTTP/1.1. The server's certificate must be valid for `host` and have an
@@ -47,17 +63,27 @@ impl Connector {
         allowed: &AllowedNames,
     ) -> Result<NetStream, ConnectError> {
         // The disk may stall, so do not read on the runtime's thread.
-        let read = base::threads::io().call(move || self.config()).await;
-        let config = read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
+        let trust = self.trust.clone();
+        let load = move || {
+            Ok::<_, TlsError>((self.config()?, self.trust.as_ref().map(|it| it.rules()).transpose()?))
+        };
+        let read = base::threads::io().call(load).await;
+        let (config, rules) =
+            read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
+        let (socket, revocation) = Revocable::wrap(socket);
         let result = TlsConnector::from(config).connect(crate::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| match TlsError::within(&error) {
             Some(error) => ConnectError::Tls(error),
             None => ConnectError::Io(crate::tls::io_error_text(&error)),
         })?;
-        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let presented =
-            presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?;
+            chain.first().ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?;
         allowed.check(&ParsedCertificate::parse(presented).map_err(|error| TlsError(error.to_string()))?)?;
+        if let Some((trust, rules)) = trust.zip(rules) {
+            rules.check(chain, Side::Server)?;
+            trust.admit(chain, revocation);
+        }
         Ok(NetStream::Tls(Box::new(stream.into())))
     }
 

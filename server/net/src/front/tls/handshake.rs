@@ -6,7 +6,7 @@ use std::io;
 use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
-use super::{Endpoint, Tls, invalid_server_name, verifier};
+use super::{Endpoint, Revocable, Tls, invalid_server_name, verifier};
 use crate::front::net::{NetStream, Protocols};
 use crate::tls::ParsedCertificate;
 
@@ -53,6 +53,10 @@ impl Tls {
         peer: Option<SocketAddr>,
         server_name: &mut String,
     ) -> io::Result<Established> {
+        let mut revocation = Weak::new();
+        if self.trust.is_some() {
+            (socket, revocation) = Revocable::wrap(socket);
+        }
         let stream = match read_client_hello(&mut socket).await? {
             ClientHello::Accepted(hello) => {
                 server_name.push_str(hello.client_hello().server_name().unwrap_or_default());
@@ -75,6 +79,9 @@ impl Tls {
             }
             common_name =
                 (rules.tell_name && !parsed.common_name().is_empty()).then(|| parsed.common_name().into());
+        }
+        if let (Some(trust), Some(chain)) = (&self.trust, stream.get_ref().1.peer_certificates()) {
+            trust.admit(chain, revocation);
         }
         Ok(Established { stream: NetStream::Tls(Box::new(stream.into())), common_name })
     }

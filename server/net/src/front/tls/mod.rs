@@ -9,6 +9,8 @@
 //!   revocation list ----+      (if invalid: keep the last valid value, and log a warning)
 //! ```
 //!
+//! Connections that the changed CAs or list no longer admit are closed (`trust.rs`).
+//!
 //! A handshake (`handshake.rs`) holds only its socket, so a failure affects only that connection. Failures are logged
 //! with etcd's messages, under a rate limit (`handshake.rs`).
 //!
@@ -20,7 +22,9 @@ mod connector;
 mod handshake;
 mod invalid_server_name;
 mod reload;
+mod revocable;
 mod suites;
+mod trust;
 mod verifier;
 
 use std::path::PathBuf;
@@ -34,17 +38,20 @@ pub use handshake::FailedHandshakes;
 use handshake::Rejections;
 pub use reload::ClientCertificateMonitor;
 use reload::Reloadable;
+pub(crate) use revocable::Direction;
+pub use revocable::Revocable;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 pub use suites::{Suite, Version};
+use trust::{Rules, Trust};
+use verifier::Verifier;
 pub use verifier::{PeerCertificate, ReverseLookup};
-use verifier::{RevocationList, Verifier};
 
 use crate::front::net::Protocols;
-use crate::tls::TrustAnchors;
+use crate::tls::Side;
 
 /// A TLS configuration or handshake error, with Go's text where etcd's users know it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -122,6 +129,8 @@ pub enum AllowedNames {
 pub struct Tls {
     settings: Settings,
     state: Mutex<TlsState>,
+    /// `None` if clients need no certificate.
+    trust: Option<Arc<Trust>>,
     rejections: Rejections,
     reverse_lookup: ReverseLookup,
 }
@@ -130,8 +139,7 @@ pub struct Tls {
 #[derive(Debug)]
 struct TlsState {
     certified: Reloadable<Arc<CertifiedKey>>,
-    cas: Option<Reloadable<Arc<TrustAnchors>>>,
-    revoked: Option<Reloadable<Arc<RevocationList>>>,
+    rules_version: Option<u64>,
     config: AlpnConfigs,
 }
 
@@ -147,21 +155,16 @@ impl Tls {
     /// Reads the files.
     pub fn open(settings: Settings) -> Result<Tls, TlsError> {
         let certified = reload::open_key_pair(&settings.certificate, &settings.key, Purpose::Server)?;
-        let client_auth = settings.callers.as_ref();
-        let cas = client_auth
-            .map(|client_auth| {
-                let file = client_auth.authorities.iter().map(|path| (path.clone(), Some(Purpose::Trust)));
-                Reloadable::open(file.collect(), verifier::read_cas)
-            })
-            .transpose()?;
-        let revoked = client_auth
-            .and_then(|client_auth| client_auth.revoked.clone())
-            .map(|list| Reloadable::open(vec![(list, None)], RevocationList::read))
-            .transpose()?;
-        let config = build_configs(&settings, &certified, cas.as_ref(), revoked.as_ref())?;
+        let trust = settings
+            .callers
+            .as_ref()
+            .map(|callers| Trust::new(Side::Client, callers.authorities.clone(), callers.revoked.clone()));
+        let rules = trust.as_ref().map(|trust| trust.rules()).transpose()?;
+        let rules_version = rules.as_ref().map(|rules| rules.version);
+        let config = build_configs(&settings, &certified, rules)?;
         let rejections = Rejections::new(settings.endpoint);
-        let state = Mutex::new(TlsState { certified, cas, revoked, config });
-        Ok(Tls { settings, state, rejections, reverse_lookup: |_| Ok(Vec::new()) })
+        let state = Mutex::new(TlsState { certified, rules_version, config });
+        Ok(Tls { settings, state, trust, rejections, reverse_lookup: |_| Ok(Vec::new()) })
     }
 
     /// Sets the reverse lookup for [`ClientAuth::check_address`]. Without one, no wildcard matches an address.
@@ -178,20 +181,24 @@ impl Tls {
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         self.config(Protocols::HTTP);
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.certified.expiries().chain(state.cas.iter().flat_map(Reloadable::expiries)).collect()
+        state.certified.expiries().chain(self.trust.iter().flat_map(|trust| trust.expiries())).collect()
+    }
+
+    /// A task that closes the connections which changed files no longer admit. The owner must run it.
+    pub fn close_untrusted_connections(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.trust.clone().map(Trust::close_untrusted_connections)
     }
 
     /// Reloads changed files and returns the configuration for a new connection. It offers HTTP/2 only if gRPC is
     /// served.
     fn config(&self, serves: Protocols) -> Arc<ServerConfig> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let TlsState { certified, cas, revoked, config } = &mut *state;
-        // Reload each separately, so that an invalid certificate file does not block a revocation.
-        let mut changed = certified.refresh("certificate and key");
-        changed |= cas.as_mut().is_some_and(|reloadable| reloadable.refresh("trusted CAs"));
-        changed |= revoked.as_mut().is_some_and(|reloadable| reloadable.refresh("revoked certificates"));
-        if changed {
-            match build_configs(&self.settings, certified, cas.as_ref(), revoked.as_ref()) {
+        let TlsState { certified, rules_version, config } = &mut *state;
+        let rules = self.trust.as_ref().map(|trust| trust.rules().expect("`open` has loaded the files"));
+        let version = rules.as_ref().map(|rules| rules.version);
+        let has_new_rules = std::mem::replace(rules_version, version) != version;
+        if certified.refresh("certificate and key") || has_new_rules {
+            match build_configs(&self.settings, certified, rules) {
                 Ok(built) => *config = built,
                 Err(error) => {
                     tracing::warn!(%error, "changed TLS files are invalid; keeping the previous configuration")
@@ -216,14 +223,12 @@ impl Tls {
 fn build_configs(
     settings: &Settings,
     certified: &Reloadable<Arc<CertifiedKey>>,
-    cas: Option<&Reloadable<Arc<TrustAnchors>>>,
-    revoked: Option<&Reloadable<Arc<RevocationList>>>,
+    rules: Option<Rules>,
 ) -> Result<AlpnConfigs, TlsError> {
     let provider = suites::provider(&settings.suites);
-    let verifier = settings.callers.as_ref().zip(cas).map(|(client_auth, cas)| {
-        let revoked = revoked.map(|reloadable| Arc::clone(reloadable.value()));
-        Arc::new(Verifier::new(&provider, Arc::clone(cas.value()), revoked, client_auth.allowed.clone()))
-    });
+    let verifier = settings.callers.as_ref().zip(rules);
+    let verifier =
+        verifier.map(|(callers, rules)| Arc::new(Verifier::new(&provider, rules, callers.allowed.clone())));
     let certificate = Arc::new(SingleCertAndKey::from(Arc::clone(certified.value())));
     let mut config = base_config(settings, provider, verifier.clone(), certificate)?;
     if settings.callers.is_none() {

@@ -18,6 +18,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, ProtocolVersion, SignatureScheme,
 };
 
+use super::trust::Rules;
 use super::{AllowedNames, TlsError, invalid_server_name};
 use crate::dial;
 use crate::front::net::NetStream;
@@ -38,8 +39,7 @@ pub(super) async fn with_reason<T>(handshake: impl Future<Output = io::Result<T>
     REASON.scope(Cell::new(None), explained).await
 }
 
-/// Reads the CAs that may sign client certificates, or the system's roots without a file. As in etcd, an empty list
-/// trusts no client.
+/// Reads the trusted CAs, or the system's roots without a file. As in etcd, an empty list trusts nobody.
 pub(super) fn read_cas(files: &[PathBuf]) -> Result<Arc<TrustAnchors>, TlsError> {
     Ok(Arc::new(match files.first() {
         Some(path) => TrustAnchors::new(crate::tls::certificates(&crate::tls::read(path)?)?)
@@ -51,22 +51,16 @@ pub(super) fn read_cas(files: &[PathBuf]) -> Result<Arc<TrustAnchors>, TlsError>
 /// Verifies client certificates during the handshake.
 #[derive(Clone, Debug)]
 pub(super) struct Verifier {
-    cas: Arc<TrustAnchors>,
-    revoked: Option<Arc<RevocationList>>,
+    rules: Rules,
     allowed: AllowedNames,
     algorithms: WebPkiSupportedAlgorithms,
     restores_server_name: bool,
 }
 
 impl Verifier {
-    pub(super) fn new(
-        provider: &CryptoProvider,
-        cas: Arc<TrustAnchors>,
-        revoked: Option<Arc<RevocationList>>,
-        allowed: AllowedNames,
-    ) -> Verifier {
+    pub(super) fn new(provider: &CryptoProvider, rules: Rules, allowed: AllowedNames) -> Verifier {
         let algorithms = provider.signature_verification_algorithms;
-        Verifier { cas, revoked, allowed, algorithms, restores_server_name: false }
+        Verifier { rules, allowed, algorithms, restores_server_name: false }
     }
 
     /// The same verifier for the handshakes of `invalid_server_name`.
@@ -91,7 +85,7 @@ impl AllowedNames {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.cas.subjects()
+        self.rules.cas.subjects()
     }
 
     fn verify_client_cert(
@@ -104,14 +98,9 @@ impl ClientCertVerifier for Verifier {
             |why: Rejection| reject(why.alert(), format!("tls: failed to verify certificate: {why}"));
         let bad_certificate = |reason| reject(CertificateError::BadEncoding.into(), reason);
         let chain = PresentedChain::parse(end_entity, intermediates).map_err(untrusted)?;
-        self.cas.verify(&chain, Side::Client, now).map_err(untrusted)?;
+        self.rules.cas.verify(&chain, Side::Client, now).map_err(untrusted)?;
         self.allowed.check(chain.leaf()).map_err(|error| bad_certificate(error.0))?;
-        if let Some(revoked) = &self.revoked
-            && let Some(reason) =
-                chain.certificates().iter().find_map(|certificate| revoked.rejection(certificate))
-        {
-            return Err(bad_certificate(reason));
-        }
+        self.rules.check_revocation(&chain).map_err(|error| bad_certificate(error.0))?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -125,12 +125,18 @@ impl TrustAnchors {
         &self.subjects
     }
 
-    /// Checks that the chain is trusted for `side` at the time `now`. The caller checks the leaf's names.
+    /// Checks that the chain is trusted for `side` at the time `now`; without one, dates do not count. The caller checks
+    /// the leaf's names.
     ///
     /// # Errors
     /// If no valid path leads to an anchor, or if the search for one exceeds Go's limit of 100 signatures.
-    pub fn verify(&self, chain: &PresentedChain<'_>, side: Side, now: UnixTime) -> Result<(), Rejection> {
-        let leaf = chain.leaf();
+    pub fn verify(
+        &self,
+        chain: &PresentedChain<'_>,
+        side: Side,
+        now: impl Into<Option<UnixTime>>,
+    ) -> Result<(), Rejection> {
+        let (leaf, now) = (chain.leaf(), now.into());
         search::check_certificate(leaf, now)?;
         if self.with_subject(leaf.subject).iter().any(|anchor| **anchor == *leaf.der) {
             return check_path(&[leaf], side);

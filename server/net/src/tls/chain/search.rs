@@ -22,7 +22,7 @@ pub(super) fn find_path<'a>(
     leaf: Link<'a>,
     intermediates: &'a [ParsedCertificate<'a>],
     anchors: &'a [ParsedCertificate<'a>],
-    now: UnixTime,
+    now: Option<UnixTime>,
     check_path: &dyn Fn(&[Link<'a>]) -> Result<(), Rejection>,
 ) -> Result<(), Rejection> {
     let mut seen = HashSet::new();
@@ -39,10 +39,14 @@ pub(super) fn find_path<'a>(
 }
 
 /// Checks what applies to a certificate at any position in a path.
-pub(super) fn check_certificate(certificate: &ParsedCertificate<'_>, now: UnixTime) -> Result<(), Rejection> {
+pub(super) fn check_certificate(
+    certificate: &ParsedCertificate<'_>,
+    now: Option<UnixTime>,
+) -> Result<(), Rejection> {
     if let Some(oid) = certificate.extensions.unhandled_critical {
         return Err(Rejection::new(format!("x509: unhandled critical extension {}", oid_text(oid))));
     }
+    let Some(now) = now else { return Ok(()) };
     let time = |seconds: i64| UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()));
     let (not_before, not_after) = (time(certificate.not_before), time(certificate.not_after));
     if now < not_before {
@@ -83,7 +87,7 @@ enum Role {
 struct Search<'a, 'f> {
     intermediates: Vec<Link<'a>>,
     anchors: Vec<Link<'a>>,
-    now: UnixTime,
+    now: Option<UnixTime>,
     check_path: &'f dyn Fn(&[Link<'a>]) -> Result<(), Rejection>,
     /// Starts with the leaf.
     path: Vec<Link<'a>>,
