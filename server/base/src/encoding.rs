@@ -30,6 +30,21 @@ pub fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
     Ok(decode_without_zeros(bytes)?.0.into_owned())
 }
 
+/// The password in the text of a file: its only line that is not blank. What is probably a mistake is rejected, because
+/// a password that differs from the intended one locks its user out.
+pub fn password_line(text: &str) -> Result<&str, &'static str> {
+    let mut lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+    let line = lines.next().ok_or("the password is empty")?;
+    let is_unprintable = |it: char| it.is_control() || it == char::REPLACEMENT_CHARACTER;
+    if lines.next().is_some() || line.contains(is_unprintable) {
+        Err("the password must be one line of printable UTF-8")
+    } else if line.trim() != line {
+        Err("the password begins or ends with a space")
+    } else {
+        Ok(line)
+    }
+}
+
 fn decode_without_zeros(bytes: &[u8]) -> Result<(Cow<'_, str>, bool), NotText> {
     let (text, _, is_malformed) = UTF_8.decode(bytes);
     reject(&text, '\0', ZERO_BYTE)?;

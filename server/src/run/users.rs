@@ -69,13 +69,12 @@ impl DeclaredUsers {
     }
 
     /// Blocks at least until authentication is enabled, or the member must stop. Fails if it is off, and the root
-    /// password is invalid.
+    /// password is invalid or the member is a replica.
     pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) -> Result<()> {
-        if member.is_replica() {
-            warn!("a replica ignores {}, and has the users of its cluster", self.setting);
-            return Ok(());
-        }
         let editor = Editor(member);
+        if member.is_replica() {
+            return self.require_authentication(&editor, hosting);
+        }
         match &self.users {
             Ok(users) => self.repeat(member, hosting, || editor.apply(users, self.setting)),
             Err(_) => self.repeat(member, hosting, || editor.catch_up()),
@@ -90,6 +89,20 @@ impl DeclaredUsers {
         warn!(
             error = format!("{error:#}"),
             "authentication is already enabled, so the invalid root password is ignored"
+        );
+        Ok(())
+    }
+
+    /// A replica has the users of its cluster, and creates none.
+    fn require_authentication(&self, editor: &Editor<'_>, hosting: &Hosting) -> Result<()> {
+        if !editor.policy().enabled {
+            self.repeat(editor.0, hosting, || editor.catch_up());
+        }
+        ensure!(
+            editor.policy().enabled || must_stop(editor.0, hosting),
+            "{} has no effect on a replica, and its cluster has no authentication: give the setting to the voters, or \
+             remove it here",
+            self.setting
         );
         Ok(())
     }
@@ -297,19 +310,12 @@ fn read_users_file(path: &Path) -> Result<Vec<DeclaredUser>> {
     users.iter().map(|user| user.parse(directory).with_context(|| format!("user {:?}", user.name))).collect()
 }
 
-/// A later start does not correct this password, so one that is probably a mistake is rejected.
 fn read_root(source: &RootPassword) -> Result<DeclaredUser> {
-    let text = match source {
-        RootPassword::Variable(text) => text.trim_end_matches('\r').to_owned(),
+    let password = match source {
+        RootPassword::Variable(text) => parse_password(text)?,
         RootPassword::File(path) => read_password(path)?,
     };
-    let text = text.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>().join("\n");
-    let is_unprintable = |it: char| it.is_control() || it == char::REPLACEMENT_CHARACTER;
-    ensure!(!text.is_empty(), "the password is empty");
-    ensure!(!text.contains(is_unprintable), "the password must be one line of printable UTF-8");
-    ensure!(text.trim() == text, "the password begins or ends with a space");
-    check_password(&text).map_err(|status| anyhow::Error::msg(status.message))?;
-    Ok(DeclaredUser { name: ROOT.to_owned(), password: Some(text), permissions: Vec::new() })
+    Ok(DeclaredUser { name: ROOT.to_owned(), password: Some(password), permissions: Vec::new() })
 }
 
 impl RawUser {
@@ -354,11 +360,12 @@ fn read_text(path: &Path) -> Result<String> {
 
 fn read_password(path: &Path) -> Result<String> {
     let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    ensure!(!password.is_empty(), "{} is empty", path.display());
-    if let Err(status) = check_password(password) {
-        bail!("{}: {}", path.display(), status.message);
-    }
+    parse_password(&text).with_context(|| path.display().to_string())
+}
+
+fn parse_password(text: &str) -> Result<String> {
+    let password = encoding::password_line(text).map_err(anyhow::Error::msg)?;
+    check_password(password).map_err(|status| anyhow::Error::msg(status.message))?;
     Ok(password.to_owned())
 }
 
@@ -414,10 +421,12 @@ mod tests {
     }
 
     #[test]
-    fn a_root_password_is_one_line_without_spaces_around_it() {
+    fn every_password_is_one_line_without_spaces_around_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
+        let user = format!(r#"{{"name": "root", "passwordFile": {:?}}}"#, file.path());
         for (text, expected) in [
             ("two words\r\n \r", "Some(\"two words\")"),
+            ("\n\t\none\n \n", "Some(\"one\")"),
             ("\n", "is empty"),
             (" \n", "is empty"),
             ("planted \r\n", "ends with a space"),
@@ -426,8 +435,12 @@ mod tests {
             ("planted".repeat(11).as_str(), "exceeds 72 bytes"),
         ] {
             fs::write(&file, text).unwrap();
-            for source in [RootPassword::Variable(text.into()), RootPassword::File(file.path().into())] {
-                let outcome = format!("{:?}", read_root(&source).map(|root| root.password));
+            for root in [
+                read_root(&RootPassword::Variable(text.into())),
+                read_root(&RootPassword::File(file.path().into())),
+                read_users(&[&user]).map(|mut users| users.remove(0)),
+            ] {
+                let outcome = format!("{:?}", root.map(|root| root.password));
                 assert!(outcome.contains(expected) && !outcome.contains("planted"), "{text:?}: {outcome}");
             }
         }

@@ -138,7 +138,7 @@ const GRAVEN_CASES: &[Case] = &[
             "--listen-peer-urls=http://127.0.0.1:0",
         ],
         1,
-        "--root-password-file (ETCD_ROOT_PASSWORD_FILE): /dev/null is empty",
+        "--root-password-file (ETCD_ROOT_PASSWORD_FILE): /dev/null: the password is empty",
     ),
 ];
 

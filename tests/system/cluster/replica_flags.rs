@@ -38,6 +38,8 @@ async fn it_creates_no_users_and_keeps_the_age_of_its_data_over_a_restart() -> R
     let (replica, users) = (cluster.add(server_binary(), Role::Learner).await?, cluster.dir().join("users"));
     std::fs::write(&users, r#"{"users":[{"name":"root"}]}"#)?;
     cluster[replica].set_flag(&format!("--users-file={}", users.display()));
+    expect_refusal(&mut cluster[replica], "--users-file has no effect on a replica").await?;
+    cluster[replica].unset_flag("--users-file");
     cluster[replica].set_flag("--replica=true");
     cluster.start().await?;
     cluster[0].client().put("key", "value").await?;

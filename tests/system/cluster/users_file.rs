@@ -4,7 +4,8 @@ use std::fs;
 
 use anyhow::Result;
 use api::etcdserverpb::{AuthDisableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserListRequest};
-use cluster_tests::{Client, Cluster, Member, Plan, eventually};
+use cluster_tests::{Client, Cluster, Member, Plan, Role, eventually};
+use harness::test_support::server_binary;
 
 use super::retry::{expect_error, final_outcome};
 
@@ -110,6 +111,19 @@ async fn an_invalid_root_password_stops_the_start_only_if_it_would_be_set() -> R
     cluster[0].logs("the invalid root password is ignored").await?;
     assert!(!cluster[0].log().contains(&too_long));
     Ok(())
+}
+
+#[tokio::test]
+async fn a_replica_with_a_root_password_serves_once_its_cluster_has_authentication() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
+    let replica = cluster.add(server_binary(), Role::Learner).await?;
+    cluster[replica].set_flag("--replica=true");
+    set_root_password(&mut cluster, "root's password")?;
+    cluster[0].kill()?;
+    cluster[0].start()?;
+    login(&cluster[0], "root", "root's password").await?;
+    cluster[replica].start()?;
+    expect_error("user name is empty", async || cluster[replica].client().get_local("key").await).await
 }
 
 /// A crash in the first start leaves the effect of some of these commands.

@@ -67,17 +67,15 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// The file has one line, with or without its end.
 fn read_password(file: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = |file: std::fs::File| file.take(MAX_PASSWORD_FILE_BYTES + 1).read_to_end(&mut bytes);
     let length = std::fs::File::open(file).and_then(read).map_err(|error| error.to_string())?;
     let text = server_base::encoding::decode(&bytes).map_err(|why| why.to_string())?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    if password.is_empty() || password.contains('\n') || length as u64 > MAX_PASSWORD_FILE_BYTES {
+    if length as u64 > MAX_PASSWORD_FILE_BYTES {
         return Err("it must have one line of text, the password".to_owned());
     }
-    Ok(password.to_owned())
+    Ok(server_base::encoding::password_line(&text)?.to_owned())
 }
 
 #[cfg(test)]
@@ -97,7 +95,8 @@ mod tests {
         let long = "x".repeat(5000);
         for (contents, password) in [
             ("one\n", Some("one")),
-            (" two \r\n", Some(" two ")),
+            ("\r\ntwo words\r\n \r\n", Some("two words")),
+            ("two \n", None),
             ("\n", None),
             ("a\nb", None),
             (&*long, None),
