@@ -50,7 +50,22 @@ impl Flags {
             let advice = "run `gravenutl snapshot restore` before the first start";
             return Err(FlagError::Refused(format!("{FROM_SNAPSHOT} is not supported: {advice}")));
         }
-        if !allows_none && self.root_password.is_none() && self.text("users-file").is_empty() {
+        if allows_none { Ok(()) } else { self.require_authentication() }
+    }
+
+    /// In another image, the variable that forbids a member without authentication still does.
+    pub(super) fn check_outside_of_bitnami(
+        &mut self,
+        environment: &[(String, String)],
+    ) -> Result<(), FlagError> {
+        let Some(value) = find(environment, ALLOW_NONE) else { return Ok(()) };
+        self.warnings
+            .push("Bitnami's defaults and /bitnami/etcd are used only by the image's bitnami tag".to_owned());
+        if is_yes(Some(value.to_owned())) { Ok(()) } else { self.require_authentication() }
+    }
+
+    fn require_authentication(&self) -> Result<(), FlagError> {
+        if self.root_password.is_none() && self.text("users-file").is_empty() {
             let advice = "set ETCD_ROOT_PASSWORD or ETCD_ROOT_PASSWORD_FILE";
             return Err(FlagError::Refused(format!("{advice}, or {ALLOW_NONE}=yes to serve everybody")));
         }
@@ -118,6 +133,7 @@ fn translate(given: &[(String, String)], config: Option<&Path>) -> Result<Vec<(S
             plain.push((name.clone(), value.clone()));
         }
     }
+    overrides.retain(|(_, value)| !value.is_empty());
     plain.retain(|(name, _)| find(&overrides, name).is_none());
     Ok([overrides, plain].concat())
 }
@@ -185,6 +201,8 @@ mod tests {
             ("", "ETCD_CFG_CERT_FILE=c", "cert-file", "c"),
             ("", "ETCD_CFG_CLIENT_CERT_FILE=c", "cert-file", "c"),
             ("", "ETCD_CFG_CLIENT_CERT_AUTH=true", "client-cert-auth", "true"),
+            ("", "ETCD_CLIENT_CERT_AUTH=1 ETCD_CLIENT_CERT_AUTH_FILE=/dev/null", "client-cert-auth", "true"),
+            ("", "ETCD_CFG_CLIENT_CRL_FILE=l", "client-crl-file", "l"),
             ("", "ETCD_CFG_PEER_ALLOWED_CN=n", "peer-cert-allowed-cn", "n"),
             ("", "ETCD_CFG_GRPC_KEEPALIVE_TIMEOUT=5", "grpc-keepalive-timeout", "5ns"),
             ("", "ETCD_CFG_EXPERIMENTAL_MAX_LEARNERS=2", "max-learners", "2"),

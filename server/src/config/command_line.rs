@@ -75,6 +75,16 @@ pub(super) enum Source {
     File(usize),
 }
 
+impl Source {
+    fn name_of(self, flag: &str) -> String {
+        match self {
+            Source::Line => format!("--{flag}"),
+            Source::Env => env_name(flag),
+            Source::File(_) => file::key_of(flag),
+        }
+    }
+}
+
 impl Flags {
     /// Parses the arguments after the program name. Then reads the configuration file if one is named, and otherwise
     /// the environment.
@@ -92,7 +102,10 @@ impl Flags {
         let environment: Vec<_> = environment.into_iter().collect();
         match super::environment::find(&environment, "GRAVEN_IMAGE") {
             Some("bitnami") => flags.read_as_bitnami(&environment)?,
-            _ => flags.read_settings(&environment)?,
+            _ => {
+                flags.read_settings(&environment)?;
+                flags.check_outside_of_bitnami(&environment)?;
+            }
         }
         flags.read_go_max_procs(&environment);
         flags.resolve_former();
@@ -151,6 +164,11 @@ impl Flags {
                     FlagError::Usage(format!("invalid value {value:?} for flag -{name}: {reason}"))
                 }
             })?;
+            if name.ends_with("-crl-file") && self.nonempty_text(name).is_some_and(|first| first != checked) {
+                return Err(FlagError::Refused(format!(
+                    "--{name} is given twice, and only the last list would count: join the lists in one file"
+                )));
+            }
             match former {
                 Some(former) => {
                     former.check_available(&checked)?;
@@ -169,11 +187,7 @@ impl Flags {
 
     pub(super) fn set(&mut self, flag: &Flag, value: String, source: Source) {
         if is_quoted(&value) {
-            let place = match source {
-                Source::Line => format!("--{}", flag.name),
-                Source::Env => env_name(flag.name),
-                Source::File(_) => file::key_of(flag.name),
-            };
+            let place = source.name_of(flag.name);
             let value = redacted(flag, &value);
             self.warnings.push(format!("the value of {place} has quotes as a part of it: {value}"));
         }
@@ -233,6 +247,12 @@ impl Flags {
     /// Whether the flag, its environment variable or its key in the file was given.
     pub(crate) fn is_given(&self, name: &str) -> bool {
         self.given.contains_key(name)
+    }
+
+    /// The name under which the operator has set the flag, or would set it.
+    pub(super) fn name_of(&self, flag: &str) -> String {
+        let usual = if self.file.is_some() { Source::File(0) } else { Source::Line };
+        self.given.get(flag).unwrap_or(&usual).name_of(flag)
     }
 
     pub(crate) fn bool(&self, name: &str) -> bool {

@@ -68,3 +68,17 @@ impl EmbeddedFlags {
         self.0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_listeners_drop_no_restriction() {
+        for flag in ["--client-cert-auth", "--peer-client-cert-auth"] {
+            let error =
+                EmbeddedFlags::parse(vec![flag.to_owned()]).unwrap().config_before_bind().unwrap_err();
+            assert!(error.to_string().starts_with(flag), "{error}");
+        }
+    }
+}

@@ -2,15 +2,16 @@
 //!
 //! The rules are etcd's. A variable sets a flag that the command line omits; if both are given, the member does not
 //! start. An empty variable counts as unset, and an unknown `ETCD_` variable is logged. Of several invalid values, the
-//! last in the order of flag names is reported.
+//! last in the order of flag names is reported. Unlike in etcd, a setting that restricts access is never ignored.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::auth::{FILE_FLAG, RootPassword, VARIABLE};
 use super::command_line::{FlagError, Flags, Source, checked, env_name, redacted};
 use super::flag_table::{FLAGS, Flag, IGNORED};
 use super::former_flags::FORMER;
 use super::notes::ConfigNote;
+use super::{file, restrictions};
 
 /// Variables that are not flags.
 const NO_FLAGS: [&str; 3] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY", VARIABLE];
@@ -27,19 +28,15 @@ impl Flags {
     pub(super) fn read_settings(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
         let mut variables = environment.to_vec();
         if let Some(path) = self.config_file(environment) {
-            if self.is_given(FILE_FLAG) {
-                return Err(FlagError::Refused(format!("move --{FILE_FLAG} into {}", path.display())));
-            }
+            let file = file::read(&path)?;
+            self.require_restrictions_in(&file, &path, environment)?;
             let beside = self.ignored_settings(environment);
-            *self = super::file::read(&path)?;
+            *self = file;
             self.notes.extend(beside);
             variables.retain(|(name, _)| !is_known(name) || DEFAULTS.map(env_name).contains(name));
         }
-        variables.retain(|(name, _)| !DEFAULTS.iter().any(|it| self.is_given(it) && env_name(it) == *name));
-        if find(environment, "ALLOW_NONE_AUTHENTICATION").is_some() {
-            let text = "ALLOW_NONE_AUTHENTICATION and /bitnami/etcd are used only by the image's bitnami tag";
-            self.warnings.push(text.to_owned());
-        }
+        let is_overridden = |flag: &&str| self.is_given(flag) && !self.text(flag).is_empty();
+        variables.retain(|(name, _)| !DEFAULTS.iter().any(|it| is_overridden(it) && env_name(it) == *name));
         self.read_environment(&variables)?;
         let variable = find(environment, VARIABLE).map(|text| RootPassword::Variable(text.to_owned()));
         let file = self.nonempty_text(FILE_FLAG).map(|path| RootPassword::File(path.into()));
@@ -50,6 +47,53 @@ impl Flags {
     pub(super) fn config_file(&self, environment: &[(String, String)]) -> Option<PathBuf> {
         let variable = || find(environment, &env_name("config-file"));
         Some(self.text("config-file")).filter(|path| !path.is_empty()).or_else(variable).map(PathBuf::from)
+    }
+
+    /// Fails if a flag or a variable restricts access, and the file does not say the same.
+    fn require_restrictions_in(
+        &self,
+        file: &Flags,
+        path: &Path,
+        environment: &[(String, String)],
+    ) -> Result<(), FlagError> {
+        for flag in FLAGS {
+            let variable = env_name(flag.name);
+            let of_variable = find(environment, &variable).filter(|_| !DEFAULTS.contains(&flag.name));
+            let of_line = self.is_given(flag.name).then(|| self.text(flag.name));
+            for (name, value) in [(format!("--{}", flag.name), of_line), (variable, of_variable)] {
+                let Some(value) = value.filter(|value| restrictions::restricts(flag.name, value)) else {
+                    continue;
+                };
+                if !checked(flag, value).is_ok_and(|value| value == file.text(flag.name)) {
+                    let (path, key) = (path.display(), file::key_of(flag.name));
+                    return Err(FlagError::Refused(format!(
+                        "{name} has no effect beside a configuration file: move it into {path}, as {key}"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if an unknown variable looks like one that restricts access.
+    fn reject_misspelled(&self, name: &str, value: &str) -> Result<(), FlagError> {
+        let upper = name.trim_start_matches(|it: char| !it.is_alphanumeric()).to_ascii_uppercase();
+        // Without the separator these would be the variables of the tools, such as `ETCDCTL_KEY_FILE`.
+        let rest = ["ETCD_", "ETCD-", "GRAVEN_"].iter().find_map(|prefix| upper.strip_prefix(prefix));
+        let Some(flag) = rest.and_then(|rest| restrictions::meant_by(rest, value)) else { return Ok(()) };
+        // Old installers write `ETCD_CA_FILE` beside its successor.
+        let is_former = FORMER.iter().any(|former| env_name(former.name) == name);
+        if is_known(name) || is_former && self.nonempty_text(flag).is_some() {
+            return Ok(());
+        }
+        let right = match self.file {
+            Some(_) => format!("{} in the configuration file", file::key_of(flag)),
+            None if flag == FILE_FLAG => format!("{VARIABLE} or {}", env_name(flag)),
+            None => env_name(flag),
+        };
+        Err(FlagError::Refused(format!(
+            "{name} has no effect, but looks like a setting that restricts access: replace it by {right}, or unset it"
+        )))
     }
 
     /// The flags and variables that are ignored because there is a configuration file.
@@ -106,11 +150,13 @@ impl Flags {
                 self.notes.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
             }
         }
+        result?;
+        environment.iter().try_for_each(|(name, value)| self.reject_misspelled(name, value))?;
         // Beside a file etcd logs no variable, so its users may keep secrets in them.
         let is_hidden = self.file.is_some();
         self.notes
             .extend(environment.iter().filter_map(|(name, value)| note_if_unknown(name, value, is_hidden)));
-        result
+        Ok(())
     }
 }
 
@@ -217,7 +263,11 @@ mod tests {
             assert_eq!(flags.root_password, Some(RootPassword::File("f".into())));
         }
         let error = parse("--config-file /dev/null --root-password-file f", &[]).unwrap_err();
-        assert_eq!(error.to_string(), "move --root-password-file into /dev/null");
+        assert_eq!(
+            error.to_string(),
+            "--root-password-file has no effect beside a configuration file: move it into /dev/null, as root-password-file"
+        );
+        parse("--root-password-file=", &[file]).unwrap_err();
     }
 
     #[test]
@@ -232,6 +282,38 @@ mod tests {
     fn settings_for_bitnamis_image_get_advice_to_use_the_variant() {
         let flags = parse("", &[("ALLOW_NONE_AUTHENTICATION", "yes")]).unwrap();
         assert!(flags.warnings[0].contains("bitnami tag") && !flags.is_given("listen-client-urls"));
+        let forbidden = ("ALLOW_NONE_AUTHENTICATION", "no");
+        assert!(parse("", &[forbidden]).unwrap_err().to_string().starts_with("set ETCD_ROOT_PASSWORD"));
+        parse("", &[forbidden, (VARIABLE, "p")]).unwrap();
+    }
+
+    #[test]
+    fn a_restriction_beside_a_file_must_repeat_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "client-transport-security: {client-cert-auth: true, trusted-ca-file: a}")
+            .unwrap();
+        let beside = |flags, variables: &[_]| {
+            parse(&format!("--config-file={} {flags}", file.path().display()), variables).map(drop)
+        };
+        let harmless =
+            "--client-cert-auth --trusted-ca-file=a --peer-client-cert-auth=false --peer-crl-file= --cors=*";
+        beside(
+            harmless,
+            &[("ETCD_CLIENT_CERT_AUTH", "1"), ("ETCD_CA_FILE", "b"), ("ETCD_AUTO_TLS", "false")],
+        )
+        .unwrap();
+        for flag in
+            ["--trusted-ca-file=b", "--users-file=u", "--enable-grpc-gateway=false", "--backup-key-file=k"]
+        {
+            let error = beside(flag, &[]).unwrap_err().to_string();
+            assert!(error.starts_with(flag.split('=').next().unwrap()), "{error}");
+        }
+        for name in
+            ["ETCD_PEER_CLIENT_CERT_AUTH", "ETCD_HOST_WHITELIST", "ETCD_PEER_CA_FILE", "etcd_users_file"]
+        {
+            let error = beside("", &[(name, "planted")]).unwrap_err().to_string();
+            assert!(error.starts_with(name) && !error.contains("planted"), "{error}");
+        }
     }
 
     #[test]

@@ -281,7 +281,7 @@ pub const FLAGS: &[Flag] = &[
         Text,
         "",
         Used,
-        "Path to a configuration file; other flags and environment variables are then ignored.",
+        "Path to a configuration file; other flags and variables are then ignored, and must not restrict access.",
     ),
     flag("version", Bool, "false", Used, "Print the version and exit."),
     // Graven's own

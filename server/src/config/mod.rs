@@ -25,6 +25,7 @@ mod gates;
 mod logging;
 mod membership;
 mod notes;
+mod restrictions;
 mod storage;
 mod tls;
 mod urls;
@@ -480,7 +481,23 @@ mod tests {
             ("--discovery-srv-resolver h", "--discovery-srv-resolver must be IP or IP:PORT (set to \"h\")"),
             (
                 "--peer-cert-bind-member",
-                "--peer-cert-bind-member needs certificates of peers: set --peer-trusted-ca-file",
+                "--peer-cert-bind-member would have no effect, because callers need no certificate: set --peer-trusted-ca-file",
+            ),
+            (
+                "--client-cert-auth --trusted-ca-file ca --auto-tls",
+                "--client-cert-auth, --trusted-ca-file would have no effect beside a self-signed certificate: replace --auto-tls by --cert-file and --key-file",
+            ),
+            (
+                "--trusted-ca-file ca --cert-file c --key-file k --listen-metrics-urls https://127.0.0.1:1",
+                "--trusted-ca-file would have no effect, because no URL of --listen-client-urls uses TLS: listen on an https URL, or remove the restriction",
+            ),
+            (
+                "--peer-trusted-ca-file ca --peer-cert-allowed-cn ,",
+                "--peer-cert-allowed-cn lists no name, so it would allow every name: name one, or remove it",
+            ),
+            (
+                "--client-crl-file a --client-crl-file b",
+                "--client-crl-file is given twice, and only the last list would count: join the lists in one file",
             ),
             (
                 "--feature-gates LeaseCheckpointPersist=true",

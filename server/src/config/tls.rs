@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use net::front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, Version};
 use net::listen::SelfSigned;
 
-use super::command_line::Flags;
+use super::command_line::{Flags, default_of};
 use super::urls::{Listener, Security};
 use super::{Clients, ConfigError, reject};
 
@@ -29,6 +29,9 @@ struct FlagNames {
     revoked: &'static str,
     allowed_names: Option<&'static str>,
     allowed_hosts: &'static str,
+    /// The flags that restrict callers by their certificates.
+    restrictions: &'static [&'static str],
+    urls: &'static str,
     /// Relative to the data directory, as in etcd.
     dir: &'static str,
 }
@@ -39,6 +42,8 @@ const CLIENT: FlagNames = FlagNames {
     revoked: "client-crl-file",
     allowed_names: None,
     allowed_hosts: "client-cert-allowed-hostname",
+    restrictions: &["client-cert-auth", "trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"],
+    urls: "listen-client-urls",
     dir: "fixtures/client",
 };
 
@@ -48,6 +53,15 @@ const PEER: FlagNames = FlagNames {
     revoked: "peer-crl-file",
     allowed_names: Some("peer-cert-allowed-cn"),
     allowed_hosts: "peer-cert-allowed-hostname",
+    restrictions: &[
+        "peer-client-cert-auth",
+        "peer-trusted-ca-file",
+        "peer-crl-file",
+        "peer-cert-allowed-cn",
+        "peer-cert-allowed-hostname",
+        "peer-cert-bind-member",
+    ],
+    urls: "listen-peer-urls",
     dir: "fixtures/peer",
 };
 
@@ -63,6 +77,8 @@ impl Tls {
                 url.url
             ));
         }
+        // A listener for metrics protects no key.
+        tls.require_effect(flags, &CLIENT, &[&clients.listeners[..], &clients.http_listeners].concat())?;
         tls.check(urls)
     }
 
@@ -78,15 +94,13 @@ impl Tls {
             [certificate, key] => Some((certificate.into(), key.into())),
         };
         let tls = Tls { dials_with, ..Tls::from_flags(flags, &PEER, data, urls)? };
-        if flags.bool("peer-cert-bind-member") && tls.settings.callers.is_none() {
-            return reject("--peer-cert-bind-member needs certificates of peers: set --peer-trusted-ca-file");
-        }
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
             return reject(format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 url.address
             ));
         }
+        tls.require_effect(flags, &PEER, urls)?;
         tls.check(urls)
     }
 
@@ -116,8 +130,6 @@ impl Tls {
         let made = (auto && !given).then(|| {
             let dir = data.join(names.dir);
             (settings.certificate, settings.key) = (dir.join("cert.pem"), dir.join("key.pem"));
-            // As in etcd, the flags for client certificates apply only with a certificate that was given.
-            settings.callers = None;
             SelfSigned {
                 hosts: urls.iter().map(host).collect(),
                 years: flags.uint("self-signed-cert-validity"),
@@ -127,6 +139,27 @@ impl Tls {
             return reject("selfSignedCertValidity is invalid,it should be greater than 0");
         }
         Ok(Tls { settings, made, ignores_auto: auto && given, dials_with: None })
+    }
+
+    /// Fails where etcd would drop a restriction, and admit everybody.
+    fn require_effect(&self, flags: &Flags, names: &FlagNames, urls: &[Listener]) -> Result<(), ConfigError> {
+        let given = names.restrictions.iter().filter(|flag| flags.text(flag) != default_of(flag));
+        let given = given.map(|flag| flags.name_of(flag)).collect::<Vec<_>>().join(", ");
+        let name = |flag: &str| flags.name_of(&format!("{}{flag}", names.prefix));
+        let why = if given.is_empty() {
+            return Ok(());
+        } else if self.settings.callers.is_none() {
+            format!(", because callers need no certificate: set {}", name("trusted-ca-file"))
+        } else if self.made.is_some() {
+            let [auto, certificate, key] = ["auto-tls", "cert-file", "key-file"].map(name);
+            format!(" beside a self-signed certificate: replace {auto} by {certificate} and {key}")
+        } else if first_secure(urls).is_none() {
+            let urls = flags.name_of(names.urls);
+            format!(", because no URL of {urls} uses TLS: listen on an https URL, or remove the restriction")
+        } else {
+            return Ok(());
+        };
+        reject(format!("{given} would have no effect{why}"))
     }
 
     /// The checks that etcd makes when it starts to listen.
@@ -166,11 +199,18 @@ fn host(listener: &Listener) -> String {
 fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<ClientAuth>, ConfigError> {
     let authorities = flags.text(&format!("{}trusted-ca-file", names.prefix));
     let tell_name = flags.bool(&format!("{}client-cert-auth", names.prefix));
-    let list = |name: &str| -> Vec<String> {
+    let list = |name: &str| {
         let parts = flags.text(name).split(',').filter(|part| !part.is_empty());
-        parts.map(str::to_owned).collect()
+        let list: Vec<String> = parts.map(str::to_owned).collect();
+        if list.is_empty() && !flags.text(name).is_empty() {
+            let name = flags.name_of(name);
+            return reject(format!(
+                "{name} lists no name, so it would allow every name: name one, or remove it"
+            ));
+        }
+        Ok(list)
     };
-    let (cns, hosts) = (names.allowed_names.map_or(Vec::new(), list), list(names.allowed_hosts));
+    let (cns, hosts) = (names.allowed_names.map_or(Ok(Vec::new()), list)?, list(names.allowed_hosts)?);
     let allowed = match (cns.is_empty(), hosts.is_empty()) {
         (true, true) => AllowedNames::Anyone,
         (false, true) => AllowedNames::CommonNames(cns),

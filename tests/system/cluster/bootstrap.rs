@@ -156,8 +156,14 @@ mod long {
     #[tokio::test]
     #[ignore = "long: run by .ci/run long"]
     async fn bootstraps_by_dns_with_peer_auto_tls() -> Result<()> {
-        let flags =
-            ["--discovery-srv=a.example", "--peer-cert-file=", "--peer-key-file=", "--peer-auto-tls=true"];
+        let flags = [
+            "--discovery-srv=a.example",
+            "--peer-cert-file=",
+            "--peer-key-file=",
+            "--peer-trusted-ca-file=",
+            "--peer-client-cert-auth=false",
+            "--peer-auto-tls=true",
+        ];
         let mut cluster = without_initial_cluster(Plan::of(3).peer_tls().flags(&flags))?;
         let mut records = Vec::new();
         for member in cluster.iter() {
@@ -245,9 +251,9 @@ mod long {
         let mut cluster = Plan::of(2).peer_tls().prepare()?;
         let (ca, dir) = (TestCa::new(), cluster.dir().display().to_string());
         std::fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
-        // The listening certificate is revoked, so a member that dials with it is rejected.
-        ca.identity_with("peer", |params| params.serial_number = Some(7.into())).write(cluster.dir(), "peer");
-        std::fs::write(cluster.dir().join("revoked"), ca.crl(&[7]))?;
+        // The listening certificate is only for servers, so a member that dials with it is rejected.
+        let usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+        ca.identity_with("peer", |params| params.extended_key_usages = usages).write(cluster.dir(), "peer");
         ca.identity("dialer").write(cluster.dir(), "dialer");
         let certificate = |name: &str| format!("--peer-client-cert-file={dir}/{name}.crt");
         let key = format!("--peer-client-key-file={dir}/dialer.key");
@@ -259,7 +265,6 @@ mod long {
         for member in cluster.iter_mut() {
             member.set_flag(&certificate("dialer"));
             member.set_flag(&key);
-            member.set_flag(&format!("--peer-crl-file={dir}/revoked"));
         }
         cluster.start().await?;
         check_cluster(&cluster).await

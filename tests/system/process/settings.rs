@@ -46,6 +46,39 @@ fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
     );
 }
 
+/// The keys of etcd's example, of k3s and of templates, with an `http` listener beside an `https` one.
+#[test]
+fn a_file_with_empty_values_and_unknown_keys_starts_with_its_restrictions() {
+    let (dir, ca) = (memory_dir(), net::tls::testing::TestCa::new());
+    ca.identity("server").write(dir.path(), "server");
+    fs::write(dir.path().join("ca.crt"), ca.pem()).unwrap();
+    let settings = "
+name: ''
+data-dir: data
+listen-client-urls: http://127.0.0.1:0,https://127.0.0.2:0
+listen-peer-urls: http://127.0.0.1:0
+experimental-initial-corrupt-check: true
+color: green
+cors:
+metrics: ''
+initial-cluster-state: ''
+v2-deprecation: ''
+log-outputs: []
+host-whitelist: ''
+cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]
+client-transport-security:
+  {cert-file: server.crt, key-file: server.key, client-cert-auth: true, trusted-ca-file: ca.crt, allowed-cn: []}
+peer-transport-security: {cert-file: , client-cert-auth: false, trusted-ca-file: '', auto-tls: false}
+";
+    fs::write(dir.path().join("file"), settings).unwrap();
+    let mut command = Command::for_test(server_binary());
+    command.current_dir(&dir).args(["--config-file=file", "--client-cert-auth"]);
+    let mut member = Process::start(command);
+    assert!(member.line("starting with client TLS").contains("client-cert-auth = true"));
+    let plain = harness::test_support::address_in(&member.line("serving client traffic insecurely"));
+    assert_eq!(harness::test_support::http::get(plain, "/health").unwrap().status, 200);
+}
+
 #[test]
 fn memory_mlock_locks_the_database_or_fails_the_start() {
     let dir = memory_dir();

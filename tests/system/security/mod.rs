@@ -14,6 +14,7 @@ mod gateway;
 mod http_endpoints;
 mod limits;
 mod listeners;
+mod restrictions;
 mod rotation;
 mod secrets;
 mod silent;

@@ -3,7 +3,7 @@
 use crate::config::flag_table::{FLAGS, Flag};
 use crate::config::former_flags::FormerFlag;
 
-/// Each section with its (key, flag) pairs. A key without a flag has none in etcd either.
+/// Each section with its (key, flag) pairs.
 const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
     (
         "client-transport-security",
@@ -14,6 +14,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
             ("client-key-file", "client-key-file"),
             ("client-cert-auth", "client-cert-auth"),
             ("trusted-ca-file", "trusted-ca-file"),
+            ("crl-file", "client-crl-file"),
             ("auto-tls", "auto-tls"),
             ("allowed-hostname", "client-cert-allowed-hostname"),
         ],
@@ -27,6 +28,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
             ("client-key-file", "peer-client-key-file"),
             ("client-cert-auth", "peer-client-cert-auth"),
             ("trusted-ca-file", "peer-trusted-ca-file"),
+            ("crl-file", "peer-crl-file"),
             ("auto-tls", "peer-auto-tls"),
             ("allowed-cn", "peer-cert-allowed-cn"),
             ("allowed-hostname", "peer-cert-allowed-hostname"),
@@ -58,20 +60,9 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
     ("discovery-config.client.auth", &[("username", "discovery-user"), ("password", "discovery-password")]),
 ];
 
-/// Access-control keys that have no flag. Ignoring them would admit more clients than intended.
-const WITHOUT_FLAG: [&str; 2] =
-    ["client-transport-security.allowed-cn", "client-transport-security.skip-client-san-verification"];
-
 /// Flags that a file cannot set.
-const ONLY_FLAGS: [&str; 7] = [
-    "client-crl-file",
-    "peer-crl-file",
-    "raft-read-timeout",
-    "raft-write-timeout",
-    "discovery-fallback",
-    "config-file",
-    "version",
-];
+const ONLY_FLAGS: [&str; 5] =
+    ["raft-read-timeout", "raft-write-timeout", "discovery-fallback", "config-file", "version"];
 
 /// Settings that are lists in a file and comma-separated in a flag.
 const LISTS: [&str; 8] = [
@@ -94,8 +85,6 @@ pub(super) enum Key {
     },
     /// A key of an earlier version of etcd.
     Former(&'static FormerFlag),
-    /// A key of etcd's that Graven does not support.
-    Absent,
     Unknown,
 }
 
@@ -119,9 +108,6 @@ pub(super) fn look_up(section: &str, name: &str) -> Key {
     if let Some((section, _)) = SECTIONS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&path)) {
         return Key::Section(section);
     }
-    if WITHOUT_FLAG.iter().any(|known| known.eq_ignore_ascii_case(&path)) {
-        return Key::Absent;
-    }
     if let Some(former) = FormerFlag::named(&path.to_ascii_lowercase()) {
         return Key::Former(former);
     }
@@ -133,6 +119,13 @@ pub(super) fn look_up(section: &str, name: &str) -> Key {
         None => FLAGS.iter().find(|flag| flag.name.eq_ignore_ascii_case(name) && is_top_level(flag.name)),
     };
     flag.map_or(Key::Unknown, |flag| Key::Flag { flag, is_list: LISTS.contains(&flag.name) })
+}
+
+/// The keys of a section for TLS. `None` for any other.
+pub(super) fn of_tls_section(section: &str) -> Option<Vec<&'static str>> {
+    let (_, keys) =
+        SECTIONS.iter().find(|(known, _)| *known == section && known.ends_with("-transport-security"))?;
+    Some(keys.iter().map(|(key, _)| *key).collect())
 }
 
 fn is_top_level(flag: &str) -> bool {
@@ -177,7 +170,6 @@ mod tests {
         assert_eq!(flag("peer-transport-security", "cert-file"), Some("peer-cert-file"));
         assert_eq!(flag("peer-transport-security", "data-dir"), None);
         assert!(matches!(look_up("discovery-config", "client"), Key::Section("discovery-config.client")));
-        assert!(matches!(look_up("client-transport-security", "allowed-cn"), Key::Absent));
         assert_eq!(key_of("peer-auto-tls"), "peer-transport-security.auto-tls");
         assert_eq!(key_of("name"), "name");
     }

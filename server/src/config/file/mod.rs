@@ -1,7 +1,8 @@
 //! `--config-file`: reads all settings from one YAML (or JSON) file.
 //!
 //! As in etcd, other flags and environment variables are ignored, unknown keys are skipped, and only the first document
-//! counts. Errors name the file, line and key. The file becomes [`Flags`], so it is validated like a command line.
+//! counts. But no key that restricts access is skipped. An empty value means the default. Errors name the file, line and
+//! key. The file becomes [`Flags`], so it is validated like a command line.
 //!
 //! ```text
 //!  bytes ──> text ──> yaml (with scalar) ──> keys (finds the flag) ──> value (checks the type) ──> Flags
@@ -11,6 +12,7 @@ mod keys;
 mod value;
 mod yaml;
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -22,16 +24,21 @@ use self::keys::Key;
 use self::yaml::{Entry, Value};
 use super::command_line::{FlagError, Flags, Source, checked};
 use super::notes::ConfigNote;
+use super::restrictions::{self, restricts};
 use crate::os_error::reason;
 
 /// Real files are a few kilobytes.
 const MAX_BYTES: u64 = 1 << 20;
 
+/// An empty value is not the default of these. As in etcd it turns logins off, and gives a cluster another ID. A backup
+/// rejects it, instead of storing plain text.
+const KEEP_EMPTY: [&str; 3] = ["auth-token", "initial-cluster-token", "backup-key-file"];
+
 pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     let text = text(path)?;
     let at = |line: usize, reason: &str| FlagError::Refused(format!("{}:{line}: {reason}", path.display()));
-    let root = yaml::parse(&text).map_err(|wrong| at(wrong.line, &wrong.reason))?;
-    let mut reader = Reader { path, flags: Flags::default() };
+    let yaml::Parsed { root, written } = yaml::parse(&text).map_err(|wrong| at(wrong.line, &wrong.reason))?;
+    let mut reader = Reader { path, flags: Flags::default(), used: HashSet::new() };
     reader.flags.file = Some(path.to_owned());
     reader.flags.notes.push(ConfigNote::File(path.to_owned()));
     match root.as_ref().map(|root| &root.value) {
@@ -39,7 +46,30 @@ pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
         Some(Value::Map(entries)) => reader.section("", entries)?,
         Some(_) => return Err(at(1, "settings are lines of the form \"key: value\"; there are none")),
     }
+    for entry in written.iter().filter(|entry| !reader.used.contains(&entry.offset)) {
+        let (name, value) = name_and_value(entry);
+        let Some(flag) = restrictions::meant_by(name, &value) else { continue };
+        let advice = match key_of(flag).split_once('.') {
+            Some((_, key)) => {
+                format!("{key}, indented below client-transport-security or peer-transport-security")
+            }
+            None => format!("{flag}, without indentation"),
+        };
+        let problem = "has no effect here, but looks like a setting that restricts access";
+        return Err(at(
+            entry.line,
+            &format!("{name}: {problem}: write {advice} and before any \"---\", or remove it"),
+        ));
+    }
     Ok(reader.flags)
+}
+
+/// The name and the text of an entry that is no setting. In `{a:b}` both are a part of the key.
+fn name_and_value(entry: &Entry) -> (&str, String) {
+    match entry.key.split_once([':', '=']) {
+        Some((name, value)) => (name, value.to_owned()),
+        None => (&entry.key, value::untyped(&entry.node.value).unwrap_or_default()),
+    }
 }
 
 pub(super) fn text(path: &Path) -> Result<String, FlagError> {
@@ -62,11 +92,13 @@ pub(super) fn text(path: &Path) -> Result<String, FlagError> {
 struct Reader<'p> {
     path: &'p Path,
     flags: Flags,
+    /// The offsets of the entries that have set a flag.
+    used: HashSet<usize>,
 }
 
 impl Reader<'_> {
     fn section(&mut self, section: &str, entries: &[Entry]) -> Result<(), FlagError> {
-        for Entry { line, key, node } in entries {
+        for entry @ Entry { line, offset, key, node } in entries {
             let full = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
             let reject = |reason: String| {
                 let place = format!("{}:{line}", self.path.display());
@@ -78,21 +110,42 @@ impl Reader<'_> {
                 (Key::Section("peer-transport-security"), value) if value::is_null(value) => {
                     return reject("invalid peer-transport-security: there is nothing in it".to_owned());
                 }
-                (_, value) if value::is_null(value) => {}
+                (Key::Unknown, _) => {
+                    let (_, text) = name_and_value(entry);
+                    let is_set = !text.is_empty() && !restrictions::is_off(&text);
+                    let is_section = matches!(&node.value, Value::Map(entries) if !entries.is_empty());
+                    if let Some(keys) = keys::of_tls_section(section).filter(|_| is_set || is_section) {
+                        return reject(format!(
+                            "there is no such key: use one of {}, or remove it",
+                            keys.join(", ")
+                        ));
+                    }
+                    if !value::is_null(&node.value) {
+                        let path = self.path.to_owned();
+                        self.flags.notes.push(ConfigNote::UnknownKey { path, line: *line, key: full });
+                    }
+                }
+                (Key::Flag { flag, .. }, Value::Scalar(yaml::Scalar::Text(text)))
+                    if text.is_empty() && KEEP_EMPTY.contains(&flag.name) =>
+                {
+                    self.flags.set(flag, String::new(), Source::File(*line));
+                }
+                (_, value) if value::untyped(value).is_some_and(|text| text.is_empty()) => {}
                 (Key::Section(_), _) => return reject("must be a section with keys of its own".to_owned()),
-                (Key::Absent, _) => return reject("is not supported yet; leave it out".to_owned()),
-                (Key::Unknown, _) => self.flags.notes.push(ConfigNote::UnknownKey {
-                    path: self.path.to_owned(),
-                    line: *line,
-                    key: full,
-                }),
                 (Key::Former(former), value) => {
                     let text = value::text(former.as_flag().kind, false, value);
                     self.flags.add_former(former, text, Source::File(*line));
                 }
                 (Key::Flag { flag, is_list }, value) => {
-                    let text = value::text(flag.kind, is_list, value);
+                    self.used.insert(*offset);
+                    let (text, earlier) =
+                        (value::text(flag.kind, is_list, value), self.flags.text(flag.name));
                     match text.and_then(|text| checked(flag, &text)) {
+                        Ok(text) if text != earlier && restricts(flag.name, earlier) => {
+                            return reject(
+                                "is set twice, to different values: remove one of them".to_owned(),
+                            );
+                        }
                         Ok(text) => self.flags.set(flag, text, Source::File(*line)),
                         Err(reason) => return reject(reason),
                     }
@@ -105,6 +158,7 @@ impl Reader<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::flag_table::FLAGS;
     use super::*;
 
     fn parse(bytes: impl AsRef<[u8]>) -> Result<Flags, String> {
@@ -173,7 +227,9 @@ mod tests {
             ("socket-options: 7", "c.yml:1: socket-options: must be a section with keys of its own"),
             (
                 "client-transport-security:\n  allowed-cn: [a]",
-                "c.yml:2: client-transport-security.allowed-cn: is not supported yet; leave it out",
+                "c.yml:2: client-transport-security.allowed-cn: there is no such key: use one of cert-file, key-file, \
+                 client-cert-file, client-key-file, client-cert-auth, trusted-ca-file, crl-file, auto-tls, \
+                 allowed-hostname, or remove it",
             ),
             ("- a", "c.yml:1: settings are lines of the form \"key: value\"; there are none"),
         ] {
@@ -185,11 +241,55 @@ mod tests {
 
     #[test]
     fn unknown_keys_are_noted() {
-        let flags = parse("color: 'off'\nname: a\ncert-file: x\n").unwrap();
+        let flags = parse("color: 'off'\nname: a\nreuse-port: x\n").unwrap();
         let unknown = flags.notes.iter().filter_map(|note| match note {
             ConfigNote::UnknownKey { line, key, .. } => Some((*line, key.as_str())),
             _ => None,
         });
-        assert_eq!(unknown.collect::<Vec<_>>(), [(1, "color"), (3, "cert-file")]);
+        assert_eq!(unknown.collect::<Vec<_>>(), [(1, "color"), (3, "reuse-port")]);
+    }
+
+    #[test]
+    fn an_empty_value_means_the_default() {
+        for flag in FLAGS.iter().filter(|flag| !KEEP_EMPTY.contains(&flag.name)) {
+            for empty in ["", "''", "[]", "['']", "~"] {
+                let nest = |inner: String, key: &str| format!("{{{key}: {inner}}}");
+                let text = key_of(flag.name).rsplit('.').fold(empty.to_owned(), nest);
+                assert!(!parse(&text).unwrap().is_given(flag.name), "{text}");
+            }
+        }
+        assert_eq!(parse("initial-cluster-token: ''").unwrap().text("initial-cluster-token"), "");
+    }
+
+    #[test]
+    fn a_restriction_is_never_skipped() {
+        for (text, place) in [
+            ("name: a\ncert-file: c", "2: cert-file"),
+            ("ca-file: ca", "1: ca-file"),
+            ("client-crl-file: list", "1: client-crl-file"),
+            ("root-password: planted", "1: root-password"),
+            ("client_transport_security:\n  client-cert-auth: true", "2: client-cert-auth"),
+            ("etcd:\n- peer-transport-security:\n    allowed-cn: [a]", "3: allowed-cn"),
+            ("socket-options:\n  users-file: u", "2: users-file"),
+            ("name: a\n---\nhost-whitelist: h", "3: host-whitelist"),
+            ("x: &x {trusted-ca-file: ca}", "1: trusted-ca-file"),
+            ("{client-cert-auth:true}", "1: client-cert-auth"),
+            ("peer-transport-security:\n  verify: true", "2: peer-transport-security.verify"),
+            (
+                "client-transport-security:\n  client-cert-auth: true\n  client-cert-auth: false",
+                "3: client-transport-security.client-cert-auth",
+            ),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.starts_with(&format!("c.yml:{place}: ")) && !error.contains("planted"), "{error}");
+        }
+        let flags = parse(
+            "client-cert-auth: false\ntrusted_ca_file: ''\nx: &x {client-cert-auth: true, trusted-ca-file: a}\n\
+             client-transport-security: {<<: *x, allowed-cn: [], ca-file: , skip-client-san-verification: false}\n\
+             peer-transport-security: {<<: *x, trusted-ca-file: b, crl-file: list}\n",
+        )
+        .unwrap();
+        let names = ["client-cert-auth", "trusted-ca-file", "peer-trusted-ca-file", "peer-crl-file"];
+        assert_eq!(names.map(|name| flags.text(name)), ["true", "a", "b", "list"]);
     }
 }

@@ -8,6 +8,20 @@ pub(super) fn is_null(value: &Value) -> bool {
     *value == Value::Scalar(Scalar::Null)
 }
 
+/// The text of a value of any type. It is empty for `""`, `[]` and null, and `None` for a section.
+pub(super) fn untyped(value: &Value) -> Option<String> {
+    let word = |value: &Value| match value {
+        Value::Scalar(scalar) => Some(scalar.as_key().unwrap_or_default()),
+        _ => None,
+    };
+    match value {
+        Value::List(nodes) => {
+            Some(nodes.iter().map(|node| word(&node.value)).collect::<Option<Vec<_>>>()?.join(","))
+        }
+        _ => word(value),
+    }
+}
+
 /// Returns the flag text, or an error that names the required type.
 pub(super) fn text(kind: Kind, is_list: bool, value: &Value) -> Result<String, String> {
     match (is_list, value) {

@@ -1,9 +1,9 @@
 //! Parses YAML into a tree with line numbers.
 //!
-//! Only the first document is read, as in etcd. An alias shares the value that it names, so a few lines cannot expand
+//! Only the first document counts, as in etcd. An alias shares the value that it names, so a few lines cannot expand
 //! into gigabytes, and the nesting depth is limited.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
@@ -12,13 +12,15 @@ use saphyr_parser::{Event, Parser, ScalarStyle};
 const MAX_DEPTH: usize = 64;
 const TOO_DEEP: &str = "values are nested too deeply";
 
-/// The maximum number of entries merged by `<<` in a document. Maps that merge each other double with every line.
+/// The maximum number of entries merged by `<<` in a document. Each line could copy a map of any size.
 const MAX_MERGED: usize = 10_000;
 
 /// A value and the line on which it starts.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
     pub(super) line: usize,
+    /// The position in the text.
+    offset: usize,
     pub(super) value: Value,
 }
 
@@ -33,8 +35,18 @@ pub(super) enum Value {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
     pub(super) line: usize,
+    /// The key's position in the text, which the copies that aliases make share.
+    pub(super) offset: usize,
     pub(super) key: String,
     pub(super) node: Node,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Parsed {
+    /// The first document; `None` if it is empty.
+    pub(super) root: Option<Node>,
+    /// Each entry that the text spells out, once, at any depth and in any document.
+    pub(super) written: Vec<Entry>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +58,7 @@ pub(super) struct Malformed {
 /// A collection that is still being parsed.
 struct Open {
     line: usize,
+    offset: usize,
     anchor: usize,
     is_map: bool,
     nodes: Vec<Node>,
@@ -53,16 +66,16 @@ struct Open {
 }
 
 impl Open {
-    fn new(line: usize, anchor: usize, is_map: bool) -> Open {
-        Open { line, anchor, is_map, nodes: Vec::new(), depth: 0 }
+    fn new(line: usize, offset: usize, anchor: usize, is_map: bool) -> Open {
+        Open { line, offset, anchor, is_map, nodes: Vec::new(), depth: 0 }
     }
 
-    fn close(self, may_merge: &mut usize) -> Result<Node, Malformed> {
+    fn close(self, may_merge: &mut usize, written: &mut Vec<Entry>) -> Result<Node, Malformed> {
         let value = match self.is_map {
-            true => Value::Map(entries(self.nodes, may_merge)?.into()),
+            true => Value::Map(entries(self.nodes, may_merge, written)?.into()),
             false => Value::List(self.nodes.into()),
         };
-        Ok(Node { line: self.line, value })
+        Ok(Node { line: self.line, offset: self.offset, value })
     }
 }
 
@@ -79,8 +92,16 @@ fn explain(text: &str, line: usize, reason: &str) -> Malformed {
     Malformed { line, reason: format!("{reason}{}", cause.unwrap_or_default()) }
 }
 
-/// Parses the first document; `None` if it is empty.
-pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
+/// An error after the first document only ends the parsing.
+pub(super) fn parse(text: &str) -> Result<Parsed, Malformed> {
+    let mut parsed = Parsed::default();
+    match parse_documents(text, &mut parsed) {
+        Err(error) if parsed.root.is_none() => Err(error),
+        _ => Ok(parsed),
+    }
+}
+
+fn parse_documents(text: &str, parsed: &mut Parsed) -> Result<(), Malformed> {
     let mut parser = Parser::new_from_str(text);
     let mut open: Vec<Open> = Vec::new();
     let mut anchors: HashMap<usize, (Node, usize)> = HashMap::new();
@@ -88,7 +109,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
     let mut root = None;
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| explain(text, error.marker().line(), error.info()))?;
-        let line = span.start.line();
+        let (line, offset) = (span.start.line(), span.start.index());
         let wrong = |reason: &str| Malformed { line, reason: reason.to_owned() };
         let (anchor, node, depth) = match event {
             Event::Scalar(text, style, anchor, tag) => {
@@ -97,30 +118,33 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
                     ScalarStyle::Plain if !is_text => Scalar::plain(&text),
                     _ => Scalar::Text(text.into_owned()),
                 };
-                (anchor, Node { line, value: Value::Scalar(value) }, 0)
+                (anchor, Node { line, offset, value: Value::Scalar(value) }, 0)
             }
             Event::Alias(anchor) => {
                 let (named, depth) =
                     anchors.get(&anchor).ok_or_else(|| wrong("a value can't contain itself"))?;
-                (0, Node { line, value: named.value.clone() }, *depth)
+                (0, Node { line, offset, value: named.value.clone() }, *depth)
             }
             Event::SequenceStart(..) | Event::MappingStart(..) if open.len() == MAX_DEPTH => {
                 return Err(wrong(TOO_DEEP));
             }
             Event::SequenceStart(anchor, _) => {
-                open.push(Open::new(line, anchor, false));
+                open.push(Open::new(line, offset, anchor, false));
                 continue;
             }
             Event::MappingStart(anchor, _) => {
-                open.push(Open::new(line, anchor, true));
+                open.push(Open::new(line, offset, anchor, true));
                 continue;
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 let ended = open.pop().expect("the parser ends what it began");
                 let depth = ended.depth + 1;
-                (ended.anchor, ended.close(&mut may_merge)?, depth)
+                (ended.anchor, ended.close(&mut may_merge, &mut parsed.written)?, depth)
             }
-            Event::DocumentEnd => return Ok(root),
+            Event::DocumentEnd => {
+                parsed.root = parsed.root.take().or(root.take());
+                continue;
+            }
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentStart(_) => continue,
         };
         if anchor != 0 {
@@ -136,30 +160,34 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
             None => root = Some(node),
         }
     }
-    Ok(root)
+    Ok(())
 }
 
-/// Pairs up alternating keys and values. Entries merged by `<<` come first, so that a map's own entries override them.
+/// Pairs up alternating keys and values. A map's own entries replace those merged by `<<`.
 /// Of several merged maps the first wins.
-fn entries(nodes: Vec<Node>, may_merge: &mut usize) -> Result<Vec<Entry>, Malformed> {
+fn entries(
+    nodes: Vec<Node>,
+    may_merge: &mut usize,
+    written: &mut Vec<Entry>,
+) -> Result<Vec<Entry>, Malformed> {
     let (mut merged, mut own) = (Vec::new(), Vec::new());
     let mut nodes = nodes.into_iter();
     while let (Some(key), Some(node)) = (nodes.next(), nodes.next()) {
-        let line = key.line;
+        let (line, offset) = (key.line, key.offset);
         let wrong = |reason: &str| Malformed { line, reason: reason.to_owned() };
         let key = match key.value {
             Value::Scalar(key) => key.as_key().ok_or_else(|| wrong("a key is missing"))?,
             _ => return Err(wrong("a key must be a word")),
         };
         if key != "<<" {
-            own.push(Entry { line, key, node });
+            own.push(Entry { line, offset, key, node });
             continue;
         }
         let maps = match &node.value {
             Value::List(maps) => &maps[..],
             _ => std::slice::from_ref(&node),
         };
-        for map in maps.iter().rev() {
+        for map in maps {
             let Value::Map(entries) = &map.value else {
                 return Err(wrong("map merge requires map or sequence of maps as the value"));
             };
@@ -168,6 +196,9 @@ fn entries(nodes: Vec<Node>, may_merge: &mut usize) -> Result<Vec<Entry>, Malfor
             merged.extend(entries.iter().cloned());
         }
     }
+    written.extend(own.iter().cloned());
+    let mut keys: HashSet<String> = own.iter().map(|entry| entry.key.clone()).collect();
+    merged.retain(|entry| keys.insert(entry.key.clone()));
     merged.append(&mut own);
     Ok(merged)
 }
@@ -259,25 +290,30 @@ fn is_float(number: &str) -> bool {
 mod tests {
     use super::*;
 
+    fn parse(text: &str) -> Result<Option<Node>, Malformed> {
+        super::parse(text).map(|parsed| parsed.root)
+    }
+
     fn wrong(text: &str) -> Malformed {
         parse(text).expect_err(text)
     }
 
     #[test]
     fn values_know_their_lines() {
-        let Some(Node { line: 2, value: Value::Map(entries) }) = parse("# c\na: 1\n\nb:\n  - x\n").unwrap()
+        let Some(Node { line: 2, value: Value::Map(entries), .. }) =
+            parse("# c\na: 1\n\nb:\n  - x\n").unwrap()
         else {
             panic!("a map in line 2");
         };
         let found: Vec<_> = entries.iter().map(|entry| (entry.line, entry.key.as_str())).collect();
         assert_eq!(found, [(2, "a"), (4, "b")]);
         let Value::List(list) = &entries[1].node.value else { panic!("a list") };
-        assert_eq!(list[0], Node { line: 5, value: Value::Scalar(Scalar::Text("x".into())) });
+        assert_eq!((list[0].line, &list[0].value), (5, &Value::Scalar(Scalar::Text("x".into()))));
     }
 
     #[test]
     fn only_the_first_document_counts() {
-        assert_eq!(parse("--- 1\n--- 2\n").unwrap(), parse("1").unwrap());
+        assert_eq!(parse("--- 1\n--- 2\n").unwrap(), parse("--- 1").unwrap());
         assert_eq!(parse("a: 1\n...\n{").unwrap(), parse("a: 1").unwrap());
         assert_eq!(parse("# nothing\n").unwrap(), None);
     }
@@ -297,19 +333,16 @@ mod tests {
     }
 
     #[test]
-    fn merged_entries_come_before_the_others() {
-        let Some(Node { value: Value::Map(entries), .. }) = parse("x: &x {a: 1}\na: 2\n<<: *x\n").unwrap()
+    fn own_entries_replace_merged_ones() {
+        let Some(Node { value: Value::Map(entries), .. }) =
+            parse("x: &x {a: 1, b: 1}\na: 2\n<<: *x\n").unwrap()
         else {
             panic!("a map");
         };
         let keys: Vec<_> = entries.iter().map(|entry| (entry.key.as_str(), entry.line)).collect();
-        assert_eq!(keys, [("a", 1), ("x", 1), ("a", 2)]);
+        assert_eq!(keys, [("b", 1), ("x", 1), ("a", 2)]);
 
-        let mut bomb = "- &a0 {a: 1, b: 2, c: 3, d: 4}\n".to_owned();
-        for level in 1..60 {
-            let before = level - 1;
-            bomb += &format!("- &a{level} {{<<: [*a{before}, *a{before}, *a{before}]}}\n");
-        }
+        let bomb = format!("- &a {{a: 1, b: 2, c: 3, d: 4}}\n{}", "- {<<: *a}\n".repeat(MAX_MERGED));
         assert_eq!(wrong(&bomb).reason, "too many merged entries");
         assert!(wrong("<<: 1\n").reason.contains("requires map"));
     }
