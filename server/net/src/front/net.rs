@@ -14,7 +14,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::front::tls::{Direction, Revocable};
+use crate::tls::revocable::{Direction, Revocable};
 
 /// The largest `TCP_USER_TIMEOUT` that the kernel accepts.
 const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
@@ -82,7 +82,7 @@ pub enum NetStream {
     /// TLS over one of the other variants.
     Tls(Box<tokio_rustls::TlsStream<NetStream>>),
     /// The socket below TLS, if the other side's certificate is verified.
-    Revocable(Box<Revocable>),
+    Revocable(Box<Revocable<NetStream>>),
 }
 
 impl NetStream {

@@ -8,8 +8,8 @@ use tokio_rustls::TlsConnector;
 
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
-use super::trust::Trust;
-use super::{AllowedNames, Revocable, Suite, TlsError, Version, suites};
+use super::trust::{self, Trust};
+use super::{AllowedNames, Suite, TlsError, Version, suites};
 use crate::front::net::NetStream;
 use crate::tls::{ParsedCertificate, Side};
 
@@ -70,7 +70,7 @@ impl Connector {
         let read = base::threads::io().call(load).await;
         let (config, rules) =
             read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
-        let (socket, revocation) = Revocable::wrap(socket);
+        let (socket, revocation) = trust::revocable(socket);
         let result = TlsConnector::from(config).connect(crate::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| match TlsError::within(&error) {
             Some(error) => ConnectError::Tls(error),

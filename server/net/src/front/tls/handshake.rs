@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
-use super::{Endpoint, Revocable, Tls, invalid_server_name, verifier};
+use super::{Endpoint, Tls, invalid_server_name, trust, verifier};
 use crate::front::net::{NetStream, Protocols};
 use crate::tls::ParsedCertificate;
 
@@ -55,7 +55,7 @@ impl Tls {
     ) -> io::Result<Established> {
         let mut revocation = Weak::new();
         if self.trust.is_some() {
-            (socket, revocation) = Revocable::wrap(socket);
+            (socket, revocation) = trust::revocable(socket);
         }
         let stream = match read_client_hello(&mut socket).await? {
             ClientHello::Accepted(hello) => {

@@ -17,8 +17,9 @@ use tokio::sync::Notify;
 use super::TlsError;
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
-use super::revocable::Revocation;
 use super::verifier::{RevocationList, read_cas};
+use crate::front::net::NetStream;
+use crate::tls::revocable::{Revocable, Revocation};
 use crate::tls::{Certificate, PresentedChain, Side, TrustAnchors};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -154,6 +155,12 @@ impl Trust {
     }
 }
 
+/// The socket for a handshake, and the handle for [`Trust::admit`].
+pub(super) fn revocable(socket: NetStream) -> (NetStream, Weak<Revocation>) {
+    let (socket, handle) = Revocable::new(socket);
+    (NetStream::Revocable(socket), handle)
+}
+
 fn close(chain: &[CertificateDer<'_>], handles: &[Weak<Revocation>], error: &TlsError) {
     handles.iter().filter_map(Weak::upgrade).for_each(|handle| handle.revoke());
     let common_name = chain.first().and_then(|leaf| Certificate::parse(leaf)).map(|leaf| leaf.common_name);
@@ -185,9 +192,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
     use tokio::net::UnixStream;
 
-    use super::super::Revocable;
     use super::*;
-    use crate::front::net::NetStream;
     use crate::tls::testing::{Identity, TestCa};
 
     #[tokio::test]
@@ -205,7 +210,7 @@ mod tests {
         let trust = Trust::new(Side::Client, Some(cas.clone()), Some(list.clone()));
         let mut sockets = identities.map(|identity| {
             let (near, far) = UnixStream::pair().unwrap();
-            let (socket, handle) = Revocable::wrap(NetStream::Unix(near));
+            let (socket, handle) = revocable(NetStream::Unix(near));
             trust.admit(&crate::tls::certificates(identity.certificate.as_bytes()).unwrap(), handle);
             (socket, far)
         });

@@ -8,16 +8,14 @@ use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
 
-use crate::front::net::NetStream;
-
 /// The socket of a connection whose other side may lose its right to it. Every read and write then fails.
-pub struct Revocable {
-    pub(crate) socket: NetStream,
+pub struct Revocable<S> {
+    pub(crate) socket: S,
     revocation: Arc<Revocation>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Revocation {
+pub(crate) struct Revocation {
     is_revoked: AtomicBool,
     /// The tasks that wait for the socket, by [`Direction`].
     waiting: [AtomicWaker; 2],
@@ -29,19 +27,19 @@ pub(crate) enum Direction {
     Write,
 }
 
-impl Revocable {
+impl<S: Unpin> Revocable<S> {
     /// The handle lives as long as the socket.
-    pub(super) fn wrap(socket: NetStream) -> (NetStream, Weak<Revocation>) {
+    pub(crate) fn new(socket: S) -> (Box<Revocable<S>>, Weak<Revocation>) {
         let revocation = Arc::default();
         let handle = Arc::downgrade(&revocation);
-        (NetStream::Revocable(Box::new(Revocable { socket, revocation })), handle)
+        (Box::new(Revocable { socket, revocation }), handle)
     }
 
     pub(crate) fn poll<T>(
         &mut self,
         direction: Direction,
         cx: &mut Context<'_>,
-        operation: impl FnOnce(Pin<&mut NetStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+        operation: impl FnOnce(Pin<&mut S>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         self.revocation.check()?;
         let polled = operation(Pin::new(&mut self.socket), cx);
@@ -55,7 +53,7 @@ impl Revocable {
 }
 
 impl Revocation {
-    pub(super) fn revoke(&self) {
+    pub(crate) fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Release);
         self.waiting.iter().for_each(AtomicWaker::wake);
     }
