@@ -156,6 +156,11 @@ impl Tls {
         } else if first_secure(urls).is_none() {
             let urls = flags.name_of(names.urls);
             format!(", because no URL of {urls} uses TLS: listen on an https URL, or remove the restriction")
+        } else if self.settings.callers.as_ref().is_some_and(|callers| callers.authorities.is_none()) {
+            let ca = name("trusted-ca-file");
+            format!(
+                " on callers with a certificate from any of the system's CAs: name those to trust with {ca}"
+            )
         } else {
             return Ok(());
         };

@@ -79,10 +79,13 @@ impl DeclaredUsers {
             Ok(users) => self.repeat(member, hosting, || editor.apply(users, self.setting)),
             Err(_) => self.repeat(member, hosting, || editor.catch_up()),
         }
-        let Err(error) = self.users else { return Ok(()) };
         if must_stop(member, hosting) {
             return Ok(());
         }
+        let error = match self.users {
+            Ok(users) => return check_root(&users, &editor.policy()),
+            Err(error) => error,
+        };
         if !editor.policy().enabled {
             return Err(error);
         }
@@ -124,6 +127,17 @@ impl DeclaredUsers {
             std::thread::sleep(RETRY_INTERVAL);
         }
     }
+}
+
+/// Root cannot be added again while authentication is enabled, so its old password would stay valid.
+fn check_root(users: &[DeclaredUser], policy: &AuthPolicy) -> Result<()> {
+    let is_removed = users.iter().any(|user| user.name == ROOT && user.password.is_none());
+    ensure!(
+        !is_removed || policy.user(ROOT).is_none_or(|root| root.has_no_password()),
+        "{USERS_FILE} cannot remove the password of root while authentication is enabled: give root a passwordFile, \
+         or run `gravenctl auth disable` first"
+    );
+    Ok(())
 }
 
 fn must_stop(member: &Member, hosting: &Hosting) -> bool {
@@ -193,9 +207,9 @@ impl Editor<'_> {
             }
             // Whether a user has a password is fixed when the user is added.
             (Some(_), _) if name == ROOT && policy.enabled => {
-                warn!(
-                    "--users-file cannot add or remove the password of root while authentication is enabled"
-                );
+                if password.is_some() {
+                    warn!("--users-file cannot give root a password while authentication is enabled");
+                }
                 return Ok(());
             }
             (Some(_), _) => {

@@ -53,6 +53,18 @@ async fn auth_revision(root: &Client) -> Result<u64> {
 }
 
 #[tokio::test]
+async fn a_file_that_cannot_remove_the_password_of_root_stops_the_start() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).prepare()?;
+    declare(&mut cluster, "password", "app/", &[])?;
+    restart(&mut cluster).await?;
+    fs::write(cluster.dir().join("users.json"), r#"{"users": [{"name": "root"}]}"#)?;
+    cluster[0].kill()?;
+    cluster[0].start()?;
+    assert!(!cluster[0].exited().await?.success());
+    cluster[0].logs("--users-file cannot remove the password of root").await
+}
+
+#[tokio::test]
 async fn members_that_start_together_apply_the_changes_of_the_file_and_nothing_else() -> Result<()> {
     let mut cluster = Plan::of(3).flags(&["--bcrypt-cost=4"]).prepare()?;
     declare(&mut cluster, "first", "old/", &[r#"{"name": "former"}"#])?;

@@ -325,6 +325,18 @@ async fn check(seed: u64, ca: &TestCa) -> Result<bool, String> {
     Ok(true)
 }
 
+#[test]
+fn a_demand_for_certificates_needs_a_ca() {
+    let dir = memory_dir();
+    TestCa::new().identity("good").write(dir.path(), "server");
+    let flags = "--listen-client-urls=https://127.0.0.1:0 --advertise-client-urls=https://127.0.0.1:1 \
+                 --listen-peer-urls=http://127.0.0.1:0 --cert-file=server.crt --key-file=server.key --client-cert-auth";
+    let written = Written { flags: flags.split(' ').map(str::to_owned).collect(), ..Written::default() };
+    let mut member = written.start(dir.path());
+    assert_eq!(member.find_line(&["serving client traffic"]).unwrap(), None);
+    assert!(member.log().contains("name those to trust with --trusted-ca-file"), "{}", member.log());
+}
+
 #[tokio::test]
 async fn no_configuration_starts_with_a_restriction_lost() {
     let (ca, mut outcomes) = (TestCa::new(), Vec::new());
