@@ -39,6 +39,8 @@ impl DataDir {
             let reason = format_args!("is open to group or others (mode {mode:04o})");
             findings.push(Finding::new(Severity::Note, path, reason, remedy::MODE));
         }
+        let wal_dir = find_wal_dir(path, wal_dir)?;
+        let wal_dir = wal_dir.as_deref();
         let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
         let mut dir = DataDir {
             database: files::database(path),
@@ -131,6 +133,11 @@ impl ExclusiveDataDir {
     }
 }
 
+/// See [`state::data_dir::find_wal_dir`].
+pub(crate) fn find_wal_dir(data_dir: &Path, given: Option<&Path>) -> Result<Option<PathBuf>, String> {
+    state::data_dir::find_wal_dir(data_dir, given).map_err(|error| error.to_string())
+}
+
 pub(super) fn lock_markers(
     dir: &Path,
     timeout: LockTimeout,
@@ -145,7 +152,9 @@ pub(super) fn lock_markers(
         locks.extend(timeout.lock_member(dir, &files::member(dir))?);
         locks.extend(lock_outside(dir, None, timeout, SHARED)?);
     }
-    timeout.await_earlier_writes(&files::wal(dir))?;
+    // A command that needs the log reports the error.
+    let wal_dir = find_wal_dir(dir, None).ok().flatten();
+    timeout.await_earlier_writes(&wal_dir.unwrap_or_else(|| files::wal(dir)))?;
     Ok(locks)
 }
 

@@ -290,12 +290,17 @@ fn defrag_removes_a_received_snapshot_and_names_the_copies_that_it_keeps() {
     let (_, err, code) = run("defrag --data-dir DIR/a --wal-dir DIR/a");
     assert!(code == 1 && err.contains("holds no log") && incoming.exists(), "{err}");
     let (_, err, code) = run("defrag --data-dir DIR/a");
-    assert!(code == 0 && err.contains("give --wal-dir") && !incoming.exists(), "{err}");
+    assert!(code == 7 && err.contains("--wal-dir") && !incoming.exists(), "{err}");
     let (_, err, code) = run("defrag --data-dir DIR/a --wal-dir DIR/log");
     assert!(
-        code == 0 && kept.iter().all(|path| path.exists() && err.contains(path.to_str().unwrap())),
+        code == 7 && kept.iter().all(|path| path.exists() && err.contains(path.to_str().unwrap())),
         "{err}"
     );
+    let link = dir.path().join("etcdutl");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_gravenutl"), &link).unwrap();
+    let mut etcdutl = Command::for_test(&link);
+    etcdutl.args(["defrag", "--data-dir"]).arg(dir.path().join("a"));
+    assert!(etcdutl.output().unwrap().status.success());
 }
 
 /// Only root can have another user's directory. For anyone else, the owner is the caller.

@@ -22,6 +22,10 @@ impl DataDir {
 
     fn raise_format_to(&self, format: u32) -> Result<(), DataDirError> {
         let _changing = lock(&self.format_lock);
+        // Each start gets here when nothing can reject it any more. A member with a full disk must start too.
+        if let Err(error) = self.record_log_location() {
+            warn!(%error, "cannot record where the log is; give --wal-dir to gravenutl");
+        }
         for (file, marker) in &self.markers {
             raise_marker(&*self.disk, marker, format).map_err(failed("write", file))?;
         }

@@ -18,6 +18,7 @@
 //!   member/lease-clock   when a read of the library last hid an expired key (see `lease::ClockFile`)
 //!   member/witness       the last record of the witness that this member has seen
 //!   member/two-copies    with a witness: the peer has every committed entry; safe to delete
+//!   member/.wal-dir      `--wal-dir` at the last start, for the tools; safe to delete
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //!   member/wal/committed with peers: the last entry shown to clients, for a start after a kill; safe to delete
 //! ```
@@ -48,6 +49,8 @@
 
 mod error;
 mod format;
+mod log_location;
+mod old_copies;
 mod owner;
 #[cfg(test)]
 mod power_cut_tests;
@@ -70,6 +73,8 @@ use base::files::{Contents, Disk, MARKER, OsDisk};
 pub use error::DataDirError;
 use error::{failed, not_locked};
 use format::{check_format, earlier_writers};
+pub use log_location::{find_wal_dir, reject_log_of_other};
+pub use old_copies::old_copies;
 pub use owner::{ID_FILE, Ownership};
 pub use read_only::Writers;
 use tracing::warn;

@@ -21,6 +21,7 @@ use std::time::SystemTime;
 use base::files;
 use rustix::fs::{AtFlags, Mode, OFlags};
 
+use super::log_location::WAL_DIR_FILE;
 use super::log_path;
 
 const ROOT_USER: u32 = 0;
@@ -81,7 +82,8 @@ impl Ownership {
             }
         }
 
-        let member_files = || vec![files::marker(dir), files::database(dir), ID_FILE.into()];
+        let member_files =
+            || vec![files::marker(dir), files::database(dir), ID_FILE.into(), WAL_DIR_FILE.into()];
         let _ = give_files_to_owner(&files::member(dir), member_files);
         let log_files = || [files::log_files(log_dir), vec![files::WAL_LOCK.into(), ID_FILE.into()]].concat();
         let _ = give_files_to_owner(log_dir, log_files);

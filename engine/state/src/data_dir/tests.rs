@@ -272,3 +272,60 @@ fn a_locked_path_follows_its_directory_and_is_shown_as_a_real_one() {
     files::write_atomic(&quota, 0o600, b"").unwrap();
     assert!(moved.join("member/quota").exists() && !data_dir.quota_file().exists());
 }
+
+/// Starts and stops a member, whose log then has a segment.
+fn run_member(path: &Path, wal_dir: Option<&Path>) {
+    let data_dir = DataDir::open(path, wal_dir).unwrap();
+    fs::write(data_dir.wal_dir().join("0000000000000001.wal"), "").unwrap();
+    data_dir.raise_format().unwrap();
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+#[test]
+fn a_directory_finds_the_log_of_its_last_start_and_a_copy_does_not() {
+    let tmp = tempfile::tempdir().unwrap();
+    let [data, log, copied, moved] =
+        ["data", "log", "copied", "moved"].map(|name| tmp.path().canonicalize().unwrap().join(name));
+    run_member(&data, Some(&log));
+    assert_eq!(find_wal_dir(&data, None).unwrap(), Some(log.clone()));
+
+    copy(&data, &copied);
+    let error = find_wal_dir(&copied, None).unwrap_err().to_string();
+    assert!(error.contains(log.to_str().unwrap()) && error.contains("--wal-dir"), "{error}");
+    assert!(reject_log_of_other(&copied, &log).is_err());
+    copy(&log, &files::wal(&copied));
+    assert_eq!(find_wal_dir(&copied, None).unwrap(), None);
+
+    fs::rename(&data, &moved).unwrap();
+    assert!(find_wal_dir(&moved, None).is_err());
+    reject_log_of_other(&moved, &log).unwrap();
+    run_member(&moved, Some(&log));
+    assert_eq!(find_wal_dir(&moved, None).unwrap(), Some(log.clone()));
+    run_member(&moved, None);
+    assert_eq!(find_wal_dir(&moved, None).unwrap(), None);
+    assert_eq!(old_copies(&moved, &log), [files::wal(&moved)]);
+}
+
+#[test]
+fn a_copy_has_its_own_inner_log_but_not_a_linked_one() {
+    let tmp = tempfile::tempdir().unwrap();
+    let [inner, inner_copy, linked, linked_copy, log] =
+        ["inner", "inner-copy", "linked", "linked-copy", "log"].map(|name| tmp.path().join(name));
+    run_member(&inner, Some(&inner.join("log")));
+    copy(&inner, &inner_copy);
+    assert_eq!(find_wal_dir(&inner_copy, None).unwrap(), Some(inner_copy.join("log")));
+    reject_log_of_other(&inner_copy, &inner_copy.join("log")).unwrap();
+
+    run_member(&linked, None);
+    fs::rename(files::wal(&linked), &log).unwrap();
+    std::os::unix::fs::symlink(&log, files::wal(&linked)).unwrap();
+    run_member(&linked, None);
+    copy(&linked, &linked_copy);
+    assert_eq!(find_wal_dir(&linked, None).unwrap(), None);
+    assert!(find_wal_dir(&linked_copy, None).is_err());
+    fs::remove_dir_all(&linked).unwrap();
+    assert_eq!(find_wal_dir(&linked_copy, None).unwrap(), None);
+}

@@ -1,18 +1,19 @@
 //! The `defrag` command: erases deleted data from the log and the database, and shrinks the database.
 
 use std::os::unix::fs::{MetadataExt as _, lchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
 use base::{files, text};
 use engine::{CheckpointPolicy, Defragment, Options, OsFile, Sizes, Store};
 use serde_json::Value;
+use state::data_dir::{old_copies, reject_log_of_other};
 use state::maintenance::ErasureFailure;
 
 use super::required;
-use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind};
-use crate::utl::data_dir::{ExclusiveDataDir, path_error};
+use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, Mode};
+use crate::utl::data_dir::{ExclusiveDataDir, find_wal_dir, path_error};
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;
 
@@ -24,7 +25,7 @@ pub(super) static DEFRAG: Command = Command {
         Flag::new(
             "wal-dir",
             Kind::Text(""),
-            "The member's --wal-dir, if it has one. Deleted data is erased there too.",
+            "The directory of the member's log, if that has moved since its last start.",
         ),
     ],
     native_flags: &["wal-dir"],
@@ -35,21 +36,34 @@ pub(super) static DEFRAG: Command = Command {
 /// Pages to process before checking whether a checkpoint is needed.
 const SLICE_PAGES: usize = 4096;
 
-/// The directories in which a member keeps data that it no longer uses. Each may be the last copy of something.
-const OLD_COPIES: [&str; 3] = ["set-aside", "replaced", "damaged"];
-
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let data_dir = invocation.flags.text("data-dir");
     let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Path::new);
-    defragment(Path::new(data_dir), wal_dir, LockTimeout::of(&invocation))
-        .map_err(|error| Exit::error(format!("Failed to defragment etcd data[{data_dir}] ({error})")))
+    let remaining = defragment(Path::new(data_dir), wal_dir, LockTimeout::of(&invocation))
+        .map_err(|error| Exit::error(format!("Failed to defragment etcd data[{data_dir}] ({error})")))?;
+    if remaining.is_empty() {
+        return Ok(());
+    }
+    let remaining = remaining.join("; ");
+    if invocation.mode() == Mode::Etcd {
+        log::warn("deleted data may remain", &[("where", remaining.into())]);
+        return Ok(());
+    }
+    Err(Exit::new(
+        Code::Incomplete,
+        format!("{data_dir} is defragmented, but deleted data may remain {remaining}"),
+    ))
 }
 
-/// Every intermediate checkpoint is consistent, so the process may be killed at any time.
-fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> Result<(), String> {
+/// Every intermediate checkpoint is consistent, so the process may be killed at any time. Returns the places that it
+/// could not erase, each with its remedy.
+fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> Result<Vec<String>, String> {
     let dir = ExclusiveDataDir::open(data_dir, timeout)?;
+    let wal_dir = find_wal_dir(data_dir, wal_dir)?;
+    let wal_dir = wal_dir.as_deref();
     let log_dir = wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned);
+    reject_log_of_other(data_dir, &log_dir).map_err(|error| error.to_string())?;
     let has_log = !files::log_files(&log_dir).is_empty();
     if !has_log && wal_dir.is_some() {
         return Err(format!("{} holds no log: give the member's own --wal-dir", log_dir.display()));
@@ -91,8 +105,8 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
     if !is_erased {
         return Err(ErasureFailure::Database.to_string());
     }
-    warn_of_remaining_data(data_dir, &log_dir, erased_log.transpose().map_err(|error| error.to_string())?);
-    Ok(())
+    let entries = erased_log.transpose().map_err(|error| error.to_string())?;
+    Ok(remaining_data(data_dir, &log_dir, entries))
 }
 
 fn open(database: &Path) -> Result<Store, String> {
@@ -123,27 +137,18 @@ fn remove_received_snapshots(data_dir: &Path) -> Result<(), String> {
 }
 
 /// `entries` are those that remain in the log, if it was found.
-fn warn_of_remaining_data(data_dir: &Path, log_dir: &Path, entries: Option<usize>) {
-    let path = |path: &Path| ("path", Value::from(path.to_string_lossy()));
-    match entries {
-        None => {
-            log::warn("found no log; to erase deleted data from it too, give --wal-dir", &[path(log_dir)])
-        }
-        Some(0) => {}
-        Some(entries) => log::warn(
-            "kept the log's entries that may not be committed; to erase them too, defragment the running member",
-            &[path(log_dir), ("entries", entries.into())],
-        ),
-    }
-    let dirs = [data_dir, &files::member(data_dir), log_dir].map(std::fs::read_dir);
-    for copy in dirs.into_iter().flatten().flatten().flatten().map(|entry| entry.path()) {
-        if copy.file_stem().is_some_and(|name| OLD_COPIES.iter().any(|known| name == *known)) {
-            log::warn(
-                "this old copy of the data is not erased; delete it if it is not needed",
-                &[path(&copy)],
-            );
-        }
-    }
+fn remaining_data(data_dir: &Path, log_dir: &Path, entries: Option<usize>) -> Vec<String> {
+    let log = log_dir.display();
+    let in_log = match entries {
+        None => Some(format!("in the log, which is not in {log}: give the member's --wal-dir")),
+        Some(0) => None,
+        Some(entries) => Some(format!(
+            "in {entries} entries of {log} that may not be committed: defragment the running member"
+        )),
+    };
+    let in_copy =
+        |copy: PathBuf| format!("in the old copy {}: remove it if it is not needed", copy.display());
+    in_log.into_iter().chain(old_copies(data_dir, log_dir).into_iter().map(in_copy)).collect()
 }
 
 fn shrink(store: &mut Store) -> Result<(), engine::Error> {
