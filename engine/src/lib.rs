@@ -146,9 +146,9 @@ pub use mvcc::testing;
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, BaseShape, Change, ChangeKind, ChangeRef, Changes,
     Checkpoint, CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, DeferredChanges, End,
-    EtcdRecord, ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, FoundKey, HashKv, HashProgress,
-    HashWalk, Head, HeldView, History, ImportError, Inspection, Item, KeyRange, KeySizes, KeyValueRef,
-    KeyValues, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Range, ReadAhead, Reader, Revision,
+    Erased, EtcdRecord, ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, FoundKey, HashKv,
+    HashProgress, HashWalk, Head, HeldView, History, ImportError, Inspection, Item, KeyRange, KeySizes,
+    KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Range, ReadAhead, Reader, Revision,
     RevisionError, Sizes, Slice, SortedLeaseKeys, Steps, Store, StoreEvent, StoredChange, StoredForm,
     StoredImport, StoredRecord, SweepStep, Swept, SystemBucket, View, Write, WriteHints, applied, audit,
     check, inspect,

@@ -47,8 +47,8 @@ pub use startup::long_log::{LoggedChange, decode_change_in};
 pub use startup::sole_member::{SoleLog, apply_followed};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
-    Apply, ConcurrentWork, Detached, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintain, Maintenance,
-    Prepared, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
+    Apply, ConcurrentWork, Detached, Followers, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintain,
+    Maintenance, Prepared, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
 };
 pub use status::{Lag, PeerProgress, Status};
 // For the driver of `graven-replication`.

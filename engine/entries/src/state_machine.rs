@@ -105,6 +105,20 @@ pub struct Maintenance {
     pub log_damaged: bool,
     /// The disk is too full to store the state. The log releases its spare segments.
     pub short_of_space: bool,
+    /// An erasure of the log waits while these followers need its entries.
+    pub erasure_spares: Followers,
+}
+
+/// Some of a leader's followers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Followers {
+    /// None of them.
+    #[default]
+    None,
+    /// Those that respond.
+    Live,
+    /// Also those that are down.
+    All,
 }
 
 /// The state at a log position, to send to a peer or received from one.
@@ -337,9 +351,8 @@ pub trait Maintain {
     /// The log has restarted because of `Maintenance::log_damaged`. Its older segments are no longer needed.
     fn log_restarted(&mut self) {}
 
-    /// Whether the log must remove all entries so far from its files, even those that a follower lacks. Called after
-    /// `run_maintenance`. From then on that must store the state promptly and report `release_before`, until
-    /// `log_erased`.
+    /// Whether the log must remove all entries so far from its files; see `Maintenance::erasure_spares`. Called
+    /// after `run_maintenance`. From then on that must report `release_before`, until `log_erased`.
     fn take_log_erasure_request(&mut self) -> bool {
         false
     }

@@ -2,7 +2,8 @@
 //!
 //! An automatic defragmentation only *shrinks* the file, and so does the one before the library closes a store. A
 //! client's request also *erases*: afterward the file has no byte of a key or value that was deleted and compacted
-//! before the request, or of a system entry that was replaced.
+//! before the request, or of a system entry that was replaced. An automatic erasure moves no pages, and rewrites values
+//! only if there are dictionaries.
 //!
 //! | stage | to shrink | to erase |
 //! |---|---|---|
@@ -43,6 +44,8 @@ pub(crate) struct Defragmentation {
     needs_checkpoint: bool,
     /// What an erasing defragmentation erases, once it has begun.
     erased: Option<Removals>,
+    /// It erases, and need not shrink.
+    pub(super) only_erases: bool,
     /// Segments, old dictionaries or free pages could not be replaced.
     pub(super) is_incomplete: bool,
 }
@@ -146,7 +149,7 @@ impl Defragmentation {
     /// Repacks, cleans or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
     pub(crate) fn slice(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
         if self.has_lost_its_store(store) {
-            *self = Defragmentation::erasing();
+            *self = Defragmentation { only_erases: self.only_erases, ..Defragmentation::erasing() };
         }
 
         let copies_live_data = self.erased.is_some() && matches!(self.stage, Stage::Repack(_) | Stage::Clean);
@@ -197,6 +200,7 @@ impl Defragmentation {
                 Done => (Stage::Cleaned, NeedsCheckpoint),
                 next => (Stage::Clean, next),
             },
+            Stage::Cleaned if self.only_erases => (Stage::Moved, More),
             Stage::Cleaned => (begin_moving(store), More),
             Stage::Move => match store.defragment_slice(pages)? {
                 Done if self.erased.is_some() => (Stage::Moved, More),
@@ -224,6 +228,9 @@ impl Defragmentation {
             return Ok(begin_moving(store));
         }
         fault!(ErasureFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
+        if self.only_erases && !store.state.compressed {
+            return Ok(begin_cleaning(store));
+        }
         store.rewrite_values()?;
         Ok(if store.is_rewriting_values() { Stage::Rewrite } else { begin_cleaning(store) })
     }

@@ -15,6 +15,18 @@ use crate::mvcc::{ReadAhead, Sizes, Store};
 /// The time that each step of an offline defragmentation is taken to last. Nothing waits for it.
 const OFFLINE_STEP: Duration = Duration::from_millis(10);
 
+/// An automatic erasure passes over the data up to this many times: to sweep, to fold, and to rewrite.
+const ERASURE_PASSES: u64 = 3;
+/// Beside writes it takes about this long, but is not slower than a quarter of [`AUTO_DEFRAGMENT_RATE`].
+const ERASURE_SECONDS: u64 = 4 * 3600;
+/// Without writes it is this many times as fast.
+const IDLE_SPEEDUP: u64 = 4;
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// It pauses while views keep more than this, and this fraction of the store, from being reused. The file would
+/// otherwise double during a backup.
+const MAX_HELD_BYTES: u64 = 64 << 20;
+const HELD_DIVISOR: u64 = 16;
+
 /// The start of a defragmentation.
 #[derive(Clone, Copy, Debug)]
 pub struct DefragmentStarted {
@@ -60,6 +72,8 @@ pub struct Defragmenter {
     auto: Option<AutoDefragment>,
     /// A client has requested a defragmentation, which the next poll starts.
     requested: Option<Goal>,
+    /// The same for an automatic erasure.
+    wants_erasure: bool,
     current: Option<InProgress>,
     /// The last erasing defragmentation had no space to erase everything.
     pub was_incomplete: bool,
@@ -78,6 +92,8 @@ struct InProgress {
     before: Sizes,
     /// [`Store::appended_bytes`] at the start.
     appended_before: u64,
+    /// The store's revision, and when it has last changed.
+    written: (i64, Instant),
 }
 
 impl InProgress {
@@ -85,14 +101,32 @@ impl InProgress {
     fn is_in_vain(&self, store: &Store, now: Instant) -> bool {
         let new_bytes = store.appended_bytes().saturating_sub(self.appended_before);
         self.automatic.is_some()
+            && self.goal == Goal::Shrink
             && store.tree.has_ample_disk_space()
             && would_refill(self.before, new_bytes, now.saturating_duration_since(self.begun))
     }
 
+    /// Delays the next work of an automatic defragmentation by the time for `bytes`. Returns that delay.
+    fn charge(&mut self, bytes: u64, store: &Store, now: Instant) -> Duration {
+        let Some(pacer) = &mut self.automatic else { return Duration::ZERO };
+        let mut factor = 1;
+        if self.steps.only_erases {
+            let for_deadline = IDLE_SPEEDUP * ERASURE_PASSES * (store.data_bytes() / ERASURE_SECONDS);
+            pacer.set_rate(for_deadline.max(AUTO_DEFRAGMENT_RATE));
+            if now.saturating_duration_since(self.written.1) < IDLE_AFTER {
+                factor = IDLE_SPEEDUP;
+            }
+        }
+        let pause = pacer.pause(factor * bytes, now);
+        self.not_before = now + pause;
+        pause
+    }
+
     /// Lets this defragmentation serve a client's request too.
-    fn join_request(&mut self, goal: Goal, store: &Store, now: Instant) {
-        // A defragmentation that only shrinks starts again, with the goal of the request and without a rate limit.
-        if self.goal == Goal::Shrink {
+    fn join_request(&mut self, goal: Goal, store: &mut Store, now: Instant) {
+        // One that only shrinks or only erases starts again, with the goal of the request and without a rate limit.
+        if self.goal == Goal::Shrink || self.steps.only_erases {
+            store.end_erasing_base();
             self.goal = goal;
             self.steps = goal.steps();
             self.automatic = None;
@@ -117,19 +151,49 @@ impl Defragmenter {
 
     /// Whether a defragmentation is requested or in progress.
     pub fn is_running(&self) -> bool {
-        self.requested.is_some() || self.current.is_some()
+        self.requested.is_some() || self.wants_erasure || self.current.is_some()
+    }
+
+    /// Lets the next step start an erasure with a rate limit. No defragmentation may be running, and any request ends
+    /// the erasure.
+    pub fn erase_automatically(&mut self) {
+        self.wants_erasure = true;
+    }
+
+    /// Whether a defragmentation is requested or in progress that makes the file shorter.
+    pub(super) fn is_shrinking(&self) -> bool {
+        self.requested.is_some() || self.current.as_ref().is_some_and(|current| !current.steps.only_erases)
+    }
+
+    /// Keeps the work of an automatic erasure on other threads within its limits. Call it in each step.
+    pub(super) fn pace_erasure(&mut self, store: &mut Store, now: Instant) {
+        let bytes = std::mem::take(&mut store.sweep.erasure_bytes);
+        store.sweep.is_erasure_paused = false;
+        let Some(current) = self.current.as_mut().filter(|current| current.steps.only_erases) else { return };
+        if current.written.0 != store.revision() {
+            current.written = (store.revision(), now);
+        }
+        let pause = current.charge(bytes, store, now);
+        // The last stages copy nothing, and the sweep lacks its lent pages until they end.
+        let waits_for_views = !current.steps.needs_all_pages()
+            && store.held_bytes() > MAX_HELD_BYTES + store.tree.in_use_bytes() / HELD_DIVISOR;
+        // A full disk may need the defragmentation that follows.
+        let waits_for_rate = !pause.is_zero() && store.tree.disk_state().can_grow();
+        store.sweep.is_erasure_paused = waits_for_views || waits_for_rate;
     }
 
     /// Aborts the current defragmentation and disables automatic ones. Returns the duration of the aborted one.
     pub fn stop(&mut self, now: Instant) -> Option<Duration> {
         self.auto = None;
         self.requested = None;
+        self.wants_erasure = false;
         self.current.take().map(|current| now.saturating_duration_since(current.begun))
     }
 
     /// Starts a defragmentation if one is requested or due.
-    pub(super) fn poll(&mut self, store: &Store, now: Instant) -> Option<DefragmentStarted> {
+    pub(super) fn poll(&mut self, store: &mut Store, now: Instant) -> Option<DefragmentStarted> {
         let requested = self.requested.take();
+        let only_erases = std::mem::take(&mut self.wants_erasure) && requested.is_none();
         if let Some(current) = &mut self.current {
             if let Some(goal) = requested {
                 current.join_request(goal, store, now);
@@ -144,13 +208,14 @@ impl Defragmenter {
             Some(auto) => auto.is_due_under_load(now, before, store.revision(), appended),
             None => false,
         };
-        if requested.is_none() && !is_due {
+        if requested.is_none() && !only_erases && !is_due {
             return None;
         }
 
         let automatic = requested.is_none().then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
-        let goal = requested.unwrap_or(Goal::Shrink);
-        let steps = goal.steps();
+        let goal = requested.unwrap_or(if only_erases { Goal::Erase } else { Goal::Shrink });
+        let mut steps = goal.steps();
+        steps.only_erases = only_erases;
         let appended_before = store.appended_bytes();
         self.current = Some(InProgress {
             goal,
@@ -161,6 +226,7 @@ impl Defragmenter {
             begun: now,
             before,
             appended_before,
+            written: (store.revision(), now),
         });
         Some(DefragmentStarted { automatic: requested.is_none(), before })
     }
@@ -171,9 +237,8 @@ impl Defragmenter {
     }
 
     pub(super) fn wants_slice(&self, store: &Store, now: Instant) -> bool {
-        self.current
-            .as_ref()
-            .is_some_and(|current| now >= current.not_before && current.steps.wants_slice(store))
+        let is_ready = |current: &InProgress| now >= current.not_before && current.steps.wants_slice(store);
+        !store.sweep.is_erasure_paused && self.current.as_ref().is_some_and(is_ready)
     }
 
     /// Whether an erasure waits for the sweep of the base.
@@ -181,11 +246,11 @@ impl Defragmenter {
         self.current.as_ref().is_some_and(|current| current.steps.awaits_sweep())
     }
 
-    /// Whether a requested defragmentation moves or overwrites pages, of which none may be lent then.
+    /// Whether an erasure or a requested defragmentation moves or overwrites pages, of which none may be lent then.
     pub(super) fn needs_lent_pages(&self) -> bool {
-        self.current
-            .as_ref()
-            .is_some_and(|current| current.automatic.is_none() && current.steps.needs_all_pages())
+        self.current.as_ref().is_some_and(|current| {
+            (current.automatic.is_none() || current.steps.only_erases) && current.steps.needs_all_pages()
+        })
     }
 
     pub(super) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
@@ -222,11 +287,7 @@ impl Defragmenter {
         }
         match current.steps.slice(store, pages)? {
             Defragment::More => {
-                let pause = match &mut current.automatic {
-                    Some(pacer) => pacer.pause((pages * PAGE_BYTES) as u64, now),
-                    None => Duration::ZERO,
-                };
-                current.not_before = now + pause;
+                let pause = current.charge((pages * PAGE_BYTES) as u64, store, now);
                 let is_next_ready = pause.is_zero() && current.steps.wants_slice(store);
                 Ok((is_next_ready, None))
             }
@@ -246,7 +307,7 @@ impl Defragmenter {
             self.was_incomplete = steps.is_incomplete;
         }
         let after = store.sizes();
-        if let Some(auto) = &mut self.auto {
+        if let Some(auto) = self.auto.as_mut().filter(|_| !steps.only_erases) {
             auto.ended(now, before, after);
         }
         Some(DefragmentFinished { before, after, took: now.saturating_duration_since(begun) })

@@ -164,7 +164,7 @@ impl Schedules {
         self.inflow.is_light() && !self.is_sweep_behind(store) && store.tree.disk_state().can_grow()
     }
 
-    /// Whether the last requested defragmentation has left pages of views, which later steps erase.
+    /// Whether the last erasure has left pages of views, which later steps erase.
     pub fn is_erasing(&self) -> bool {
         self.is_erasing
     }

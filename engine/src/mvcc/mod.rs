@@ -39,7 +39,7 @@ pub use export::hash::{HashKv, HashProgress, HashWalk};
 pub use export::stored_form::{ImportError, StoredForm, StoredImport};
 pub use layout::head::Head;
 pub use layout::revision::Revision;
-pub use layout::state::Applied;
+pub use layout::state::{Applied, Erased};
 pub use read::changes::{ChangeRef, Changes, StoredChange};
 pub use read::contents::{Contents, RevisionError};
 pub use read::item::{Item, KeyValueRef, KeyValues};

@@ -385,12 +385,16 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.storage.release_spares();
         }
 
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.erasure_spares = maintenance.erasure_spares;
+        }
         fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.apply.published.index + 1)?);
         let stored = maintenance.release_before.map(|index| index.min(self.apply.published.index + 1));
         self.release_log(stored, maintenance.short_of_space)?;
 
         let Some(index) = maintenance.release_before else { return Ok(()) };
-        let needs_restart = self.log_corrupt || self.storage.is_erasure_blocked(index);
+        let is_needed = self.catch_up.as_ref().is_some_and(|catch_up| catch_up.keeps_log());
+        let needs_restart = self.log_corrupt || (!is_needed && self.storage.is_erasure_blocked(index));
         let is_all_stored = index > self.apply.started.index;
         if needs_restart && is_all_stored && self.storage.is_idle() && !self.node.has_ready() {
             self.restart_log();

@@ -4,7 +4,7 @@
 //! which receives a snapshot, within the limits of [`DiskCatchUp`]. A follower that exceeds them is given up at once: a
 //! part of its entries would not spare it the snapshot.
 
-use entries::{Config, Error, ReplicatedState};
+use entries::{Config, Error, Followers, ReplicatedState};
 
 use super::RaftCore;
 use crate::node::Node;
@@ -26,6 +26,7 @@ pub(super) struct CatchUp {
     /// Nothing is kept before this tick, because a disk of this member was full.
     full_until: u64,
     segment_bytes: u64,
+    pub(super) erasure_spares: Followers,
 }
 
 /// Election timeouts for which nothing is kept after a write has found no space.
@@ -42,12 +43,22 @@ impl CatchUp {
             measure_at: 0,
             full_until: 0,
             segment_bytes: config.wal.segment_bytes,
+            erasure_spares: Followers::None,
         }
+    }
+
+    /// Whether the log has segments only for followers.
+    pub(super) fn keeps_log(&self) -> bool {
+        self.kept_bytes > 0
+    }
+
+    fn spared(&self, storage: &Storage) -> Followers {
+        if storage.is_erasing() { self.erasure_spares } else { Followers::All }
     }
 
     /// The bytes that the log may keep for followers. `None` if it may keep nothing.
     fn room(&self, storage: &Storage, tick: u64) -> Option<u64> {
-        if tick < self.full_until || storage.is_erasing() {
+        if tick < self.full_until || self.spared(storage) == Followers::None {
             return None;
         }
         self.free_bytes.unwrap_or(u64::MAX).checked_sub(self.limits.min_free_bytes)
@@ -56,11 +67,12 @@ impl CatchUp {
     /// The first entry that is kept for a follower, or `u64::MAX`.
     fn first_needed(&self, node: &Node, storage: &Storage, room: u64) -> u64 {
         let limits = &self.limits;
+        let serves_returning = limits.serves_returning_followers && self.spared(storage) == Followers::All;
         let mut needed = u64::MAX;
         for follower in node.needed_entries() {
             let max_bytes = if follower.is_live { limits.max_bytes } else { limits.max_bytes_if_down };
             let bytes = storage.bytes_kept_for(follower.first, self.stored);
-            let is_wanted = follower.is_live || limits.serves_returning_followers;
+            let is_wanted = follower.is_live || serves_returning;
             if is_wanted && bytes <= room.min(max_bytes) {
                 needed = needed.min(follower.first);
             }

@@ -2,16 +2,18 @@
 //!
 //! The [`Maintainer`] does the work, in slices and checkpoints beside normal traffic. A call that arrives
 //! during a run waits for that run. A call succeeds only when deleted data is erased from the database and the log.
+//! Its response names the old copies of the data that remain.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use api::etcdserverpb::DefragmentResponse;
 use base::threads::lock;
 use bytes::BytesMut;
 use engine::DefragmentFinished;
 use net::front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use net::front::loops::Completions;
+use server_base::admin_api::Defragmented;
+use state::data_dir::DataDir;
 use state::maintenance::{ErasureFailure, Maintainer};
 
 use crate::kv::request_log::warn_if_slow_maintenance;
@@ -56,12 +58,10 @@ impl DefragmentRequests {
         self.respond(calls, &Err(STOPPED));
     }
 
-    fn respond(&self, calls: Vec<(CallId, Instant)>, result: &Result<(), Status>) {
+    fn respond(&self, calls: Vec<(CallId, Instant)>, result: &Result<Defragmented, Status>) {
         for (call, _) in calls {
-            let respond = result.clone();
-            let respond =
-                respond.map(|()| Frame::encode(&DefragmentResponse { header: None }, &mut BytesMut::new()));
-            self.completions.complete(call, respond);
+            let response = result.clone().map(|response| Frame::encode(&response, &mut BytesMut::new()));
+            self.completions.complete(call, response);
         }
     }
 }
@@ -100,14 +100,19 @@ impl DefragmentCalls {
     }
 
     /// Counts the end of a run, and responds to the waiting calls.
-    pub(crate) fn ended(&mut self, run: DefragmentFinished, failure: Option<ErasureFailure>) {
+    pub(crate) fn ended(
+        &mut self,
+        run: DefragmentFinished,
+        failure: Option<ErasureFailure>,
+        data_dir: Option<&DataDir>,
+    ) {
         let calls = std::mem::take(&mut self.waiting);
         if calls.is_empty() {
             self.metrics.auto_defragments_total.inc();
-        } else {
-            self.metrics.disk_backend_defrag_duration_seconds.observe(run.took.as_secs_f64());
-            self.metrics.disk_defrag_inflight.set(0);
+            return;
         }
+        self.metrics.disk_backend_defrag_duration_seconds.observe(run.took.as_secs_f64());
+        self.metrics.disk_defrag_inflight.set(0);
         for &call in &calls {
             tracing::info!("finished defragment");
             warn_if_slow_maintenance(
@@ -117,11 +122,16 @@ impl DefragmentCalls {
                 &self.metrics,
             );
         }
-        let rejection = failure.filter(|_| !calls.is_empty()).map(|failure| {
+        let rejection = failure.map(|failure| {
             tracing::warn!(error = %failure, "failed to erase deleted data");
             Status::new(Code::ResourceExhausted, format!("etcdserver: {failure}"))
         });
-        self.queued.respond(calls, &rejection.map_or(Ok(()), Err));
+        let copies = data_dir.into_iter().flat_map(DataDir::old_copies);
+        let old_copies: Vec<_> = copies.map(|path| path.display().to_string()).collect();
+        for path in &old_copies {
+            tracing::warn!(path, "this old copy of the data is not erased; remove it if it is not needed");
+        }
+        self.queued.respond(calls, &rejection.map_or(Ok(Defragmented { old_copies }), Err));
     }
 }
 

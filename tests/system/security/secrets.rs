@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
-use harness::test_support::{Process, Signal, address_in, member_command, memory_dir};
+use harness::test_support::{
+    Process, Server, Signal, TestCommand, address_in, binary, member_command, memory_dir,
+};
 use net::tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, tls_connect};
@@ -101,6 +104,55 @@ fn s22_the_root_password_reaches_neither_log_nor_disk() {
     assert!(!member.log().contains(PASSWORD), "{}", member.log());
     assert_eq!(leaks(&dir.path().join("data"), &[PASSWORD]), [] as [String; 0]);
     assert!(member.log().contains("enabled authentication"), "{}", member.log());
+}
+
+/// Returns the exit code and stderr.
+fn run(program: &Path, words: &str) -> (i32, String) {
+    let output = Command::for_test(program).args(words.split(' ')).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[test]
+fn defrag_names_an_old_copy_and_succeeds_only_as_etcdctl() {
+    let (server, dir) = (Server::start(&[]).unwrap(), memory_dir());
+    let (ctl, etcdctl) = (binary("gravenctl"), dir.path().join("etcdctl"));
+    std::os::unix::fs::symlink(&ctl, &etcdctl).unwrap();
+    let defrag = format!("defrag --command-timeout 10m --endpoints {}", server.endpoint());
+    let copy = server.data_dir().join("member/replaced");
+    fs::create_dir_all(copy.join("1-etcd")).unwrap();
+
+    let (code, stderr) = run(&ctl, &defrag);
+    assert!(code == 7 && stderr.contains(copy.to_str().unwrap()), "{code}: {stderr}");
+    assert_eq!(run(&etcdctl, &defrag), (0, String::new()));
+    fs::remove_dir_all(&copy).unwrap();
+    assert_eq!(run(&ctl, &defrag), (0, String::new()));
+}
+
+#[test]
+fn offline_defrag_finds_a_separate_log_but_not_for_a_copy() {
+    const SECRET: &str = "planted-value";
+    let dir = memory_dir();
+    let (log, copy) = (dir.path().join("log"), dir.path().join("copy"));
+    // The member must not erase by itself.
+    let server =
+        Server::start(&[&format!("--wal-dir={}", log.display()), "--auto-defragment=false"]).unwrap();
+    for words in [&format!("put key {SECRET}"), "put key new", "compact 3"] {
+        let words = format!("{words} --command-timeout 10m --endpoints {}", server.endpoint());
+        assert_eq!(run(&binary("gravenctl"), &words).0, 0);
+    }
+    server.terminate().unwrap();
+    assert!(Command::new("cp").arg("-a").args([&server.data_dir(), &copy]).status().unwrap().success());
+
+    let defrag = |dir: &Path, flags: &str| {
+        run(&binary("gravenutl"), &format!("defrag --data-dir {}{flags}", dir.display()))
+    };
+    for flags in [String::new(), format!(" --wal-dir {}", log.display())] {
+        let (code, stderr) = defrag(&copy, &flags);
+        assert!(code == 1 && stderr.contains("--wal-dir"), "{code}: {stderr}");
+    }
+    assert!(!leaks(&log, &[SECRET]).is_empty());
+    assert_eq!(defrag(&server.data_dir(), "").0, 0);
+    assert_eq!([leaks(&log, &[SECRET]), leaks(&server.data_dir(), &[SECRET])].concat(), [""; 0]);
 }
 
 /// The error for an invalid setting shows its value without the password.

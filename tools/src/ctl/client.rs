@@ -143,6 +143,7 @@ services!(
     pb::lease_client::LeaseClient<Channel>,
     pb::maintenance_client::MaintenanceClient<Channel>,
     pb::watch_client::WatchClient<Channel>,
+    tonic::client::Grpc<Channel>,
     gravenpb::about_client::AboutClient<Channel>,
     gravenpb::doctor_client::DoctorClient<Channel>,
     gravenpb::limits_client::LimitsClient<Channel>,

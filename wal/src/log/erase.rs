@@ -132,7 +132,9 @@ impl Wal {
     }
 
     fn erasure_progress(&self, first_clean: u64) -> Erasure {
-        if self.segments[0].id < first_clean || !self.maintainer.is_idle() {
+        // Under a heavy load maintenance is never idle, because it has no spares. Two later segments show its progress.
+        let is_idle = self.maintainer.is_idle();
+        if self.segments[0].id < first_clean + if is_idle { 0 } else { 2 } {
             return Erasure::Pending;
         }
 
@@ -148,6 +150,7 @@ impl Wal {
         };
         match names.into_iter().find(is_old) {
             None => Erasure::Done,
+            Some(_) if !is_idle => Erasure::Pending,
             Some(name) => Erasure::Failed(format!("cannot remove {}", dir.join(name).display())),
         }
     }

@@ -69,8 +69,6 @@ pub(super) struct Committer {
     takes_turns: bool,
     /// See [`Settings::base_shape`].
     adds_base: bool,
-    /// As of the last step of maintenance.
-    compact_revision: i64,
     /// Since a write last found room. A long view must not delay the other writers at each refusal.
     pauses_for_views: u32,
     /// See [`Settings::unkept_write_bytes`].
@@ -294,7 +292,6 @@ impl Committer {
             last_directory_check: now,
             last_stats: now,
             takes_turns: options.takes_turns(),
-            compact_revision: 0,
             pauses_for_views: 0,
             unkept_write_bytes: options.unkept_write_bytes(),
             adds_base: options.base_shape.is_some(),

@@ -76,19 +76,23 @@ impl Schedules {
         if !store.has_base() || (store.tree.is_space_kept_for_view() && !self.is_sweep_behind(store)) {
             return Ok(None);
         }
+        let is_for_erasure = self.defragmenter.awaits_sweep() && !store.sweep.is_erasure_paused;
         // Only the sweep frees space on a full disk.
         let is_awaited = self.is_compaction_awaited
             || self.is_full_speed
-            || self.defragmenter.awaits_sweep()
+            || is_for_erasure
             || !store.tree.disk_state().can_grow();
         // A defragmentation needs the lent pages back, and a client does not wait for a pause in the writes.
         if self.defragmenter.needs_lent_pages() {
             store.lend_pages(0)?;
         } else {
-            self.sweep.lend_pages(store, self.defragmenter.is_running())?;
+            self.sweep.lend_pages(store, self.defragmenter.is_shrinking())?;
         }
         let blanked_to = store.sweep.shortage.blanked_to;
         let step = self.sweep.begin(store, is_awaited, max_steps)?;
+        if is_for_erasure && step.is_some() {
+            store.count_erasure_step();
+        }
         // The search for hidden values continues in the next step of maintenance.
         if store.sweep.shortage.blanked_to != blanked_to {
             self.record(Progress::Unfinished);
@@ -153,7 +157,7 @@ impl Schedules {
 
         if due_in == Some(Duration::ZERO) {
             if self.growth.is_overdue(store, now)
-                && let Some(growth) = self.growth.begin(store, now, self.defragmenter.is_running())
+                && let Some(growth) = self.growth.begin(store, now, self.defragmenter.is_shrinking())
             {
                 self.is_writing = true;
                 return Some(BackgroundWrite::Extents(growth));
@@ -226,7 +230,7 @@ impl Schedules {
             return Some(write);
         }
 
-        let is_defragmenting = self.defragmenter.is_running();
+        let is_defragmenting = self.defragmenter.is_shrinking();
         if let Some(write) = self.growth.begin(store, now, is_defragmenting) {
             return Some(write);
         }

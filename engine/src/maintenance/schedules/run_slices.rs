@@ -61,7 +61,8 @@ impl Schedules {
         }
 
         let mut done = Slices { defragmenting: self.defragmenter.poll(store, now), ..Slices::default() };
-        store.tree.set_prefers_short_file(self.defragmenter.is_running());
+        self.defragmenter.pace_erasure(store, now);
+        store.tree.set_prefers_short_file(self.defragmenter.is_shrinking());
         if store.has_base() {
             self.sweep.observe(store, now)?;
             store.reserve_for_fold()?;

@@ -111,6 +111,10 @@ pub(crate) struct Sweep {
     pub(super) reclaims_all: bool,
     /// The key at which an erasure continues.
     pub(super) erased_to: Option<Vec<u8>>,
+    /// No step of an automatic erasure begins, nor a job of its rewrite.
+    pub(crate) is_erasure_paused: bool,
+    /// The size of the steps and jobs that have begun, until the erasure's rate limit takes it.
+    pub(crate) erasure_bytes: u64,
     /// The last segment that was chosen for [`SweepPurpose::Fold`].
     folded: Vec<u8>,
     /// Set while the background steps follow writes, and nothing waits for their end.
@@ -504,7 +508,14 @@ impl Store {
                 None => {}
             }
         }
-        if self.is_erasing_base() { self.begin_sweep_for(SweepPurpose::Erase) } else { Ok(None) }
+        if !self.is_erasing_base() || self.sweep.is_erasure_paused {
+            return Ok(None);
+        }
+        Ok(self.begin_sweep_for(SweepPurpose::Erase)?.inspect(|_| self.count_erasure_step()))
+    }
+
+    pub(crate) fn count_erasure_step(&mut self) {
+        self.sweep.erasure_bytes += self.sweep.shape.segment_bytes as u64;
     }
 
     /// Whether [`Store::reclaim_base`] has work left, for which the disk has room.

@@ -2,7 +2,7 @@
 
 use crate::btree::Defragment;
 use crate::error::Error;
-use crate::mvcc::{Store, SystemBucket};
+use crate::mvcc::{Erased, Store, SystemBucket};
 
 /// Changes whenever a requested defragmentation would have more to erase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +77,22 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// What [`Store::set_erased`] has stored.
+    pub fn erased(&self) -> Erased {
+        self.state.erased
+    }
+
+    /// Also publishes, so that the next checkpoint has it.
+    pub fn set_erased(&mut self, erased: Erased) {
+        self.state.erased = erased;
+        self.publish();
+    }
+
+    /// False for a store that has replaced the one in which an erasure began.
+    pub fn has_begun_erasure(&self) -> bool {
+        self.tree.has_begun_erasure()
     }
 
     pub(crate) fn removals(&self) -> Removals {

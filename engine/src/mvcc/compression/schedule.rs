@@ -364,7 +364,7 @@ impl Store {
 
     /// Whether a job is due even if no extents wait to be written. On a full disk it may make room.
     pub(crate) fn is_compression_due(&self) -> bool {
-        if self.compressor.is_behind || self.is_rewriting_values() {
+        if self.compressor.is_behind || (self.is_rewriting_values() && !self.sweep.is_erasure_paused) {
             return true;
         }
         !self.tree.disk_state().can_grow()
@@ -460,10 +460,16 @@ impl Store {
         let probed_bytes = if self.compressor.was_useless { bytes.max(1) } else { max_bytes };
         let new_extents = self.new_extents(probed_bytes);
         let is_rewrite = new_extents.is_none();
+        if is_rewrite && self.sweep.is_erasure_paused {
+            return None;
+        }
         let (extents, segment) = match new_extents.or_else(|| self.extents_to_rewrite(max_bytes)) {
             Some(extents) => (extents, None),
             None => (Vec::new(), Some(self.segment_to_rewrite()?)),
         };
+        if is_rewrite {
+            self.count_erasure_step();
+        }
         self.compressor.awaits_checkpoint = !self.tree.disk_state().can_grow();
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
         let [first, last] =

@@ -17,8 +17,9 @@
 //! | 156 | 7 x 8 | sorted base: start of the history, the floor (2 x 8), last blind put, next run, bytes, saved bytes |
 //! | 212 | 3 x 8 | with a base: pages of the longest key, least number of such keys, bytes of keys to copy |
 //! | 236 | 8 | with a base: bytes of the records that were replaced before the first compaction |
+//! | 244 | 8 + 4 | the compact revision of the last erasure, and since when a later one waits |
 //!
-//! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero.
+//! Numbers are little endian, and the fields fill the user meta. A new store is all zero.
 //!
 //! The version is the lowest that keeps older releases from misreading the store:
 //!
@@ -29,7 +30,7 @@
 //! - It is 7 in a store with a sorted base.
 //!
 //! Older releases write zero for the history bytes, which are then counted when the store is opened. They also ignore
-//! the progress and write zeros, which start compression from the beginning.
+//! the progress and write zeros, which start compression from the beginning. Zeros also mean that nothing is erased.
 
 use crate::btree::UserMeta;
 use crate::error::Error;
@@ -49,6 +50,15 @@ pub struct Applied {
     pub term: u64,
 }
 
+/// How far compacted values have left the member's files. The engine only stores this.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Erased {
+    /// The compact revision at the start of the last complete erasure, or 0.
+    pub compact_revision: i64,
+    /// The Unix time in seconds since which a later compaction waits, or 0.
+    pub waiting_since: u32,
+}
+
 pub(crate) const FIRST_REVISION: i64 = 1;
 pub(crate) const NEVER_COMPACTED: i64 = -1;
 
@@ -63,7 +73,7 @@ const VERSION_WITH_COMPRESSION: u32 = 6;
 /// The store has a sorted base, and the flags tell the rest.
 const VERSION_WITH_BASE: u32 = 7;
 
-/// Every field after the version consists of words of this size.
+/// Every field between the version and the last one consists of words of this size.
 const WORD_BYTES: usize = size_of::<u64>();
 
 // The offsets of the fields.
@@ -91,6 +101,8 @@ const LONGEST_KEY_PAGES_AT: usize = 212;
 const LONGEST_KEYS_AT: usize = 220;
 const COPIED_KEY_BYTES_AT: usize = 228;
 const REPLACED_BYTES_AT: usize = 236;
+const ERASED_REVISION_AT: usize = 244;
+const WAITING_SINCE_AT: usize = 252;
 
 // The bits of the flags.
 const HAS_LONG_KEYS: u64 = 1;
@@ -125,6 +137,7 @@ pub(crate) struct State {
     pub(crate) users: bool,
     /// With a base, compaction neither scans nor repacks.
     pub(crate) base: Option<BaseState>,
+    pub(crate) erased: Erased,
 }
 
 impl State {
@@ -143,6 +156,7 @@ impl State {
         long_keys: false,
         users: false,
         base: None,
+        erased: Erased { compact_revision: 0, waiting_since: 0 },
     };
 
     pub(crate) fn compaction_pending(&self) -> bool {
@@ -190,6 +204,8 @@ impl State {
         for (index, word) in self.progress.encode().into_iter().enumerate() {
             put_word(&mut meta, PROGRESS_AT + index * WORD_BYTES, word);
         }
+        put_word(&mut meta, ERASED_REVISION_AT, self.erased.compact_revision as u64);
+        put_field(&mut meta, WAITING_SINCE_AT, self.erased.waiting_since.to_le_bytes());
         if let Some(base) = &self.base {
             put_word(&mut meta, HISTORY_FROM_AT, base.history_from as u64);
             put_revision(&mut meta, FLOOR_AT, base.floor);
@@ -283,6 +299,10 @@ impl State {
             long_keys: if has_flags { flags & HAS_LONG_KEYS != 0 } else { version >= VERSION_WITH_LONG_KEYS },
             users: if has_flags { flags & HAS_USERS != 0 } else { version == VERSION_WITH_USERS },
             base,
+            erased: Erased {
+                compact_revision: word_at(meta, ERASED_REVISION_AT) as i64,
+                waiting_since: u32::from_le_bytes(field_at(meta, WAITING_SINCE_AT)),
+            },
         };
 
         if !state.has_valid_revisions() {
@@ -372,7 +392,7 @@ mod tests {
             progress: Progress::decode([500, 8, 1, 9]).unwrap(),
             long_keys: false,
             users: true,
-            base: None,
+            ..State::NEW
         };
         let mut expected = 6_u32.to_le_bytes().to_vec();
         for word in [900_u64, 450, 17, 4, 5000, 7, 99, 5, 11, 12, 13, 2, 451, 6, 14, 500, 8, 1, 9] {

@@ -99,6 +99,8 @@ pub struct StateMachine {
     spills: Spills,
     /// The compact revision at the last call of [`StateMachine::free_space`].
     freeing_to: i64,
+    /// As of the last step of maintenance.
+    compact_revision: i64,
     /// The last published batch has spilled, until the caller asks.
     has_changes_in_history: bool,
     leadership: Leadership,
@@ -141,6 +143,7 @@ impl StateMachine {
             executed: Executed::default(),
             maintainer,
             freeing_to: 0,
+            compact_revision: 0,
             has_changes_in_history: false,
             leadership: Leadership::default(),
             had_leader: false,
@@ -376,6 +379,7 @@ impl StateMachine {
         &mut self,
         wants_checkpoint: impl FnOnce(&Store) -> bool,
     ) -> Result<Report, engine::Error> {
+        self.free_space_of_lost_keys()?;
         self.sizes.set(&self.store);
         let wants_checkpoint = wants_checkpoint(&self.store);
         let data_bytes = self.store.data_bytes();

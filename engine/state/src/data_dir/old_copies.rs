@@ -6,8 +6,18 @@ use std::path::{Path, PathBuf};
 
 use base::files;
 
+use super::DataDir;
+
 /// What `--auto-join`, a conversion, a self-repair and an interrupted conversion leave. A name may have an extension.
 const NAMES: [&str; 4] = ["set-aside", "replaced", "damaged", "converting"];
+
+impl DataDir {
+    /// See [`old_copies`]. The paths are absolute.
+    pub fn old_copies(&self) -> Vec<PathBuf> {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        old_copies(&absolute(&self.path), &absolute(self.wal_dir()))
+    }
+}
 
 /// The old copies in a data directory and in `log`, the directory of its log.
 pub fn old_copies(data_dir: &Path, log: &Path) -> Vec<PathBuf> {

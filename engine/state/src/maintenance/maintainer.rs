@@ -1,8 +1,9 @@
 //! The maintainer: its state, its threads, and the requests of its owner.
 //!
 //! One step is in `maintainer/step.rs`. The other files of that folder order checkpoints after the log, limit the
-//! memory of changes, and make the report and the log output.
+//! memory of changes, schedule erasures, and make the report and the log output.
 
+mod auto_erasure;
 mod checkpoints;
 mod limits;
 mod log_limit;
@@ -24,6 +25,7 @@ use super::scrub::{ScrubParts, Scrubber};
 use crate::kv::CompactionHashes;
 use crate::lease::Clock;
 use crate::memory::MemoryFollower;
+use auto_erasure::AutoErasure;
 use checkpoints::HeldCheckpoint;
 use limits::ReplaySize;
 use log_limit::LogLimit;
@@ -36,7 +38,7 @@ pub use report::{Compacted, Report, ThreadStats};
 pub struct Options {
     /// When to checkpoint.
     pub checkpoints: CheckpointPolicy,
-    /// Whether to defragment automatically.
+    /// Whether to defragment and to erase automatically.
     pub auto_defragment: bool,
     /// What to scrub, if scrubbing is on.
     pub scrub: Option<ScrubParts>,
@@ -62,6 +64,7 @@ pub struct Maintainer {
     /// The same for a defragmentation of the database.
     defragmented: Option<DefragmentFinished>,
     erasure: Erasure,
+    auto_erasure: Option<AutoErasure>,
     /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
     log_corruption: Option<Box<Scrubber>>,
     long_views: LongViews,
@@ -155,6 +158,7 @@ impl Maintainer {
             scrubber,
             defragmented: None,
             erasure: Erasure::default(),
+            auto_erasure: auto_defragment.then(|| AutoErasure::new(now)),
             log_corruption: None,
             long_views: LongViews::new(long_view, now),
             clock,
@@ -199,11 +203,16 @@ impl Maintainer {
     /// Requests a defragmentation, which also erases deleted data. A request during a run is served by that run.
     pub fn defragment(&mut self) {
         self.erasure.request();
+        self.auto_erasure.iter_mut().for_each(AutoErasure::abandon);
         self.schedules.defragmenter.request(Goal::Erase);
     }
 
     /// Requests a defragmentation that only gives space back, like an automatic one without its rate limit.
     pub fn shrink(&mut self) {
+        // It ends an automatic erasure, which begins again afterward.
+        if !self.erasure.is_requested && std::mem::take(&mut self.erasure.awaits_database) {
+            self.auto_erasure.iter_mut().for_each(AutoErasure::abandon);
+        }
         self.schedules.defragmenter.request(Goal::Shrink);
     }
 
@@ -212,14 +221,15 @@ impl Maintainer {
         self.schedules.defragmenter.is_running() || self.erasure.is_running()
     }
 
-    /// Like [`Maintainer::is_defragmenting`], but one that only shrinks does not count.
+    /// Like [`Maintainer::is_defragmenting`], but only a call of [`Maintainer::defragment`] counts.
     pub fn is_defragmenting_on_request(&self) -> bool {
-        self.erasure.is_running()
+        self.erasure.is_requested && self.erasure.is_running()
     }
 
     /// Stops a defragmentation, and returns how long it ran.
     pub fn stop_defragmenting(&mut self) -> Option<Duration> {
         self.erasure.stop();
+        self.auto_erasure = None;
         self.schedules.defragmenter.stop((self.clock)())
     }
 
@@ -233,7 +243,7 @@ impl Maintainer {
         self.erasure.log_erased(result);
     }
 
-    /// Why the last requested defragmentation has left deleted data, if it has.
+    /// Why the last erasure has left deleted data, if it has.
     pub fn erasure_failure(&self) -> Option<ErasureFailure> {
         if self.schedules.defragmenter.was_incomplete {
             return Some(ErasureFailure::Database);
@@ -274,7 +284,8 @@ impl Maintainer {
         if self.holds_checkpoint() || self.sweepers.has_finished() {
             Some(Duration::ZERO)
         } else {
-            [self.schedules.time_to_next_step(max_backoff), self.full_speed_in].into_iter().flatten().min()
+            let of_engine = self.schedules.time_to_next_step(max_backoff);
+            [of_engine, self.full_speed_in, self.time_to_erasure_step()].into_iter().flatten().min()
         }
     }
 
@@ -288,7 +299,10 @@ impl Maintainer {
             || self.scrubber.is_some()
             || self.log_corruption.is_some()
             || self.long_views.has_views();
-        if is_busy { Duration::ZERO } else { self.schedules.idle_time((self.clock)()) }
+        if is_busy {
+            return Duration::ZERO;
+        }
+        self.schedules.idle_time((self.clock)()).min(self.time_to_erasure_step().unwrap_or(Duration::MAX))
     }
 
     /// See [`Schedules::begin_memory_read`].
@@ -333,7 +347,7 @@ impl fmt::Display for ErasureFailure {
 
 impl std::error::Error for ErasureFailure {}
 
-/// The order of a requested defragmentation: the engine erases the database, and then the owner of the log erases that.
+/// The order of an erasure: the engine erases the database, and then the owner of the log erases that.
 ///
 /// The log is second, because it can release only what a checkpoint has, and because on a full disk it may need the
 /// space that the database has given back.
@@ -341,6 +355,8 @@ impl std::error::Error for ErasureFailure {}
 /// A new request may arrive at any stage, so several can be in progress at once.
 #[derive(Default)]
 struct Erasure {
+    /// A caller has asked for the last one. It is then urgent, and spares neither backups nor followers.
+    is_requested: bool,
     /// A request waits for the end of the engine's defragmentation.
     awaits_database: bool,
     /// The database is done, and the log's owner has not taken the request yet.
@@ -353,6 +369,12 @@ struct Erasure {
 
 impl Erasure {
     fn request(&mut self) {
+        self.is_requested = true;
+        self.awaits_database = true;
+    }
+
+    fn begin_automatic(&mut self) {
+        self.is_requested = false;
         self.awaits_database = true;
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::mutants::ErasureFault;
 use engine::{BaseShape, Goal, KeyRange, Store, SystemBucket};
@@ -215,9 +215,27 @@ impl Subject {
 }
 
 fn erase_beside_writes(seed: u64, layout: Layout) -> Result<(), String> {
+    erase(seed, layout, Start::Request)
+}
+
+#[derive(PartialEq)]
+enum Start {
+    Request,
+    Automatic,
+}
+
+fn erase(seed: u64, layout: Layout, start: Start) -> Result<(), String> {
+    let is_automatic = start == Start::Automatic;
     let (mut subject, mut model) = Subject::with_marks(seed, layout);
-    subject.request();
+    if is_automatic {
+        subject.store.compact(subject.store.revision()).unwrap();
+        subject.store.publish();
+        subject.driver.schedules.defragmenter.erase_automatically();
+    } else {
+        subject.request();
+    }
     subject.run_while(|subject| {
+        subject.driver.now += Duration::from_millis(if is_automatic { 100 } else { 0 });
         if layout == Layout::SortedBase {
             subject.store.lend_pages(256 << 10).unwrap();
         }
@@ -263,6 +281,31 @@ fn no_mark_remains_in_a_base() {
     on_all_cores(seeds, |seed| erase_beside_writes(seed, Layout::SortedBase)).unwrap();
     ErasureFault::KeepsDictionaries.plant();
     assert!(erase_beside_writes(0, Layout::SortedBase).is_err());
+}
+
+#[test]
+fn an_automatic_erasure_leaves_no_mark() {
+    for layout in LAYOUTS {
+        let seeds = harness::test_size::seeds(0..by_size(2, 2, 100));
+        on_all_cores(seeds, |seed| erase(seed, layout, Start::Automatic)).unwrap();
+    }
+}
+
+#[test]
+fn an_automatic_erasure_waits_for_its_rate_until_a_request_takes_it_over() {
+    let (mut subject, model) = Subject::with_marks(0, Layout::SortedBase);
+    subject.store.compact(subject.store.revision()).unwrap();
+    subject.store.publish();
+    subject.driver.schedules.defragmenter.erase_automatically();
+    let now = subject.driver.now;
+    for _ in 0..300 {
+        subject.driver.now = now;
+        subject.driver.step_and_run(&mut subject.store);
+    }
+    assert!(subject.is_defragmenting());
+    subject.driver.schedules.defragmenter.request(Goal::Erase);
+    subject.run_while(|subject| subject.is_defragmenting() || subject.driver.schedules.is_erasing());
+    subject.check(&model).unwrap();
 }
 
 /// Each rewrite is interrupted once it has reached the base.

@@ -19,7 +19,7 @@ pub(super) struct Driver {
     read: Option<ReadAhead>,
     swept: Vec<Swept>,
     wants_checkpoint: bool,
-    now: Instant,
+    pub(super) now: Instant,
 }
 
 impl Driver {

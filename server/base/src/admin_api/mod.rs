@@ -6,6 +6,10 @@
 //!
 //! The code in `generated/` is checked in. The test `generated` of `graven-api` writes it.
 
+mod defragment;
+
+pub use defragment::Defragmented;
+
 use api::schema::Call;
 
 /// The messages and clients of all services.

@@ -88,8 +88,7 @@ impl Applier {
         if has_compacted && self.was_sweeping {
             self.handles.metrics.compaction_ended();
         }
-        // An operator who deletes many keys and compacts expects the size to fall.
-        if self.handles.quota.wants_space() || (has_compacted && store.has_lost_many_keys()?) {
+        if self.handles.quota.wants_space() {
             self.machine.free_space();
         }
         Ok(())
@@ -119,7 +118,8 @@ impl Maintain for Applier {
         self.was_sweeping = self.machine.store().compaction_pending();
         witness.checkpoint_reached(self.machine.store().durable_applied().index);
         if let Some(run) = report.defragmented {
-            self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
+            let failure = self.machine.maintainer().erasure_failure();
+            self.defragment_calls.ended(run, failure, self.data_dir.as_deref());
         }
         if !self.compacting.is_empty() && self.machine.store().is_compaction_stuck() {
             for id in mem::take(&mut self.compacting) {

@@ -72,3 +72,18 @@ fn a_member_without_a_quorum_is_erased_and_keeps_its_uncommitted_entry() -> Resu
     cluster.run_until_idle();
     cluster.put(leader, "key/0", "later").map(drop)
 }
+
+#[test]
+fn idle_members_erase_by_themselves_and_the_leader_keeps_its_log_for_one_that_lags() -> Result {
+    let mut cluster = cluster();
+    let [leader, follower, lagging] = cluster.leader_first();
+    cluster.partition(&[lagging]);
+    compact_marks(&mut cluster)?;
+    cluster.run_for(60_000);
+    assert_eq!([leader, follower].map(|member| has_mark(&cluster, member)), [true, false]);
+    cluster.heal();
+    cluster.run_for(60_000);
+    assert_eq!([leader, lagging].map(|member| has_mark(&cluster, member)), [false, false]);
+    assert_eq!(cluster.get_local(lagging, "key/39")?.as_deref(), Some("new"));
+    Ok(())
+}

@@ -3,15 +3,16 @@
 use std::time::Instant;
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use base::text::format_duration;
+use server_base::admin_api::Defragmented;
 use tonic::Request;
+use tonic::client::Grpc;
 use tonic::transport::Channel;
 
 use super::endpoint::{call_endpoint, targets};
 use super::learners::{allow_learner, note_staleness};
 use crate::cli::{
-    Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, write_err, write_out,
+    Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_err, write_out,
 };
 use crate::ctl::client::CallError;
 use crate::ctl::session::Session;
@@ -35,8 +36,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     for target in targets(&session, &invocation)? {
         let endpoint = &target.endpoint;
         let started = Instant::now();
-        let defragment = async |service: &mut MaintenanceClient<Channel>, request: Request<_>| {
-            let response = service.defragment(allow_learner::<pb::DefragmentRequest>(request, mode)).await;
+        let defragment = async |service: &mut Grpc<Channel>, request: Request<_>| {
+            let response = Defragmented::call(service, allow_learner(request, mode)).await;
             // A replica erases only what it knows to be compacted.
             response.inspect(|response| note_staleness(response, mode))
         };
@@ -47,6 +48,13 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         };
         let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
         match outcome {
+            Ok(Defragmented { old_copies }) if mode == Mode::Native && !old_copies.is_empty() => {
+                write_err(&format!(
+                    "Defragmented etcd member[{endpoint}]. took {took}. Deleted data remains in its old copies \
+                     {old_copies:?}: remove them on its machine if they are not needed\n"
+                ));
+                result = result.and(Err(Exit::silent(Code::Incomplete)));
+            }
             Ok(_) => {
                 let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
                 write_out(line.as_bytes());

@@ -26,14 +26,6 @@ impl Committer {
             self.with_store(engine::Store::add_base_if_room)?;
         }
 
-        // The sweep leaves the deletions of the compact revision, and no later write may follow.
-        let compact_revision = self.machine.state().store().compact_revision();
-        if std::mem::replace(&mut self.compact_revision, compact_revision) < compact_revision
-            && self.with_store(|store| store.has_lost_many_keys())?
-        {
-            self.machine.state_mut().free_space();
-        }
-
         // The step holds a checkpoint back until the log has all its entries.
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let step = self.machine.step()?;
@@ -121,7 +113,7 @@ impl Committer {
         Ok(())
     }
 
-    /// The last part of a requested defragmentation.
+    /// The last part of an erasure.
     fn erase_log(&mut self) -> Result<(), Error> {
         self.checkpoint_now()?;
         let result = if self.is_log_checkpointed() {

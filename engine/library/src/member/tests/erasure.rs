@@ -25,7 +25,11 @@ fn find_marks(dir: &Path) -> [bool; 2] {
 
 /// Marks are overwritten, deleted, and end with their lease. No checkpoint has the compaction.
 fn compact_marks(dir: &Path) -> Member {
-    let member = try_open(dir, Settings { auto_defragment: false, ..options() }).unwrap();
+    compact_marks_with(dir, Settings { auto_defragment: false, ..options() })
+}
+
+fn compact_marks_with(dir: &Path, options: Settings) -> Member {
+    let member = try_open(dir, options).unwrap();
     let lease = member.leases.grant(Duration::from_secs(3600)).unwrap();
     for number in 0..30 {
         let value = [MARK.as_bytes(), &incompressible(3000), MARK.as_bytes()].concat();
@@ -55,6 +59,24 @@ fn a_defragmentation_erases_the_database_and_the_log() {
     let member = compact_marks(dir.path());
     assert!(has_mark(&std::fs::read(files::database(dir.path())).unwrap()));
     member.defragment().unwrap();
+    kill(member);
+    assert_erased_and_complete(dir.path());
+}
+
+#[test]
+fn an_idle_member_erases_without_a_call() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options();
+    let advance = manual_clock(&mut options);
+    let member = compact_marks_with(dir.path(), options);
+    wait_until("the erasure ends", || {
+        advance(1);
+        member.checkpoint().unwrap();
+        let is_erased = !has_mark(&std::fs::read(files::database(dir.path())).unwrap());
+        // This step begins after the erasure has, so its status is not an older one.
+        member.checkpoint().unwrap();
+        is_erased && !member.maintenance().is_defragmenting
+    });
     kill(member);
     assert_erased_and_complete(dir.path());
 }

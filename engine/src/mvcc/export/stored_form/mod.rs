@@ -148,7 +148,10 @@ impl StoredForm {
         mut sink: impl FnMut(&[u8], bool) -> io::Result<()>,
     ) -> Result<(), E> {
         let contents = self.view.contents();
-        let state = self.view.state().encode();
+        // The receiver has files of its own to erase.
+        let mut state = *self.view.state();
+        state.erased = crate::mvcc::Erased::default();
+        let state = state.encode();
         let mut emit = |parts: &[&[u8]], is_secret: bool| {
             let mut checksum = crc32fast::Hasher::new();
             for part in parts {

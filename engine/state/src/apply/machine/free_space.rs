@@ -23,6 +23,17 @@ impl StateMachine {
         }
     }
 
+    /// An operator who deletes many keys and compacts expects the size to fall, although no later write may follow.
+    pub(super) fn free_space_of_lost_keys(&mut self) -> Result<(), engine::Error> {
+        let compact_revision = self.store.compact_revision();
+        if std::mem::replace(&mut self.compact_revision, compact_revision) < compact_revision
+            && self.store.has_lost_many_keys()?
+        {
+            self.free_space();
+        }
+        Ok(())
+    }
+
     /// Whether the folds for [`StateMachine::free_space`] have not ended.
     pub(super) fn is_folding(&self) -> bool {
         self.freeing_to > 0 && self.store.is_reclaiming_base()

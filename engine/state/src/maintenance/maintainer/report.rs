@@ -93,7 +93,9 @@ impl Maintainer {
             short_of_space: matches!(written, Some(WriteOutcome::NoRoom | WriteOutcome::NoSpace { .. })),
             log_damaged: self.log_corruption.is_some(),
             release_before: releases.then(|| store.durable_applied().index + 1),
+            erasure_spares: self.followers_to_spare(now),
         };
+        let is_awaited = self.erasure.is_requested && self.has_unfinished_erasure();
         Report {
             log,
             written,
@@ -101,9 +103,7 @@ impl Maintainer {
             began_checkpoint,
             compacted: self.count_compaction(&slices, store, sizes, now),
             slices: slices.timed,
-            defragmented: self
-                .defragmented
-                .take_if(|_| !self.erasure.is_running() && !self.schedules.is_erasing()),
+            defragmented: self.defragmented.take_if(|_| !is_awaited),
             held_bytes,
             long_views,
         }

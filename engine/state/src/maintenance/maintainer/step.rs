@@ -58,8 +58,11 @@ impl Maintainer {
         // The sweep follows the writes, so under a steady load it never ends. It is late only while hashes hold it up.
         let is_held = store.compaction_pending() && (!store.has_base() || self.is_hashing());
         self.background.observe_removal(is_held, || now);
+        self.schedule_erasure(store, now);
+        // An automatic erasure waits for the ordinary checkpoints.
+        let is_log_urgent = self.log_corruption.is_some() || self.erasure.is_requested;
         let wants_checkpoint = wants_checkpoint
-            || self.log_waits_for_checkpoint()
+            || (is_log_urgent && self.log_waits_for_checkpoint())
             || self.is_replay_long(store)
             || self.is_short_of_memory(store);
         if let Some(written) = written {
@@ -115,9 +118,9 @@ impl Maintainer {
         }
     }
 
-    /// Tells the readers when an erasure begins or ends.
+    /// Tells the readers when a requested erasure begins or ends.
     fn update_erasing(&mut self, store: &Store) {
-        let is_erasing = self.erasure.is_running() || self.schedules.is_erasing();
+        let is_erasing = self.erasure.is_requested && self.has_unfinished_erasure();
         if is_erasing != self.is_erasing {
             self.is_erasing = is_erasing;
             store.reader().set_erasing(is_erasing);
@@ -139,7 +142,8 @@ impl Maintainer {
 
     /// Work that a caller waits for runs at full speed, until another request needs the store.
     fn update_speed(&mut self, store: &Store, now: Instant) {
-        let is_awaited = self.has_waiting_caller || self.is_compaction_awaited || self.erasure.is_running();
+        let is_awaited =
+            self.has_waiting_caller || self.is_compaction_awaited || self.is_defragmenting_on_request();
         // The reads of other tests in the process must not change a simulation.
         let observes_reads = is_awaited;
         #[cfg(feature = "testing")]
@@ -268,6 +272,7 @@ impl Maintainer {
     /// From now on the steps also do the work of the threads, so that a simulation is deterministic.
     pub fn run_inline(&mut self, steps_per_write: u32) {
         self.inline = Some(Inline { steps_per_write, write: None, read: None });
+        self.auto_erasure.iter_mut().for_each(|auto| auto.opened_at = Duration::ZERO);
     }
 }
 
