@@ -48,7 +48,8 @@ impl Store {
     /// comes first. The keys that the newest revision has deleted stay, without their values. What an open
     /// [`View`](crate::View) can still read is erased after the view is dropped, unless the store is closed first.
     ///
-    /// The store returns space by itself when much of the file is free, but does not erase.
+    /// The store returns space by itself when much of the file is free. While it is open, it also erases what has left
+    /// its history: soon if it is idle, and otherwise within a day.
     pub fn defragment(&self) -> Result<()> {
         self.check_may_wait()?;
         let member = &self.member;

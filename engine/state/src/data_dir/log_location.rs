@@ -11,7 +11,7 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use base::files::{self, WAL_LOCK};
+use base::files::{self, Disk as _, OsDisk, WAL_LOCK};
 use rustix::fs::OFlags;
 
 use super::{DataDir, DataDirError, failed};
@@ -75,38 +75,43 @@ impl DataDir {
     /// Call it once the log is known to be this member's.
     pub(super) fn record_log_location(&self) -> io::Result<()> {
         let record = self.member.path().join(WAL_DIR_FILE);
-        let locked = |path: &Path| self.locked(path).map_err(io::Error::other);
+        if !self.has_separate_log() && !record.exists() {
+            return Ok(());
+        }
+        // Another directory may have taken either path.
+        self.member.check()?;
+        self.wal.check()?;
         if self.wal_dir() != files::wal(&self.path) {
             let log = self.wal_dir().canonicalize()?;
             // A log within the data directory is copied and moved with it.
             let within = log.strip_prefix(self.path.canonicalize()?).map(|rest| Path::new(".").join(rest));
-            self.write_path(&locked(&record)?, within.as_ref().unwrap_or(&log))?;
+            write_path(&record, within.as_ref().unwrap_or(&log))?;
         } else if record.exists() {
-            self.disk.remove(&locked(&record)?)?;
+            fs::remove_file(&record)?;
         }
 
         let lock = self.wal_dir().join(WAL_LOCK);
         if self.has_separate_log() && lock.exists() {
-            self.write_path(&locked(&lock)?, &self.member.path().canonicalize()?)?;
+            write_path(&lock, &self.member.path().canonicalize()?)?;
         }
         Ok(())
     }
+}
 
-    /// The lock file cannot be replaced. After a crash in this write, the tools ask for `--wal-dir`.
-    fn write_path(&self, file: &Path, path: &Path) -> io::Result<()> {
-        if read_path(file)?.as_deref() == Some(path) {
-            return Ok(());
-        }
-        let opened = self.disk.open(file, without_links().write(true).create(true).mode(0o600))?;
-        // Root may be working in the directory of another user.
-        if opened.metadata()?.nlink() > 1 {
-            return Err(io::Error::other(format!("{} has a second name", files::shown(file))));
-        }
-        self.disk.truncate(&opened)?;
-        self.disk.write_at(&opened, 0, path.as_os_str().as_bytes())?;
-        self.disk.sync(&opened)?;
-        self.disk.sync_parent(file)
+/// The lock file cannot be replaced. After a crash in this write, the tools ask for `--wal-dir`.
+fn write_path(file: &Path, path: &Path) -> io::Result<()> {
+    if read_path(file)?.as_deref() == Some(path) {
+        return Ok(());
     }
+    let opened = OsDisk.open(file, without_links().write(true).create(true).mode(0o600))?;
+    // Root may be working in the directory of another user.
+    if opened.metadata()?.nlink() > 1 {
+        return Err(io::Error::other(format!("{} has a second name", file.display())));
+    }
+    OsDisk.truncate(&opened)?;
+    OsDisk.write_at(&opened, 0, path.as_os_str().as_bytes())?;
+    OsDisk.sync(&opened)?;
+    OsDisk.sync_parent(file)
 }
 
 /// The `member/` that has last used a separate log.

@@ -41,7 +41,8 @@ fn leader_and_followers_are_erased_and_one_that_lags_catches_up() -> Result {
     let [leader, follower, lagging] = cluster.leader_first();
     cluster.partition(&[lagging]);
     compact_marks(&mut cluster)?;
-    cluster.run_until_idle();
+    // An idle follower would soon erase by itself.
+    cluster.run_for(2000);
     for member in [leader, follower] {
         assert!(has_mark(&cluster, member));
         erase(&mut cluster, member)?;

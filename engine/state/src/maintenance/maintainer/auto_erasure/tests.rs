@@ -134,7 +134,6 @@ fn a_busy_member_erases_within_a_day_although_it_restarts_every_few_hours() {
         assert_eq!(member.log_erasures, 0);
         member = member.restart();
     }
-    assert!(member.has_secret());
 
     // A restart also interrupts the erasure.
     while !member.maintainer.is_defragmenting() {
