@@ -41,7 +41,8 @@ fn leader_and_followers_are_erased_and_one_that_lags_catches_up() -> Result {
     let [leader, follower, lagging] = cluster.leader_first();
     cluster.partition(&[lagging]);
     compact_marks(&mut cluster)?;
-    cluster.run_until_idle();
+    // An idle follower would soon erase by itself.
+    cluster.run_for(2000);
     for member in [leader, follower] {
         assert!(has_mark(&cluster, member));
         erase(&mut cluster, member)?;
@@ -71,4 +72,19 @@ fn a_member_without_a_quorum_is_erased_and_keeps_its_uncommitted_entry() -> Resu
     cluster.heal();
     cluster.run_until_idle();
     cluster.put(leader, "key/0", "later").map(drop)
+}
+
+#[test]
+fn idle_members_erase_by_themselves_and_the_leader_keeps_its_log_for_one_that_lags() -> Result {
+    let mut cluster = cluster();
+    let [leader, follower, lagging] = cluster.leader_first();
+    cluster.partition(&[lagging]);
+    compact_marks(&mut cluster)?;
+    cluster.run_for(60_000);
+    assert_eq!([leader, follower].map(|member| has_mark(&cluster, member)), [true, false]);
+    cluster.heal();
+    cluster.run_for(60_000);
+    assert_eq!([leader, lagging].map(|member| has_mark(&cluster, member)), [false, false]);
+    assert_eq!(cluster.get_local(lagging, "key/39")?.as_deref(), Some("new"));
+    Ok(())
 }
