@@ -178,6 +178,8 @@ pub struct Config {
     pub advance_election: bool,
     /// Commits the whole log and removes all other members. A learner is promoted, with these bytes as context.
     pub force_new_cluster: Option<Bytes>,
+    /// The revision at which a forced member continues, if it may lack committed entries.
+    pub revision_after_forcing: Option<u64>,
     /// Memory limits.
     pub limits: Limits,
     /// Seeds election timeouts and ReadIndex contexts. Must differ for every start of every member.
@@ -204,6 +206,7 @@ impl Config {
             election_ticks: 10,
             advance_election: false,
             force_new_cluster: None,
+            revision_after_forcing: None,
             limits: Limits::default(),
             seed,
             fail_stop,

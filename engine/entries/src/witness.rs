@@ -7,7 +7,8 @@
 /// The upper 48 bits of every witness's ID.
 const ID_PREFIX: u64 = 0xffff_ffff_ffff;
 
-/// The context with which `--force-new-cluster` removes a witness. The peer may have committed entries that are lost.
+/// The context with which forcing removes a witness, or one that never existed, if committed entries may be lost. The ID of
+/// that change is the next revision; 0.6.0 writes none.
 pub const FORCED_REMOVAL: &[u8] = b"forced";
 
 /// Whether this raft ID is reserved for a witness.

@@ -23,7 +23,8 @@
 //! | [`storage`], [`data_dir`] | the directory with its lock and format, and the opening of the log and the database |
 //! | `space` | a full disk: the introduction to its handling in all crates, and what may still be written |
 //! | [`kv`], [`lease`], [`compaction`] | etcd's rules for keys, transactions, leases and automatic compaction |
-//! | [`library_records`], [`lost_revisions`] | what the library stores about a whole store; the revisions that a recovery has skipped |
+//! | [`library_records`] | what the library stores about a whole store |
+//! | [`recovery`], [`lost_revisions`] | the revision and the id after forcing or a restore; the revisions that it has skipped |
 //! | [`watch_index`], [`feeds`] | finds the watchers of a key; the stored positions of the library's feeds |
 //! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
@@ -45,6 +46,7 @@ pub mod lost_revisions;
 pub mod maintenance;
 pub mod memory;
 pub mod metrics;
+pub mod recovery;
 pub mod snapshot;
 pub mod space;
 pub mod storage;

@@ -9,6 +9,7 @@ use prost::Message as _;
 
 use crate::compression::Compression;
 use crate::kv::{Operation, Proposal};
+use crate::lost_revisions;
 use crate::snapshot::is_library_key;
 
 /// A request that sets one record.
@@ -40,6 +41,9 @@ impl LibraryRecord {
 /// Stores the record of a lease checkpoint, if it has one.
 pub(crate) fn apply(store: &mut Store, body: Bytes) -> Result<(), engine::Error> {
     let Some(LibraryRecord { key, value }) = LibraryRecord::of_request(body) else { return Ok(()) };
+    if key == lost_revisions::PENDING_KEY {
+        return lost_revisions::end_pending(store, &value);
+    }
     store.system_put(SystemBucket::Meta, &key, &value)
 }
 

@@ -13,13 +13,17 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 use std::time::Duration;
 
+use base::mutants::fault;
 use engine::{Contents, Store, SystemBucket};
 
 /// Its value has the start and the end of each range, ascending, as big-endian numbers.
 const KEY: &[u8] = b"library/lost_revisions";
 
-/// What a recovery skips if it cannot know how far the lost history went.
-pub(crate) const SKIPPED_REVISIONS: i64 = 1_000_000_000;
+/// It exists from a recovery until the entry that skips. Snapshots carry it, like all records of the library.
+pub(crate) const PENDING_KEY: &[u8] = b"library/pending_skip";
+
+/// What a recovery skips if the clock does not tell how far the lost history went.
+const SKIPPED_REVISIONS: i64 = 1_000_000_000;
 
 /// The start of 2020, since the Unix epoch.
 const TIME_ORIGIN: Duration = Duration::from_secs(1_577_836_800);
@@ -62,6 +66,11 @@ impl LostRevisions {
         }
         target
     }
+
+    /// Where to compact instead of `at`, which a number of revisions was subtracted from `revision` for.
+    pub fn retaining(&self, revision: i64, at: i64) -> i64 {
+        if self.first_kept_after(at).is_some() { self.count_back(revision, revision - at).max(0) } else { at }
+    }
 }
 
 /// Whether a recovery has skipped this revision. It reads nothing for the current one, or for 0.
@@ -71,18 +80,49 @@ pub fn is_lost(contents: Contents<'_>, revision: i64) -> Result<bool, engine::Er
     Ok(is_past && LostRevisions::load(contents)?.first_kept_after(revision).is_some())
 }
 
-/// Raises the revision to `next`, and records those in between as lost. The caller makes that durable.
+/// Whether the store has yet to skip. Until then nothing may take a revision, except the entries of the recovered log.
+pub fn is_pending(contents: Contents<'_>) -> Result<bool, engine::Error> {
+    Ok(contents.system_get(SystemBucket::Meta, PENDING_KEY)?.is_some())
+}
+
+pub(crate) fn set_pending(store: &mut Store) -> Result<(), engine::Error> {
+    store.system_put(SystemBucket::Meta, PENDING_KEY, &[1])
+}
+
+/// Applies a record with the [`PENDING_KEY`], whose value is the next revision.
+pub(crate) fn end_pending(store: &mut Store, value: &[u8]) -> Result<(), engine::Error> {
+    if !is_pending(store.contents())? {
+        return Ok(());
+    }
+    skip_to(store, value.try_into().map_or(0, i64::from_be_bytes))
+}
+
+/// Raises the revision to `next`, or by a billion if it has reached that. Records those in between as lost. The caller
+/// makes that durable.
 pub fn skip_to(store: &mut Store, next: i64) -> Result<(), engine::Error> {
+    store.system_delete(SystemBucket::Meta, PENDING_KEY)?;
+    fault!(OperatorFault::ReusesRevisions, return Ok(()));
     let last = store.revision();
-    assert!(last < next, "a revision is never used again");
+    let next = if last < next { next } else { last.saturating_add(SKIPPED_REVISIONS) };
     let LostRevisions(mut ranges) = LostRevisions::load(store.contents())?;
-    ranges.push(last + 1..next);
+    ranges.push(last.saturating_add(1)..next);
     let numbers = ranges.iter().flat_map(|range| [range.start, range.end]);
     store.system_put(SystemBucket::Meta, KEY, &Vec::from_iter(numbers.flat_map(i64::to_be_bytes)))?;
+    tracing::info!(
+        last_revision = last,
+        revision = next,
+        "skipped the revisions that lost writes may have used"
+    );
     store.bump_revision(next)
 }
 
-/// Where a sole store continues that is restored at `last`. `None` if too few revisions are left.
+/// For an observer of the store: the new revision, if this write to a system bucket is that of a skip.
+pub fn skipped_to(bucket: SystemBucket, key: &[u8], value: Option<&[u8]>) -> Option<i64> {
+    let ranges = value.filter(|_| bucket == SystemBucket::Meta && key == KEY)?;
+    ranges.last_chunk().copied().map(i64::from_be_bytes)
+}
+
+/// Where a store continues that is recovered at `last`. `None` if too few revisions are left.
 ///
 /// A fixed raise would give two restores of one backup the same revisions. So the revision follows from the time since the
 /// Unix epoch, which no store overtakes. A clock that is behind `last` is wrong, and a random raise takes its place.
@@ -94,4 +134,15 @@ pub fn after_restore(last: i64, now: Duration) -> Option<i64> {
         last.checked_add(SKIPPED_REVISIONS + random.cast_signed()).filter(is_usable)
     };
     i64::try_from(by_time).ok().filter(is_usable).or_else(by_chance)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_counts_only_writes() {
+        let lost = LostRevisions(Vec::from_iter(std::iter::once(11..1000)));
+        assert_eq!([1001, 998, 500, 7].map(|at| lost.retaining(1002, at)), [1001, 8, 0, 7]);
+    }
 }

@@ -24,7 +24,7 @@ pub(crate) fn restore<S: ReplicatedState>(
     config: &Config,
     state: &S,
 ) -> Result<(InitialState, Storage, Markers, KnownCommit), Error> {
-    let Log { wal, mut markers, identity, before, entries, hard_state, is_forced_learner, .. } = log;
+    let Log { wal, mut markers, identity, before, entries, hard_state, .. } = log;
     let membership = Membership::decode(&state.stored_conf_state())?;
     let applied = state.last_applied();
     let mut restored = InitialState { before, entries, hard_state, applied, membership };
@@ -40,8 +40,12 @@ pub(crate) fn restore<S: ReplicatedState>(
             .push(0, Persist { entries: Vec::new(), hard_state: Some(restored.hard_state), can_wait: true });
     }
     if let Some(promotion) = &config.force_new_cluster {
-        let unused_witness = is_forced_learner.then_some(UNUSED_WITNESS);
-        let changes = remove_other_members(identity.member_id, promotion, unused_witness, &mut restored)?;
+        let changes = remove_other_members(
+            identity.member_id,
+            promotion,
+            config.revision_after_forcing,
+            &mut restored,
+        )?;
         if let Some(changes) = changes {
             storage.write_atomically(changes)?;
         }
@@ -62,20 +66,20 @@ pub(crate) fn restore<S: ReplicatedState>(
 const UNUSED_WITNESS: u64 = witness_id(0);
 
 /// Appends committed changes that make `id` the only member. Returns what to persist, or `None` if it already is.
-/// Without a witness, `unused_witness` gets the [`FORCED_REMOVAL`].
+/// With a `revision`, one of them is a [`FORCED_REMOVAL`], even without a witness.
 fn remove_other_members(
     id: u64,
     promotion: &Bytes,
-    unused_witness: Option<u64>,
+    revision: Option<u64>,
     log: &mut InitialState,
 ) -> Result<Option<Persist>, Error> {
     let PossibleMembers { mut others, own_removals } = find_possible_members(id, log)?;
     fault!(Mutant::ForcedKeepsLearners, others.retain(|id| !log.membership.learners.contains(id)));
+    if revision.is_some() && !others.iter().copied().any(is_witness) {
+        others.insert(UNUSED_WITNESS);
+    }
     if others.is_empty() {
         return Ok(None);
-    }
-    if !others.iter().copied().any(is_witness) {
-        others.extend(unused_witness);
     }
 
     // The entries from this member's first removal on are written again, with its removals made empty.
@@ -94,13 +98,16 @@ fn remove_other_members(
     }
 
     // A learner is promoted first, because a change that leaves no voter has no effect.
-    let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context }.encode();
+    let change = |id, kind, member_id, context| MembershipChange { id, kind, member_id, context }.encode();
     if !log.membership.voters.contains(&id) {
-        append(EntryKind::Membership, change(MembershipKind::AddVoter, id, promotion.clone()));
+        append(EntryKind::Membership, change(0, MembershipKind::AddVoter, id, promotion.clone()));
     }
     for other in others {
-        let context = if is_witness(other) { Bytes::from_static(FORCED_REMOVAL) } else { Bytes::new() };
-        append(EntryKind::Membership, change(MembershipKind::Remove, other, context));
+        let (change_id, context) = match is_witness(other) {
+            true => (revision.unwrap_or(0), Bytes::from_static(FORCED_REMOVAL)),
+            false => (0, Bytes::new()),
+        };
+        append(EntryKind::Membership, change(change_id, MembershipKind::Remove, other, context));
     }
 
     log.entries.truncate(kept);
@@ -156,8 +163,8 @@ mod force_new_cluster_tests {
     fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
         let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
         let mut log = InitialState { membership, ..InitialState::default() };
-        for unused_witness in [Some(UNUSED_WITNESS), None] {
-            remove_other_members(1, &Bytes::new(), unused_witness, &mut log).unwrap();
+        for revision in [Some(100), None] {
+            remove_other_members(1, &Bytes::new(), revision, &mut log).unwrap();
         }
         let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
         assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);

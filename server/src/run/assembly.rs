@@ -134,7 +134,7 @@ pub(super) fn assemble(
     metrics: Arc<Metrics>,
     hosting: &Hosting,
 ) -> Result<(Assembled, PreparedLoops)> {
-    let Opened { data_dir, io, replication, store, opener, first, forced } = opened;
+    let Opened { data_dir, io, replication, store, opener, first, is_forced } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
     let periodic_thread = PeriodicThread::start(Arc::clone(&data_dir), hosting.fail_stop())?;
@@ -225,12 +225,9 @@ pub(super) fn assemble(
         if config.is_replica {
             log.is_replica = true;
         }
-        if forced == Some(force::Forced::Learner) {
-            log.mark_forced_learner();
-        }
         let witness = handles.members.witness().as_deref().cloned();
-        let forced_witness = forced
-            .and_then(|_| force::last_witness(witness, changes.into_iter().map(|logged| logged.change)));
+        let forced_witness = force::last_witness(witness, changes.into_iter().map(|logged| logged.change))
+            .filter(|_| is_forced);
         let retired =
             forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
@@ -240,7 +237,9 @@ pub(super) fn assemble(
         proposer.get_or_init(|| driver.proposer.clone());
         transport.connect(driver.peers.clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
-        force::finish(config, &data_dir, retired.as_deref())?;
+        if is_forced {
+            force::finish(config, &data_dir, retired.as_deref())?;
+        }
         Ok((Raft { stop_flag, driver, transport, peers_file }, raft))
     };
     let warm_up = WarmUpThread::start(store.reader());
@@ -294,7 +293,7 @@ pub(super) fn assemble(
             _periodic_thread: periodic_thread,
             data_dir,
             audit,
-            is_forced: forced.is_some(),
+            is_forced,
         },
         loops,
     ))

@@ -11,7 +11,7 @@ use state::data_dir::DataDir;
 use crate::Member;
 use crate::config::{self, Config};
 
-/// Half of what forcing adds to the revision.
+/// Only a recovery puts a backup this far ahead.
 const MAX_LOST_REVISIONS: i64 = 500_000_000;
 
 /// A replaced leader steps down within this many election timeouts, with a margin.
@@ -41,9 +41,10 @@ impl BackupSetup {
         config: &Config,
         data_dir: &DataDir,
         store: &mut engine::Store,
+        is_forced: bool,
     ) -> Result<()> {
         self.history_file = data_dir.locked(&config.storage.data_dir.join(HISTORY_FILE))?;
-        if super::force::is_forced(config) {
+        if is_forced {
             // Other members may have backed up entries that this member drops. The file may not exist.
             let _ = std::fs::remove_file(&self.history_file);
         }
@@ -110,8 +111,8 @@ impl BackupLookup {
         Ok(match result.ok().context("its store has not responded in time").and_then(|range| range) {
             Ok(HistoryRange { history, to, .. }) if to.revision - revision > MAX_LOST_REVISIONS => {
                 anyhow::bail!(
-                    "the backup reaches revision {}, so another copy has been forced or restored, and this one could use its \
-                 revisions again. Use `gravenutl restore --history {history}`",
+                    "the backup reaches revision {}, so another copy has been forced or restored, and may still \
+                     run. If it is lost too, use `gravenutl restore --history {history}`",
                     to.revision
                 )
             }

@@ -1,32 +1,40 @@
-//! Makes a learner, or a member with a witness, continue without its peers: `gravenutl force` and `--force-new-cluster`.
+//! Makes a member continue without its peers: `gravenutl force` and `--force-new-cluster`.
 //!
 //! 1. The running member takes the command's request, probes its peers (`force_check/`), and checks that it could start
 //!    again (`force_requests.rs`). It writes a marker ([`base::files::force`]), and re-executes itself.
 //! 2. A start with that marker, or with the flag, asks the peers. Then a learner raises its format, and a member with a
 //!    witness retires the record, so that the peer can no longer serve alone.
-//! 3. One write to the log removes the peers and the witness. Applying it raises the revision and compacts the history.
+//! 3. One write to the log removes the peers and the witness. Applying it skips the revisions that may be lost.
 //! 4. The member removes the marker and responds, before it serves anybody. The command waits until it does serve.
 //!
 //! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds a voter without a witness.
 //!
-//! A learner removes a witness that never existed. So it needs the format of a witness, until a checkpoint has that
-//! entry: each release that opens this format raises the revision too. Later members begin with a snapshot.
+//! Without a witness, the entry that skips removes one that never existed. A learner needs the format of a witness until a
+//! checkpoint has that entry: each release that opens this format raises the revision too. Later members begin with a
+//! snapshot.
+//!
+//! The flag often stays in the settings. `member/force-flag` shows that: a start with the flag writes it, and one without
+//! removes it.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use base::files;
 use features::witness;
-use replication::{LogOpener, MembershipChange, MembershipKind};
+use replication::{LogOpener, MarkerFile, MembershipChange, MembershipKind};
 use state::cluster::{Membership, Witness};
 use state::data_dir::DataDir;
+use state::recovery::{self, Revisions};
 use state::storage::StorageError;
 use tracing::{error, info, warn};
 
-use super::force_check::{ForceOptions, decide, describe, members_after, probe_peers};
+use super::force_check::{
+    Cause, ForceOptions, ProbedPeer, Verdict, decide_start, describe, members_after, probe_peers,
+};
+use super::hosting::Hosting;
 use crate::config::Config;
 use crate::logging::error_chain;
 
@@ -37,9 +45,55 @@ pub(super) const MODE: u32 = 0o600;
 /// Begins the first line of the marker, which has the options. The other lines are for the operator.
 const OPTIONS_LINE: &str = "options ";
 
-/// Whether this start makes the member a cluster of its own.
-pub(super) fn is_forced(config: &Config) -> bool {
+/// The name in `member/`, and the contents for [`Cause::InheritedFlag`]. Any others mean [`Cause::UsedFlag`].
+const FLAG_FILE: &str = "force-flag";
+const INHERITED: &[u8] = b"inherited\n";
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Whether this start may make the member a cluster of its own.
+pub(super) fn is_requested(config: &Config) -> bool {
     config.cluster.force_new || files::force::marker(&config.storage.data_dir).exists()
+}
+
+/// What the earlier starts have done with `--force-new-cluster`.
+pub(crate) struct FlagFile(PathBuf);
+
+impl FlagFile {
+    pub(crate) fn in_dir(member: &Path) -> FlagFile {
+        FlagFile(member.join(FLAG_FILE))
+    }
+
+    fn of(data_dir: &DataDir) -> Result<FlagFile> {
+        Ok(FlagFile::in_dir(&data_dir.locked(data_dir.member().path())?))
+    }
+
+    /// What the flag means at this start, if it has one.
+    pub(crate) fn cause(&self, has_flag: bool, is_restart: bool, waited: Duration) -> Option<Cause> {
+        if !has_flag {
+            // The file rarely exists. One that stays only makes the next flag more careful.
+            let _ = fs::remove_file(&self.0).and_then(|()| files::sync_parent(&self.0));
+            return None;
+        }
+        if !is_restart {
+            self.write(INHERITED);
+        }
+        Some(match fs::read(&self.0) {
+            Ok(text) if text != INHERITED => Cause::UsedFlag { waited },
+            Err(_) if is_restart => Cause::Flag,
+            _ => Cause::InheritedFlag,
+        })
+    }
+
+    pub(crate) fn set_used(&self) {
+        self.write(b"used\n");
+    }
+
+    /// A full disk must not prevent a recovery.
+    fn write(&self, text: &[u8]) {
+        if let Err(error) = files::write_atomic(&self.0, MODE, text) {
+            warn!(%error, "cannot write member/{FLAG_FILE}; remove --force-new-cluster before the next start");
+        }
+    }
 }
 
 /// The paths of the files, valid while the directory is locked.
@@ -93,57 +147,107 @@ impl ForceFiles {
     }
 }
 
-/// What a forced member was before.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Forced {
-    Voter,
-    Learner,
+/// The members that the state and the rest of the log have.
+pub(crate) fn members(store: &engine::Store, changes: Vec<replication::LoggedChange>) -> Result<Membership> {
+    Ok(members_after(Membership::load(store.contents())?, changes))
 }
 
-/// Step 2, before anything else is changed. If the cluster runs, a start with the flag fails. One with the marker
-/// removes it and returns `None`. As in etcd, the flag forces a voter without asking.
+/// The revision at which the member `id` continues when it is forced, unless it has all writes.
+pub(crate) fn next_revision(
+    (store, membership): (&engine::Store, &Membership),
+    id: u64,
+    has_lost_data: bool,
+    now: Duration,
+) -> Result<Option<u64>> {
+    let voters = membership.voters().map(|voter| voter.id).filter(|_| !has_lost_data);
+    Ok(match Revisions::of_member(id, voters) {
+        Revisions::Kept => None,
+        Revisions::Skipped => Some(recovery::unused_revision(store.revision(), now)?.cast_unsigned()),
+    })
+}
+
+/// Step 2, before anything else is changed. Returns whether the member is forced, and sets that in `replication`. If it is
+/// refused, a start with the flag fails, and one with the marker removes that.
 pub(super) fn begin(
-    config: &Config,
-    data_dir: &DataDir,
+    (config, hosting): (&Config, &Hosting),
+    (data_dir, is_restart): (&DataDir, bool),
     (store, opener): (&engine::Store, &LogOpener),
     client: &peers::Client,
-) -> Result<Option<Forced>> {
+    replication: &mut replication::Config,
+) -> Result<bool> {
+    let (force, flag) = (ForceFiles::of(config, data_dir)?, FlagFile::of(data_dir)?);
+    let (started, has_marker) = (Instant::now(), is_restart && force.marker.exists());
+    let cause = || {
+        let of_flag = flag.cause(config.cluster.force_new, is_restart, started.elapsed());
+        if has_marker { Some(Cause::Command) } else { of_flag }
+    };
+    let Some(mut current) = cause() else { return Ok(false) };
     let changes = opener.read_membership_changes().map_err(|error| StorageError::of_log(error, data_dir))?;
-    let membership = members_after(Membership::load(store.contents())?, changes);
-    let is_learner = membership.member(opener.identity().member_id).is_some_and(|own| own.is_learner);
-    if is_learner || !config.cluster.force_new {
-        let force = ForceFiles::of(config, data_dir)?;
-        let peers = probe_peers(client, opener.identity(), &membership, PEER_TIMEOUT)?;
+    let (membership, id) = (members(store, changes)?, opener.identity().member_id);
+    let is_learner = membership.member(id).is_some_and(|own| own.is_learner);
+    let mut last_found = None;
+    loop {
+        let peers = match current {
+            Cause::InheritedFlag => Vec::new(),
+            _ => probe_peers(client, opener.identity(), &membership, PEER_TIMEOUT)?,
+        };
         // Without its options the check is only stricter about lost peers. Step 4 reports a marker that cannot be read.
-        let mut options = force.read_marker().map(|(options, _)| options).unwrap_or_default();
-        if config.cluster.force_new {
-            // The flag cannot name lost peers, and a lost site takes its names with it.
-            for peer in peers.iter().filter(|peer| peer.is_unknown_host()) {
+        let options = match current {
+            Cause::Command => force.read_marker().map(|(options, _)| options).unwrap_or_default(),
+            _ => options_of_flag(&peers),
+        };
+        let (found, verdict) =
+            (describe(&peers, &options), decide_start(current, !is_learner, &peers, &options));
+        if last_found.replace(found.clone()).as_ref() != Some(&found) {
+            info!(peers = found, ?verdict, "probed the peers before forcing");
+        }
+        match verdict {
+            Ok(Verdict::Force) => break,
+            Ok(Verdict::Wait) => std::thread::sleep(PROBE_INTERVAL),
+            Ok(Verdict::Ignore) => {
                 warn!(
-                    peer = peer.name,
-                    error = %peer.probe,
-                    "--force-new-cluster assumes that a peer whose name does not resolve is lost. Keep it off: it \
-                     could serve its own data"
+                    "ignoring --force-new-cluster, which has been set since the member was forced or created. Remove it \
+                     from the settings. To force the member, first delete member/{FLAG_FILE}"
                 );
-                options.assumed_lost.push(peer.id);
+                return Ok(false);
             }
-        }
-        let found = describe(&peers, &options);
-        info!(peers = found, "probed the peers before forcing");
-        if let Err(reason) = decide(&peers, &options) {
-            if config.cluster.force_new {
+            Err(reason) if has_marker => {
+                force.remove_marker().context("cannot remove member/force")?;
+                force.refuse(&format!("{reason}\n{found}"));
+                return Ok(false);
+            }
+            Err(reason) => {
                 return Err(reason)
-                    .context("cannot use --force-new-cluster on this learner; start it without the flag");
+                    .context("cannot use --force-new-cluster on this member; start it without the flag");
             }
-            force.remove_marker().context("cannot remove member/force")?;
-            force.refuse(&format!("{reason}\n{found}"));
-            return Ok(None);
         }
+        hosting.check()?;
+        current = cause().unwrap_or(current);
     }
+    let is_marked = |marker: MarkerFile| data_dir.wal_dir().join(marker.name()).exists();
+    let has_lost_data = is_marked(MarkerFile::Recovering) || is_marked(MarkerFile::Diverged);
+    replication.revision_after_forcing =
+        next_revision((store, &membership), id, has_lost_data, base::text::since_epoch())?;
+    replication.force_new_cluster = Some(state::cluster::promotion_context(id));
     if is_learner {
         data_dir.set_witness_format(true)?;
     }
-    Ok(Some(if is_learner { Forced::Learner } else { Forced::Voter }))
+    Ok(true)
+}
+
+/// The flag cannot name lost peers, and a lost site takes its names with it.
+fn options_of_flag(peers: &[ProbedPeer]) -> ForceOptions {
+    let mut options = ForceOptions::default();
+    for peer in peers.iter().filter(|peer| peer.is_unknown_host()) {
+        warn!(
+            peer = peer.name,
+            error = %peer.probe,
+            "--force-new-cluster assumes that a peer whose name does not resolve is lost. Keep it off: it could serve \
+             its own data"
+        );
+        options.assumed_lost.push(peer.id);
+    }
+    options
 }
 
 /// The last witness that the state or the rest of the log has. The replay at a start applies no membership change.
@@ -194,6 +298,9 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
 
 /// Step 4. `retired` is the result of step 2, if that has found a witness.
 pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>) -> Result<()> {
+    if config.cluster.force_new {
+        FlagFile::of(data_dir)?.set_used();
+    }
     let force = ForceFiles::of(config, data_dir)?;
     let (_, loss) = match force.read_marker() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

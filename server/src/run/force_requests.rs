@@ -139,11 +139,6 @@ impl ForceRequests {
     fn check_own_state(&self, member: &Member) -> Result<()> {
         if !is_learner(member) {
             ensure!(
-                member.members().witness().is_some(),
-                "the member is not a learner and has no witness, as after it has been forced. If a voter has lost its \
-                 quorum, use --force-new-cluster"
-            );
-            ensure!(
                 member.status.leader() == 0,
                 "the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`"
             );

@@ -151,7 +151,7 @@ impl Server {
         let config = &opened.follow_stored_options(config)?;
         join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity, &opened.data_dir))?;
         auto_join::warn_of_data_set_aside(&config.storage.data_dir);
-        backup_setup.attach(config, &opened.data_dir, &mut opened.store)?;
+        backup_setup.attach(config, &opened.data_dir, &mut opened.store, opened.is_forced)?;
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
         listener_tls.export_expiries(config, &metrics);

@@ -111,7 +111,7 @@ impl PeerLinks {
             peers,
             removal,
             first,
-            cluster: cluster.clone(),
+            cluster: Cluster { force_new: replication.force_new_cluster.is_some(), ..cluster.clone() },
             hosting: hosting.clone(),
             may_send,
             has_forceable_peer,

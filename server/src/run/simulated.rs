@@ -6,11 +6,16 @@ use std::path::Path;
 use anyhow::Result;
 use api::graven::MemberRecord;
 use base::files;
+use features::diagnosis::PeerProbe;
 use replication::Identity;
+use state::cluster::Membership;
 
 pub(crate) use super::auto_join::{AdmissionStep, LocalState};
 use super::bootstrap::{InitialPeers, Origin};
 pub(crate) use super::duplicate::ListedPeer;
+pub(crate) use super::force::{FlagFile, members, next_revision};
+pub(crate) use super::force_check::{Cause, PEER_GRACE, Verdict};
+use super::force_check::{ForceOptions, ProbedPeer, decide_start};
 use super::{duplicate, repair};
 
 /// `ask` returns the responses of the members at these URLs.
@@ -21,6 +26,17 @@ pub(crate) fn reject_duplicate(
     ask: impl FnOnce(&[String]) -> Vec<ListedPeer>,
 ) -> Result<()> {
     Ok(duplicate::decide(id, members, name, &[url], ask)?)
+}
+
+/// Whether the member `id` is forced. `probe` returns what a peer's URL responds.
+pub(crate) fn decide_forcing(
+    cause: Cause,
+    (id, membership): (u64, &Membership),
+    probe: impl Fn(&MemberRecord) -> PeerProbe,
+) -> Result<Verdict> {
+    let peers: Vec<_> = membership.others(id).map(|peer| ProbedPeer::new(peer, "", probe(peer))).collect();
+    let is_learner = membership.member(id).is_some_and(|own| own.is_learner);
+    Ok(decide_start(cause, !is_learner, &peers, &ForceOptions::default())?)
 }
 
 /// Does the work of `PeersFileWriter`.

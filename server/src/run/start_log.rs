@@ -116,10 +116,10 @@ pub fn log_settings(flags: &Flags, config: &Config) {
 }
 
 /// `is_restart` says whether the log existed before this start.
-pub(super) fn local_member(config: &Config, identity: Identity, is_restart: bool) {
+pub(super) fn local_member(config: &Config, identity: Identity, is_restart: bool, is_forced: bool) {
     let (cluster_id, local_member_id) =
         (format!("{:x}", identity.cluster_id), format!("{:x}", identity.member_id));
-    let message = match (is_restart, config.cluster.force_new) {
+    let message = match (is_restart, is_forced) {
         (false, _) => "starting local member",
         (true, false) => "restarting local member",
         (true, true) => "forcing restart member",

@@ -13,7 +13,6 @@ use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_fo
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
-use super::force::Forced;
 use super::hosting::Hosting;
 use super::{force, has_log, repair, start_log};
 use crate::config::{Config, MemberSource};
@@ -29,7 +28,7 @@ pub(super) struct Opened {
     pub(super) store: engine::Store,
     pub(super) opener: LogOpener,
     pub(super) first: InitialPeers,
-    pub(super) forced: Option<Forced>,
+    pub(super) is_forced: bool,
 }
 
 impl Opened {
@@ -56,11 +55,10 @@ pub(super) fn open(
     hosting: &Hosting,
 ) -> Result<Opened> {
     let is_restart = has_log(config);
-    let is_forced = force::is_forced(config) && is_restart;
     let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
     // Before anything can write a checkpoint, or find corruption and begin a repair that later deletes the files.
     let marker = data_dir.wal_dir().join(replication::MarkerFile::Diverged.name());
-    if !is_forced && marker.exists() {
+    if !(is_restart && force::is_requested(config)) && marker.exists() {
         return Err(replication::Error::MarkedDiverged { marker }.into());
     }
     let io = data_dir.log_io(Arc::new(state::wal_method::os_io()));
@@ -94,14 +92,19 @@ pub(super) fn open(
         opener = reject_foreign_database(&store, opener, &data_dir)?;
     }
     first.adopt(opener.identity());
-    let forced = if is_forced { force::begin(config, &data_dir, (&store, &opener), client)? } else { None };
-    if forced.is_none() && marker.exists() {
+    let is_forced = force::begin(
+        (config, hosting),
+        (&data_dir, is_restart),
+        (&store, &opener),
+        client,
+        &mut replication,
+    )?;
+    if !is_forced && marker.exists() {
         return Err(replication::Error::MarkedDiverged { marker }.into());
     }
-    if forced.is_some() {
+    if is_forced {
         repair::keep_quarantines(&data_dir)?;
         first.confirm(&data_dir.locked(&data_dir.first_peers_file())?)?;
-        replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
         let advice =
             if config.cluster.force_new { "; start it without --force-new-cluster from now on" } else { "" };
         warn!("forcing a new cluster of this member alone{advice}");
@@ -116,8 +119,8 @@ pub(super) fn open(
         revision = store.revision(),
         "opened data directory"
     );
-    start_log::local_member(config, opener.identity(), is_restart);
-    Ok(Opened { data_dir, io, replication, store, opener, first, forced })
+    start_log::local_member(config, opener.identity(), is_restart, is_forced);
+    Ok(Opened { data_dir, io, replication, store, opener, first, is_forced })
 }
 
 /// A corrupt database starts a repair, which also quarantines the log. So the log's errors come first, because only
@@ -150,7 +153,7 @@ fn lock_directory(
         let first = first.or_else(|corrupt| repair::known_peers(&taken).map(Some).ok_or(corrupt))?;
         // A forced member leaves its peers.
         if let Some(known) =
-            repair::known_peers(&taken).or(first.clone()).filter(|_| !force::is_forced(config))
+            repair::known_peers(&taken).or(first.clone()).filter(|_| !force::is_requested(config))
         {
             bootstrap::check_upgrade(&config.cluster, client, &taken, &known)?;
         }

@@ -20,13 +20,18 @@ use super::world::{Event, World};
 use crate::metrics::Metrics;
 use crate::version::ETCD_VERSION;
 
+const CLUSTER: u64 = 0xc1;
 const OUTDATED_VERSION: &str = "3.6.14";
 
 pub(super) struct Host {
     pub(super) id: u64,
     pub(super) disk: Disk,
     pub(super) bootstrap: Bootstrap,
+    pub(super) cluster_id: u64,
     pub(super) is_forced: bool,
+    pub(super) revision_after_forcing: Option<u64>,
+    /// What its wall clock shows at the start of the simulation.
+    pub(super) first_unix_time: Duration,
     /// The version that it reports.
     pub(super) version: &'static str,
     pub(super) metrics: Arc<Metrics>,
@@ -103,7 +108,10 @@ impl World {
             id,
             disk,
             bootstrap,
+            cluster_id: CLUSTER,
             is_forced: false,
+            revision_after_forcing: None,
+            first_unix_time: Duration::ZERO,
             version: if id == self.settings.outdated_member { OUTDATED_VERSION } else { ETCD_VERSION },
             metrics: Arc::clone(&self.metrics),
             process: None,

@@ -35,7 +35,6 @@ use crate::member::{self, RaftHandles, RequestLimits};
 use crate::transport::StagingDir;
 use crate::watch::WatchOptions;
 
-const CLUSTER: u64 = 0xc1;
 /// The maximum number of pending proposals on a member, and of pending reads.
 pub(super) const MAX_PENDING: usize = 48;
 const MAX_PROPOSAL_BYTES: usize = 4 << 10;
@@ -144,8 +143,13 @@ impl Process {
             free_bytes: Arc::new(|| Some(u64::MAX)),
         });
         let epoch = host.clock()() - Duration::from_millis(now);
-        let mut environment =
-            SimulatedEnvironment { clock: host.clock(), epoch, port: port.clone(), witness_host: None };
+        let mut environment = SimulatedEnvironment {
+            clock: host.clock(),
+            epoch,
+            first_unix_time: host.first_unix_time,
+            port: port.clone(),
+            witness_host: None,
+        };
         if settings.has_witness {
             let (member, files) = (host.id, Arc::clone(&host.disk.witness_files));
             let witness_host = SimulatedWitnessHost { member, files, environment: environment.clone() };
@@ -218,10 +222,11 @@ pub(super) fn log_options(settings: &Settings) -> wal::Options {
     wal::Options { segment_bytes: settings.segment_bytes, upkeep, fill, spares: 0, ..wal::Options::default() }
 }
 
-fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
-    let identity = Identity { cluster_id: CLUSTER, member_id: host.id };
+pub(super) fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
+    let identity = Identity { cluster_id: host.cluster_id, member_id: host.id };
     let mut config = Config::new(identity, host.bootstrap.clone(), "/".into(), seed, Arc::new(|_| {}));
     config.force_new_cluster = host.is_forced.then(|| cluster::promotion_context(host.id));
+    config.revision_after_forcing = host.revision_after_forcing;
     config.wal = wal::Options { clock: log_clock, ..log_options(settings) };
     config.tick = Duration::from_millis(settings.tick);
     config.election_ticks = (settings.election / settings.tick) as usize;
@@ -268,7 +273,7 @@ fn dependencies(host: &Host, settings: &Settings, port: &Port) -> Result<Depende
     let sizes = Arc::<StoreSizes>::default();
     let auth = crate::config::Auth { bcrypt_cost: 4, ..Default::default() };
     Ok(Dependencies {
-        identity: Identity { cluster_id: CLUSTER, member_id: host.id },
+        identity: Identity { cluster_id: host.cluster_id, member_id: host.id },
         authorizer: Arc::new(Authorizer::new(&auth, 1, CoreCount::detected(), host.clock())?),
         quota: Quota::new(quota.unwrap_or(1 << 30), Arc::clone(&sizes)),
         sizes,

@@ -39,8 +39,9 @@ pub(super) struct PeerCall<T> {
 #[derive(Clone)]
 pub(super) struct SimulatedEnvironment {
     pub(super) clock: Clock,
-    /// The time of `clock` that counts as 1970.
+    /// The time of `clock` at the start of the simulation, and that of the wall clock.
     pub(super) epoch: Instant,
+    pub(super) first_unix_time: Duration,
     pub(super) port: Port,
     pub(super) witness_host: Option<Arc<dyn WitnessHost>>,
 }
@@ -55,7 +56,7 @@ impl Environment for SimulatedEnvironment {
     }
 
     fn unix_time(&self) -> Duration {
-        self.now() - self.epoch
+        self.first_unix_time + self.boot_time()
     }
 
     /// Needs no waker, because each tick polls all tasks.

@@ -11,6 +11,7 @@ use state::kv::{Operation, Proposal};
 use state::lease::{CheckpointMode, ExpiredLease, RevocationPacer, checkpoint_interval};
 use tokio::sync::watch;
 
+use super::pending_skip::is_skip_pending;
 use super::versions::PeerKinds;
 use crate::Member;
 use crate::apply::{InternalProposal, Ticket, rejection};
@@ -221,7 +222,8 @@ impl LeaseExpiry {
             self.next_scan = now + SCAN_INTERVAL;
             // Unrelated to leases: the authorizer's tokens and login failures expire on the same timer.
             member.authorizer().remove_expired();
-            self.has_backlog = true;
+            // A revocation takes a revision.
+            self.has_backlog = !is_skip_pending(member);
         }
         self.has_backlog = self.has_backlog && revoke_expired(member, &mut self.pacer);
         if self.has_backlog { PACE_INTERVAL } else { self.next_scan.saturating_duration_since(now) }

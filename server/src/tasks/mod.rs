@@ -14,6 +14,7 @@ mod corruption_check;
 mod leases;
 mod library_deadlines;
 mod limit_counters;
+mod pending_skip;
 mod versions;
 mod witness_requests;
 
@@ -40,6 +41,7 @@ use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
 use state::kv::{Operation, Proposal};
 use state::lease::Lessor;
+use state::lost_revisions::LostRevisions;
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
@@ -266,7 +268,9 @@ impl AutoCompactor {
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
             && let Some(at) = compactor.check(now, revision(), member.status.is_leader())
         {
-            propose(member, at);
+            // The compaction reads the same page, and apply handles an error.
+            let lost = LostRevisions::load(member.reader().view().contents()).unwrap_or_default();
+            propose(member, lost.retaining(revision(), at));
         }
         compactor.time_to_next_check(now).unwrap_or(POLL_INTERVAL)
     }
@@ -303,6 +307,7 @@ async fn publish(member: &Member, attributes: Attributes) {
         let attempt = async {
             // Unapplied entries may contain other attributes, from an earlier run.
             member.with_timeout(member.catch_up()).await?;
+            pending_skip::skip_if_pending(member).await?;
             library_deadlines::convert(member).await;
             if is_known() && !has_clock_of_library(member) {
                 return Ok(());

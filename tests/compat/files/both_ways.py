@@ -144,7 +144,7 @@ def snapshot_round_trip(origin_program: str, work: Path) -> None:
         state = state_of(origin, oldest)
         origin.etcdctl("snapshot", "save", work / "from-etcd")
     data_dir_round_trip(origin_program, work, oldest, state)
-    run(GRAVENUTL, "snapshot", "restore", work / "from-etcd", "--data-dir", work / "graven")
+    run(GRAVENUTL, "snapshot", "restore", work / "from-etcd", "--data-dir", work / "graven", "--bump-revision=0")
     with member(GRAVEN, work / "graven") as graven:
         graven.log_in()
         compare(f"Graven with a snapshot of {origin_program}", state, state_of(graven, oldest))

@@ -244,8 +244,7 @@ def restore(release: Release, ordinal: int, directory: str, *command: str, schem
     pod = release.pod(ordinal)
     url = f"{scheme}://{pod.host}:2380"
     pod.exec("gravenutl", *command, "--data-dir", f"/var/lib/graven/{directory}", "--name", pod.name,
-             "--initial-cluster", f"{pod.name}={url}", "--initial-advertise-peer-urls", url,
-             "--initial-cluster-token", directory, "--bump-revision", "1000000000", "--mark-compacted")
+             "--initial-cluster", f"{pod.name}={url}", "--initial-advertise-peer-urls", url)
     release.delete_pods(ordinal)
     release.members(3)
     assert all(release.ctl(ordinal, "get", "key").split() == ["key", "value"] for ordinal in range(3))

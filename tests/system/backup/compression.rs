@@ -77,6 +77,7 @@ mod long {
         {
             restore
                 .args([&format!("--compression={compresses}"), "--uncompressed-prefixes=/other/, /vault/"]);
+            restore.arg("--bump-revision=0");
             let make = |data: &Path| {
                 succeeds(restore.arg("--data-dir").arg(data));
                 let format = if compresses { "format 3" } else { "format 2" };

@@ -74,9 +74,10 @@ impl BackupStore {
         command
     }
 
+    /// It keeps the revisions, unless `flags` raise them.
     pub(crate) fn restored(&self, flags: &[&str]) -> Server {
         let make = |data: &Path| {
-            succeeds(self.restore().args(flags).arg("--data-dir").arg(data));
+            succeeds(self.restore().arg("--bump-revision=0").args(flags).arg("--data-dir").arg(data));
             Ok(())
         };
         Server::start_prepared(server_binary(), &SMALL, make).unwrap()

@@ -93,7 +93,7 @@ mod timed {
             ])?;
         }
         cluster.start().await?;
-        assert_eq!(cluster.converged().await?, revision);
+        assert!(cluster.converged().await? > revision + 1_000_000_000);
         assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("just before the pause"));
         backed_up(&cluster, &url, "anew", 2).await.map(drop)
     }

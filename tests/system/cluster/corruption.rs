@@ -33,7 +33,7 @@ async fn diverged(flags: &[&str]) -> Result<Cluster> {
     for (n, member) in cluster.iter().enumerate() {
         std::fs::write(&file, if n == DIVERGED { &wrong } else { &right })?;
         let restored = Command::for_test(binary("gravenutl"))
-            .args(["snapshot", "restore"])
+            .args(["snapshot", "restore", "--bump-revision=0"])
             .arg(&file)
             .arg("--data-dir")
             .arg(member.data_dir())

@@ -25,6 +25,7 @@ mod offline_check;
 mod peer_names;
 mod reconfiguration;
 mod record;
+mod recovery;
 mod repair;
 mod replica_flags;
 mod replicas;

@@ -54,8 +54,11 @@ fn restore_beside(member: &Member, file: &Path, target: &Path) -> Result<Output>
 #[ignore = "needs etcd in GRAVEN_ETCD, and etcdutl beside it"]
 async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
     let (etcd, graven, ctl) = (etcd()?, server_binary(), binary("gravenctl"));
-    let tools = [&*etcd.with_file_name("etcdutl"), &*binary("gravenutl")];
     let mut cluster = Plan::mix(&[&etcd, graven]).flags(&["--strict-reconfig-check=false"]).start().await?;
+    // Only under etcdutl's name does a restore give etcd's cluster ID.
+    let link = cluster.dir().join("etcdutl");
+    std::os::unix::fs::symlink(binary("gravenutl"), &link)?;
+    let tools = [&*etcd.with_file_name("etcdutl"), &link];
     // After each restore etcd must become the leader, with a cluster version that only it knows.
     cluster[1].set_flag("--election-timeout=20000");
     cluster[1].set_flag("--initial-election-tick-advance=false");

@@ -27,7 +27,15 @@ fn hash_of_copy(cluster: &Cluster) -> Result<String> {
         ensure!(output.status.success(), "{output:?}");
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
     };
-    run(&["snapshot", "restore", "copy", "--skip-hash-check", "--data-dir", "restored"])?;
+    run(&[
+        "snapshot",
+        "restore",
+        "copy",
+        "--skip-hash-check",
+        "--bump-revision=0",
+        "--data-dir",
+        "restored",
+    ])?;
     run(&["hashkv", "restored/member/db"])
 }
 

@@ -1,4 +1,4 @@
-//! Forcing a learner.
+//! Forcing a learner. `cluster/recovery.rs` forces voters.
 
 use std::fs;
 use std::io::Read as _;
@@ -12,7 +12,7 @@ use harness::test_support::{TestCommand, server_binary, until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 
-use super::witness::{BILLION, ctl, expect_forced, expect_old_peer_to_stop, run};
+use super::witness::{ctl, expect_forced, expect_old_peer_to_stop, run};
 
 async fn utl(member: &Member, words: &[&str]) -> Result<String> {
     let data_dir = format!("--data-dir={}", member.data_dir().display());
@@ -62,11 +62,11 @@ async fn force_after_a_voter_of(program: &Path) -> Result<()> {
     cluster[0].pause()?;
     let output = utl(&cluster[1], &["force"]).await?;
     assert!(output.contains(&format!("up to revision {kept}")), "{output}");
-    expect_forced(&cluster[1], kept + BILLION).await?;
+    let revision = expect_forced(&cluster[1], kept).await?;
     cluster[0].kill()?;
     cluster.join(program, Role::Learner).await?;
     cluster.put("other", "value").await?;
-    assert!(cluster.converged().await? > kept + BILLION);
+    assert!(cluster.converged().await? > revision);
     Ok(())
 }
 
@@ -98,12 +98,14 @@ async fn a_crash_at_any_step_raises_the_revision_once() -> Result<()> {
     assert!(error.contains("just forced"), "{error}");
 
     // The marker is left before a checkpoint and after one, and then the flag.
+    let mut first = None;
     for flag in ["false", "false", "true"] {
         fs::write(dir.join("force"), "")?;
         learner.kill()?;
         learner.set_flag(&format!("--force-new-cluster={flag}"));
         learner.start()?;
-        expect_forced(learner, kept + BILLION).await?;
+        let revision = expect_forced(learner, kept).await?;
+        assert_eq!(*first.get_or_insert(revision), revision);
         eventually("the format is lowered", async || {
             ensure!(format_of(learner)? == format);
             Ok(())
@@ -135,7 +137,7 @@ async fn a_diverged_replica_is_forced_only_by_the_flag() -> Result<()> {
     replica.kill()?;
     replica.set_flag("--force-new-cluster=true");
     replica.start()?;
-    expect_forced(replica, kept + BILLION).await
+    expect_forced(replica, kept).await.map(drop)
 }
 
 /// Returns a cluster whose voter is dead, and the revision of its replica.
@@ -191,7 +193,7 @@ async fn a_replica_with_later_writes_prevents_forcing() -> Result<()> {
     let output = utl(&cluster[2], &["force", "--dry-run"]).await?;
     assert!(output.contains(&format!("{}: responds, at revision {old}.", cluster[1].peer_url())), "{output}");
     utl(&cluster[2], &["force"]).await?;
-    expect_forced(&cluster[2], kept + BILLION).await
+    expect_forced(&cluster[2], kept).await.map(drop)
 }
 
 #[tokio::test]
@@ -221,7 +223,7 @@ async fn another_cluster_at_the_voters_address_is_named_and_can_be_assumed_lost(
     let output = utl(&cluster[1], &["force", "--dry-run", "--assume-lost=m0"]).await?;
     assert!(output.contains("It is assumed lost"), "{output}");
     utl(&cluster[1], &["force", "--assume-lost=m0"]).await?;
-    expect_forced(&cluster[1], kept + BILLION).await
+    expect_forced(&cluster[1], kept).await.map(drop)
 }
 
 #[tokio::test]
@@ -243,7 +245,7 @@ async fn the_audit_log_and_its_pipe_survive_the_restart() -> Result<()> {
 
     utl(replica, &["force"]).await?;
     assert!(!replica.data_dir().join("member/force-status").exists());
-    expect_forced(replica, kept + BILLION).await?;
+    expect_forced(replica, kept).await?;
     replica.terminate().await?;
     let text = collector.join().unwrap()?;
     let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -290,7 +292,7 @@ async fn a_restart_that_would_fail_is_refused_and_one_that_fails_is_reported() -
     assert!(!replica.exited().await?.success());
     fs::write(&peers, known)?;
     replica.start()?;
-    expect_forced(replica, kept + BILLION).await
+    expect_forced(replica, kept).await.map(drop)
 }
 
 #[tokio::test]
@@ -350,7 +352,7 @@ async fn a_temporary_failure_of_a_lookup_stops_the_flag_too() -> Result<()> {
         replica.start()?;
         eventually("the replica responds", async || Ok(replica.client().status().await?)).await?;
         utl(replica, &["force", "--assume-lost=m0"]).await?;
-        expect_forced(replica, kept + BILLION).await?;
+        expect_forced(replica, kept).await?;
     }
     Ok(())
 }
@@ -364,7 +366,7 @@ async fn an_unknown_name_stops_the_command_and_makes_the_flag_warn() -> Result<(
     replica.kill()?;
     replica.set_flag("--force-new-cluster=true");
     replica.start()?;
-    expect_forced(replica, kept + BILLION).await?;
+    expect_forced(replica, kept).await?;
     replica.logs("assumes that a peer whose name does not resolve is lost").await
 }
 
@@ -385,10 +387,11 @@ mod long {
             let kept = cluster.converged().await?;
             cluster[n - 1].kill()?;
             utl(&cluster[n], &["force"]).await?;
-            expect_forced(&cluster[n], kept + BILLION).await?;
+            // The second raise is only as large as the time since the first.
+            assert!(expect_forced(&cluster[n], 0).await? > kept);
             assert!(cluster[n].ctl(&["lease", "timetolive", lease, "--keys"]).await?.contains("leased"));
             assert_eq!(cluster[n].ctl(&["user", "list"]).await?, "app\n");
-            assert!(utl(&cluster[n], &["force"]).await.unwrap_err().to_string().contains("not a learner"));
+            assert!(utl(&cluster[n], &["force"]).await.unwrap_err().to_string().contains("has a leader"));
         }
         Ok(())
     }
@@ -452,7 +455,7 @@ mod long {
         cluster[1].start()?;
         eventually("the copy is refused", async || {
             let result = utl(&cluster[1], &["force", "--dry-run"]).await;
-            ensure!(result.is_err_and(|error| error.to_string().contains("revisions again")));
+            ensure!(result.is_err_and(|error| error.to_string().contains("another copy has been forced")));
             Ok(())
         })
         .await

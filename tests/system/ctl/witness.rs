@@ -12,7 +12,7 @@ use super::TIMEOUTS;
 use crate::docs::{families, witness_metrics};
 
 const KEY: &str = "/sites/shop-17";
-pub(super) const BILLION: i64 = 1_000_000_000;
+const BILLION: i64 = 1_000_000_000;
 
 /// Returns stdout and stderr, and whether it succeeded.
 pub(super) async fn run(program: &str, words: &[&str]) -> Result<(String, String, bool)> {
@@ -76,15 +76,17 @@ async fn lose_the_member_that_is_alone(pair: &mut Cluster) -> Result<(usize, i64
     Ok((1 - leader, kept, lost))
 }
 
-pub(super) async fn expect_forced(member: &Member, revision: i64) -> Result<()> {
+/// The member had the revision `kept`. Returns its new one.
+pub(super) async fn expect_forced(member: &Member, kept: i64) -> Result<i64> {
     let client = member.client();
     let value = eventually("the member serves", async || Ok(client.get("key").await?)).await?;
     assert_eq!(value.as_deref(), Some("kept"));
-    assert_eq!(client.status().await?.header.context("no header")?.revision, revision);
+    let revision = client.status().await?.header.context("no header")?.revision;
+    assert!(revision > kept + BILLION, "{revision} follows {kept}");
     assert_eq!(client.members().await?.len(), 1);
     assert_eq!(member.ctl(&["witness", "status"]).await?, "No witness is set.\n");
     assert!(!member.data_dir().join("member/force").exists());
-    Ok(())
+    Ok(revision)
 }
 
 pub(super) async fn expect_old_peer_to_stop(peer: &mut Member) -> Result<()> {
@@ -103,7 +105,7 @@ async fn the_flag_forces_a_member_with_a_witness_in_the_same_way() -> Result<()>
     let (left, kept, _) = lose_the_member_that_is_alone(&mut pair).await?;
     pair[left].set_flag("--force-new-cluster=true");
     pair[left].start()?;
-    expect_forced(&pair[left], kept + BILLION).await?;
+    expect_forced(&pair[left], kept).await?;
     pair[left].logs("retired the witness's record").await
 }
 
@@ -115,7 +117,7 @@ mod long {
     async fn every_tool_reports_one_copy_and_a_changed_or_unreachable_witness() -> Result<()> {
         let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
         assert!(doctor(&pair[0]).await?.contains("gravenctl witness add"));
-        expect_no_force(&pair[0], "has no witness").await?;
+        expect_no_force(&pair[0], "has a leader").await?;
         add_witness(&pair, &hub).await?;
         let leader = pair.leader().await?;
         assert!(!doctor(&pair[0]).await?.contains("even-voters"));
@@ -162,7 +164,7 @@ mod long {
         assert!(doctor(&pair[left]).await?.contains("restore a backup"));
         let output = force(&pair[left]).await?;
         assert!(output.contains("up to revision") && output.contains("record is retired"), "{output}");
-        expect_forced(&pair[left], kept + BILLION).await?;
+        let revision = expect_forced(&pair[left], kept).await?;
         let record: Value = serde_json::from_str(&hub[0].client().get(KEY).await?.context("no record")?)?;
         assert_eq!(record["retired"], true);
         let (_, stderr, is_ok) = ctl(&pair[left], &["watch", "key", &format!("--rev={}", lost + 1)]).await?;
@@ -170,7 +172,7 @@ mod long {
 
         expect_old_peer_to_stop(&mut pair[1 - left]).await?;
         pair.join(server_binary(), Role::Learner).await?;
-        assert_eq!(pair.put("key", "again").await?, kept + BILLION + 1);
+        assert_eq!(pair.put("key", "again").await?, revision + 1);
         pair.converged().await?;
         Ok(())
     }
@@ -227,15 +229,17 @@ mod long {
         hub[0].kill()?;
         let data_dir = pair[left].data_dir();
         // First the member has crashed before its write to the log, and then after it.
+        let mut first = None;
         for expected in ["NOT retired", "forced"] {
             fs::write(data_dir.join("member/force"), "")?;
             pair[left].start()?;
-            expect_forced(&pair[left], kept + BILLION).await?;
+            let revision = expect_forced(&pair[left], kept).await?;
+            assert_eq!(*first.get_or_insert(revision), revision);
             assert!(fs::read_to_string(data_dir.join("member/force-response"))?.contains(expected));
             pair[left].kill()?;
         }
         pair[left].start()?;
-        expect_forced(&pair[left], kept + BILLION).await?;
+        assert_eq!(Some(expect_forced(&pair[left], kept).await?), first);
         expect_old_peer_to_stop(&mut pair[1 - left]).await
     }
 }

@@ -1,5 +1,6 @@
 //! Members whose data or settings differ, and settings that endanger the data.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -33,7 +34,9 @@ async fn restored_with(values: &[&str]) -> Result<Cluster> {
     save_snapshot(&["one"], &right).await?;
     save_snapshot(values, &wrong).await?;
     for (member, file) in cluster.iter().zip([&right, &right, &wrong]) {
+        // Only under this name does another revision give the same cluster ID.
         run(Command::for_test(binary("gravenutl"))
+            .arg0("etcdutl")
             .args(["snapshot", "restore", "--name", &member.name(), "--data-dir"])
             .args([&member.data_dir(), file])
             .args(["--initial-cluster", &cluster.initial_cluster(0..3)])

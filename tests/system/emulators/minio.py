@@ -119,7 +119,8 @@ class Site:
 
     def assert_restores(self, prefix: str, target: str, state: tuple[int, list]) -> None:
         name = f"restored-{time.monotonic_ns()}"
-        result = self.restore(prefix, f"--backup-ca-file={self.ca}", f"--data-dir={self.directory / name}", target)
+        result = self.restore(prefix, f"--backup-ca-file={self.ca}", f"--data-dir={self.directory / name}", target,
+                              "--bump-revision=0")
         assert result.returncode == 0, result.stderr
         with self.member(name) as restored:
             assert state_of(restored) == state, target

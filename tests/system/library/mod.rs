@@ -7,4 +7,4 @@ mod embedded;
 mod embedded_members;
 mod example;
 pub(crate) mod releases;
-mod restores;
+pub(crate) mod restores;

@@ -39,6 +39,11 @@ pub(crate) fn numbers(expected: &[Vec<String>], name: &str) -> Vec<Vec<i64>> {
 /// Returns the number of keys.
 fn check(store: &Store, expected: &[Vec<String>]) -> Result<i64> {
     assert_eq!(numbers(expected, "revision"), [[store.revision()?]]);
+    check_leases(store, expected)
+}
+
+/// Returns the number of keys.
+fn check_leases(store: &Store, expected: &[Vec<String>]) -> Result<i64> {
     for line in numbers(expected, "lease") {
         let lease = LeaseId::new(line[0]).unwrap();
         assert_eq!(
@@ -124,7 +129,10 @@ fn opens_the_data_of_a_cluster_member_once_it_is_alone() -> Result<()> {
             Ok(())
         })?;
         server.kill()?;
-        let count = check(&Store::open(server.data_dir())?, &expected)?;
+        let store = Store::open(server.data_dir())?;
+        let kept = numbers(&expected, "revision")[0][0];
+        ensure!(store.revision()? >= kept && store.view_at(kept).is_ok());
+        let count = check_leases(&store, &expected)?;
         assert_eq!(numbers(&expected, "keys"), [[count]]);
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The tools and the server treat a restore of the library's snapshot as the library does.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{
@@ -19,13 +19,10 @@ use super::directory::fill;
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-fn try_restore(file: &Path, dir: &Path, flags: &[&str]) -> Result<Output> {
-    let mut command = Command::for_test(binary("gravenutl"));
-    Ok(command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(dir).args(flags).output()?)
-}
-
 fn restore(file: &Path, dir: &Path, flags: &[&str]) -> Result<()> {
-    let output = try_restore(file, dir, flags)?;
+    let mut command = Command::for_test(binary("gravenutl"));
+    let output =
+        command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(dir).args(flags).output()?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
@@ -40,10 +37,10 @@ async fn watch_from(client: &Client, start_revision: i64) -> Result<WatchRespons
     Ok(responses.message().await?.unwrap())
 }
 
-/// The snapshot had the revision `saved`, and the restored store has not been written yet.
-async fn check_lost_revisions(client: &Client, saved: i64) -> Result<()> {
+/// The recovered data had the revision `saved`, and no write has followed it.
+pub(crate) async fn check_lost_revisions(client: &Client, saved: i64) -> Result<()> {
     let restored = client.put("new", "").await? - 1;
-    ensure!(restored > saved + 1_000_000_000);
+    ensure!(restored > saved + 1000, "{restored} follows {saved}");
     for lost in [saved + 1, saved + 2, restored - 1] {
         let response = watch_from(client, lost).await?;
         assert_eq!((response.canceled, response.compact_revision), (true, restored));
@@ -124,7 +121,7 @@ async fn gravenutl_keeps_the_deadlines_of_a_snapshot_and_of_a_database() -> Resu
 }
 
 #[test]
-fn no_two_restores_use_the_same_revisions_unless_they_are_of_one_cluster() -> Result<()> {
+fn no_two_restores_use_the_same_revisions() -> Result<()> {
     let top = memory_dir();
     let path = |name: &str| top.path().join(name);
     let store = Store::open(path("source"))?;
@@ -137,13 +134,5 @@ fn no_two_restores_use_the_same_revisions_unless_they_are_of_one_cluster() -> Re
         let revision = Store::open(path(dir))?.revision()?;
         ensure!(std::mem::replace(&mut last, revision) + 1000 < revision, "{dir}");
     }
-
-    let cluster = "--initial-cluster=default=http://localhost:2380,other=http://localhost:2381";
-    let refused = try_restore(&path("snapshot"), &path("member"), &[cluster])?;
-    let stderr = String::from_utf8(refused.stderr)?;
-    ensure!(!refused.status.success() && !base::files::database(&path("member")).exists(), "{stderr}");
-    let (_, advice) = stderr.split_once("give each ").unwrap();
-    let flags: Vec<_> = advice.split_whitespace().take(3).chain([cluster]).collect();
-    ensure!(flags[1].parse::<i64>()? > last, "{stderr}");
-    restore(&path("snapshot"), &path("member"), &flags)
+    Ok(())
 }

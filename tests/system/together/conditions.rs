@@ -49,7 +49,11 @@ pub(crate) fn restore(run: &mut Run) -> Result<bool> {
     fs::write(&file, bytes)?;
     run.member_mut().wipe()?;
     let (member, mut command) = (run.member(), Command::for_test(binary("gravenutl")));
-    command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(member.data_dir());
+    command
+        .args(["snapshot", "restore", "--bump-revision=0"])
+        .arg(file)
+        .arg("--data-dir")
+        .arg(member.data_dir());
     command.args(["--name", &member.name(), "--initial-advertise-peer-urls", &member.peer_url()]);
     let output = command.args(["--initial-cluster", &run.cluster.initial_cluster([run.current])]).output()?;
     ensure!(output.status.success(), "{output:?}");

@@ -33,7 +33,7 @@ The export fails if the data exceeds etcd's quota, or the cluster has more learn
         Flag::new(
             "force-new-cluster",
             Kind::Bool(false),
-            "export one member of a larger cluster as a single-member cluster, with all entries of its log",
+            "export one member of a larger cluster as a single-member cluster, with all entries of its log, a new cluster ID and a far higher revision",
         ),
         Flag::new(
             "quota-backend-bytes",

@@ -31,7 +31,7 @@ Later writes to one of the two directories do not reach the other.",
         Flag::new(
             "force-new-cluster",
             Kind::Bool(false),
-            "import one member of a larger cluster as a single-member cluster, with the entries that it knows to be committed",
+            "import one member of a larger cluster as a single-member cluster, with all entries of its log, a new cluster ID and a far higher revision",
         ),
     ],
     arguments: Arguments::Rejected,
@@ -46,7 +46,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     reject_half_converted(&from).map_err(Exit::error)?;
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(Exit::error)?;
-    let State { member, requests } = directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
+    let State { member, requests, revisions } =
+        directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
     if let Some(cut) = directory.torn_tail() {
         write_err(&format!(
             "{}: the write at byte {} is torn and was never acknowledged: it is skipped\n",
@@ -65,7 +66,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let later = requests.len();
     let revision = etcd_store::convert::import(
         &directory,
-        State { member, requests },
+        State { member, requests, revisions },
         &data_dir,
         path("wal-dir").as_deref(),
     )

@@ -49,8 +49,6 @@ pub struct Log {
     pub hard_state: HardState,
     /// The number of proposals applied during the replay.
     pub replayed: u64,
-    /// See [`Log::mark_forced_learner`].
-    pub is_forced_learner: bool,
     /// Makes a learner that has lost acknowledged entries stop, because its recovery would cause an election.
     pub is_replica: bool,
 }
@@ -211,12 +209,6 @@ impl Log {
         self.wal.compress(filter);
     }
 
-    /// Makes [`Config::force_new_cluster`] record that committed entries may be lost, as it does with a witness.
-    pub fn mark_forced_learner(&mut self) {
-        fault!(OperatorFault::ReusesRevisions, return);
-        self.is_forced_learner = true;
-    }
-
     /// Creates a log that starts after `applied`.
     fn create(config: &Config, io: &Arc<dyn wal::Io>, applied: Position) -> Result<Log, Error> {
         let recovers = config.bootstrap == Bootstrap::Recover;
@@ -243,7 +235,6 @@ impl Log {
             unread: None,
             hard_state: HardState::default(),
             replayed: 0,
-            is_forced_learner: false,
             is_replica: false,
         };
         log.bootstrap(&config.bootstrap)?;
@@ -281,7 +272,6 @@ impl Log {
             unread,
             hard_state: hard_state.unwrap_or_default(),
             replayed: 0,
-            is_forced_learner: false,
             is_replica: false,
         };
 

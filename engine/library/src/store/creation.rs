@@ -5,6 +5,7 @@ use std::path::Path;
 
 use base::files::TemporaryDir;
 use state::data_dir::Ownership;
+use state::recovery::{self, Revisions};
 use state::snapshot;
 
 use super::Store;
@@ -33,11 +34,12 @@ impl Options {
         if let Some(wal_dir) = wal_dir {
             directories::forget_log_owner(wal_dir);
         }
-        let store_options = |store: &mut engine::Store, is_servers| {
+        let prepare = |store: &mut engine::Store, log: &mut snapshot::InitialLog, is_servers| {
             let provenance = if is_servers { Provenance::Server } else { Provenance::Unknown };
-            StoredOptions::resolve(store.contents(), &settings, provenance)?.put(store)
+            StoredOptions::resolve(store.contents(), &settings, provenance)?.put(store)?;
+            recovery::begin_cluster(store, log, Revisions::Skipped, base::text::since_epoch())
         };
-        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, store_options);
+        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir, prepare);
         let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
         restored.map_err(|error| failure(error, snapshot, &dir))?;
         ownership.apply();

@@ -89,10 +89,10 @@ impl MembershipApplier {
             tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
         }
 
-        // A forced removal of the witness skips revisions even if the change is invalid. It is invalid if the member
-        // was a learner without a witness, or if an uncommitted entry has removed the witness already.
+        // A forced removal skips revisions even if the change is invalid, as it is without a witness. Only the forced
+        // member applies it, before it has a watcher: a new member starts from a snapshot.
         if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
-            skip_lost_revisions(store)?;
+            crate::lost_revisions::skip_to(store, change.id.cast_signed())?;
         }
 
         let verdict = self.validate(store, change)?;
@@ -127,22 +127,6 @@ impl MembershipApplier {
         self.members.set_witness(witness);
         self.members.set(membership);
     }
-}
-
-/// Clients may have seen later revisions on the lost member. Those are never used again, and their watches are
-/// canceled. Only the forced member applies this entry, before it has a watcher: a new member starts from a snapshot.
-fn skip_lost_revisions(store: &mut Store) -> Result<(), engine::Error> {
-    let last_revision = store.revision();
-    let revision = last_revision.saturating_add(crate::lost_revisions::SKIPPED_REVISIONS);
-    store.bump_revision(revision)?;
-    // This fails only if the history is compacted at the highest possible revision.
-    let _ = store.compact(revision);
-    tracing::warn!(
-        last_revision,
-        revision,
-        "raised the revision and compacted the history of the forced member"
-    );
-    Ok(())
 }
 
 fn log_differences(before: &Membership, after: &Membership, server_version: &str) {

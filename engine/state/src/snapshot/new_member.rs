@@ -76,16 +76,13 @@ impl NewMember {
         Ok(())
     }
 
-    /// A revision that the lost history [cannot have reached](lost_revisions::after_restore). It differs from call to
-    /// call, so several members must not each ask for their own.
-    pub fn unused_revision(&self) -> Result<i64, Error> {
-        let next = lost_revisions::after_restore(self.store.revision(), base::text::since_epoch());
-        next.ok_or_else(|| Error::Foreign("too few revisions are left after its last one".into()))
-    }
-
     /// Writes the store and the log, after which a member can start. Returns the newest revision.
     pub fn complete(self, initial: InitialLog) -> Result<i64, Error> {
         let Self { mut store, directory, deadlines } = self;
+        if lost_revisions::is_pending(store.contents())? {
+            // Earlier releases would ignore the entry that skips.
+            directory.raise_format(base::files::LIBRARY_FORMAT)?;
+        }
         leases::renew_all(&mut store)?;
         leases::restore_deadlines(&mut store, &deadlines)?;
         store.checkpoint_now()?;
@@ -134,13 +131,12 @@ pub fn default_member(id: u64) -> InitialMember {
 /// Verifies the SHA-256 at the end of `file`, and creates a data directory from it. Returns the newest revision. After
 /// an error no member's files remain.
 ///
-/// The revision is [raised](lost_revisions::after_restore). Before that, `store_options` learns whether a server has run on
-/// the data.
+/// `prepare` gets the restored store and its log, and learns whether a server has run on the data.
 pub fn restore_sole_member(
     file: File,
     data_dir: &Path,
     wal_dir: Option<&Path>,
-    store_options: impl FnOnce(&mut Store, bool) -> Result<(), engine::Error>,
+    prepare: impl FnOnce(&mut Store, &mut InitialLog, bool) -> Result<(), Error>,
 ) -> Result<i64, Error> {
     check_hash(&file)?;
     let reader = Reader::open(file)?;
@@ -153,13 +149,10 @@ pub fn restore_sole_member(
         is_servers |= key == VERSION_KEY;
         Ok(())
     })?;
-    store_options(new.store(), is_servers)?;
-    let next = new.unused_revision()?;
-    lost_revisions::skip_to(new.store(), next)?;
-
     let identity = default_identity();
-    let log =
+    let mut log =
         InitialLog { identity, members: vec![default_member(identity.member_id)], requests: Vec::new() };
+    prepare(new.store(), &mut log, is_servers)?;
     new.complete(log)
 }
 

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, Thread};
 
 use base::threads::lock;
-use engine::{Reader, Store, StoreEvent, View};
+use engine::{ChangeKind, Reader, Revision, Store, StoreEvent, View};
+use state::lost_revisions;
 
 use crate::backup::clock::{self, Clock};
 use crate::backup::effects::{Effect, Entry, Source, non_record_effects};
@@ -252,10 +253,14 @@ impl Recorder {
                 self.point.revision = change.revision.main;
                 self.add(Effect::change(change.revision, change.kind, &change.record));
             }
-            StoreEvent::System(bucket, key, value) => self.add(Effect::System(bucket, key, value)),
+            StoreEvent::System(bucket, key, value) => match lost_revisions::skipped_to(bucket, key, value) {
+                Some(next) => {
+                    self.point.revision = next;
+                    self.add(Effect::change(Revision::new(next, 0), ChangeKind::Put, &[]));
+                }
+                None => self.add(Effect::System(bucket, key, value)),
+            },
             StoreEvent::Compaction(revision) => {
-                // Forcing a member raises the revision without a change.
-                self.point.revision = self.point.revision.max(revision);
                 self.add(Effect::Compact(revision));
             }
             StoreEvent::BatchEnd if self.is_open => {

@@ -82,6 +82,7 @@ fn events(mut effects: &[u8], revisions: RangeInclusive<i64>) -> Option<Vec<Even
     while !effects.is_empty() {
         if let Effect::Record(record) = Effect::decode(&mut effects)?
             && revisions.contains(&record.revision.main)
+            && !record.stored.is_empty()
         {
             let kv = KeyValue { mod_revision: record.revision.main, ..KeyValue::decode(record.stored).ok()? };
             let kind = if record.tombstone { EventType::Delete } else { EventType::Put };

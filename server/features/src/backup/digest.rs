@@ -28,7 +28,8 @@ impl Digest {
             let before = effects;
             match Effect::decode(&mut effects) {
                 None => return,
-                Some(Effect::Record(record)) if record.revision.main <= after_revision => {}
+                Some(Effect::Record(record))
+                    if record.revision.main <= after_revision || record.stored.is_empty() => {}
                 Some(Effect::Record(record)) => self.add_record(record),
                 Some(_) => self.others = crc32c_append(self.others, &before[..before.len() - effects.len()]),
             }

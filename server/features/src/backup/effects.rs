@@ -7,6 +7,8 @@
 //!         2 set | bucket u8 | key bytes | value bytes          3 remove | bucket u8 | key bytes
 //!         4 clear all buckets                                  5 compact | revision i64
 //! ```
+//!
+//! A put without bytes raises the revision, as a recovery does.
 
 use bytes::{Buf as _, BufMut as _};
 use engine::{ChangeKind, EtcdRecord, Revision, SystemBucket, View};

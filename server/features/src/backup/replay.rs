@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use api::{leasepb, mvccpb};
 use engine::{Revision, Store, SystemBucket};
 use prost::Message as _;
-use state::snapshot;
 use state::snapshot::{Compacted, RestoreWriter};
+use state::{lost_revisions, snapshot};
 
 use crate::backup::catalog::Name;
 use crate::backup::effects::{BUCKETS, Effect, Entry, Source};
@@ -187,6 +187,9 @@ impl<'s> Replay<'s> {
                     || self.last_record.replace(record.revision) >= Some(record.revision)
                 {
                     return Err(self.malformed());
+                }
+                if record.stored.is_empty() && self.store.revision() < record.revision.main {
+                    lost_revisions::skip_to(self.store, record.revision.main)?;
                 }
                 self.store.import_record(record)?;
             }

@@ -7,11 +7,15 @@
 //! | refused, a name that does not resolve, or another cluster | is allowed only if the operator says that the peer is lost |
 //! | a voter responds, or any peer has a leader | is refused |
 //! | a learner responds | is refused if it has later writes, or does not report its revision |
+//!
+//! That is the rule of `gravenutl force`, and of the flag on a learner. On a voter the flag must work as in etcd, without
+//! a list of lost peers. So it is refused only beside a leader, or if half of the voters may run.
 
 use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use api::graven::MemberRecord;
 use base::mutants::fault;
 use features::diagnosis::PeerProbe;
 use peers::Client;
@@ -27,7 +31,7 @@ use crate::peer_probe::{Depth, PendingProbe};
 pub(super) enum Refusal {
     #[error(
         "the member at {url} has a leader, and forcing would stop that cluster. To move it, use `gravenctl member \
-         promote`. To rehearse, restore a snapshot"
+         promote` or `member update`. To rehearse, restore a snapshot"
     )]
     Leader { name: String, url: String },
     #[error(
@@ -35,6 +39,11 @@ pub(super) enum Refusal {
          To give up its writes, stop it first"
     )]
     Voter { name: String, url: String },
+    #[error(
+        "{name} at {url} responds, and this member has a quorum with the voters that may run. Forcing would stop them, \
+         and lose their later writes. To give those up, stop the other members first"
+    )]
+    Quorum { name: String, url: String },
     #[error(
         "another cluster runs at {url}, the address of {name}. If the voters were restored, add this member again to \
          their new cluster. If {name} is off for good, use `gravenutl force --assume-lost {name}`"
@@ -64,6 +73,32 @@ pub(super) struct ForceOptions {
     pub(super) revision: Option<i64>,
     /// The peers that are off, according to the operator.
     pub(super) assumed_lost: Vec<u64>,
+}
+
+/// A member that the flag has forced before waits this long for its peers, which may be starting too.
+pub(crate) const PEER_GRACE: Duration = Duration::from_secs(15);
+
+/// Why a member asks whether it may be forced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// `gravenutl force`.
+    Command,
+    /// `--force-new-cluster`, which the last start did not have.
+    Flag,
+    /// The flag has stayed since it forced this member.
+    UsedFlag { waited: Duration },
+    /// The flag has stayed since the member was created. All members may have it, so it forces none.
+    InheritedFlag,
+}
+
+/// What a member does that is not refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Force,
+    /// It probes again.
+    Wait,
+    /// It starts as an ordinary member.
+    Ignore,
 }
 
 #[derive(Debug)]
@@ -98,14 +133,9 @@ pub(super) fn probe_peers(
     for peer in peers {
         let answers = answers.recv().context("the member is stopping")?;
         let (url, probe) = answers.result(identity.cluster_id);
-        let name = if peer.name.is_empty() { format!("{:x}", peer.id) } else { peer.name.clone() };
         probed.push(ProbedPeer {
-            id: peer.id,
-            name,
-            is_learner: peer.is_learner,
-            url: url.to_owned(),
-            probe,
             has_failed_lookup: answers.has_failed_lookup(),
+            ..ProbedPeer::new(peer, url, probe)
         });
     }
     Ok(probed)
@@ -114,6 +144,38 @@ pub(super) fn probe_peers(
 pub(super) fn decide(peers: &[ProbedPeer], options: &ForceOptions) -> Result<(), Refusal> {
     fault!(OperatorFault::ForcesBesideLeader, return Ok(()));
     peers.iter().filter_map(|peer| peer.refusal(options)).min().map_or(Ok(()), Err)
+}
+
+/// The decision at a start. `is_voter` is about this member.
+pub(super) fn decide_start(
+    cause: Cause,
+    is_voter: bool,
+    peers: &[ProbedPeer],
+    options: &ForceOptions,
+) -> Result<Verdict, Refusal> {
+    fault!(OperatorFault::ForcesBesideLeader, return Ok(Verdict::Force));
+    let voters = || peers.iter().filter(|peer| !peer.is_learner);
+    let may_run = voters().filter_map(|peer| peer.refusal(options));
+    let may_run: Vec<_> =
+        may_run.filter(|refusal| !matches!(refusal, Refusal::OtherCluster { .. })).collect();
+    let all = voters().count() + usize::from(is_voter);
+    let strictly = decide(peers, options).map(|()| Verdict::Force);
+    let has_leader = matches!(strictly, Err(Refusal::Leader { .. }));
+    match cause {
+        Cause::Flag if is_voter && !has_leader => {
+            let is_minority = 2 * may_run.len() < all;
+            match may_run.into_iter().min().filter(|_| !is_minority) {
+                None => Ok(Verdict::Force),
+                Some(Refusal::Voter { name, url }) => Err(Refusal::Quorum { name, url }),
+                Some(unclear) => Err(unclear),
+            }
+        }
+        Cause::Flag | Cause::Command => strictly,
+        Cause::UsedFlag { waited } if is_voter && !has_leader && 2 * (may_run.len() + 1) <= all => {
+            Ok(if waited < PEER_GRACE { Verdict::Wait } else { Verdict::Force })
+        }
+        Cause::UsedFlag { .. } | Cause::InheritedFlag => Ok(Verdict::Ignore),
+    }
 }
 
 /// A line for each peer.
@@ -141,6 +203,12 @@ pub(super) fn find_peers(list: &str, membership: &Membership, own_id: u64) -> Re
 }
 
 impl ProbedPeer {
+    pub(super) fn new(peer: &MemberRecord, url: &str, probe: PeerProbe) -> ProbedPeer {
+        let name = if peer.name.is_empty() { format!("{:x}", peer.id) } else { peer.name.clone() };
+        let url = url.to_owned();
+        ProbedPeer { id: peer.id, name, is_learner: peer.is_learner, url, probe, has_failed_lookup: false }
+    }
+
     /// Whether it was not asked because its name has no address. A name server that is down does not show that.
     pub(super) fn is_unknown_host(&self) -> bool {
         matches!(self.probe, PeerProbe::Unresolved(_)) && !self.has_failed_lookup

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use api::graven::MemberRecord;
 use base::mutants::{OperatorFault, ProbeFault};
 use features::diagnosis::PeerState;
 use harness::test_support::Port;
@@ -330,6 +329,7 @@ impl Site {
             Err(
                 Refusal::Leader { name, .. }
                 | Refusal::Voter { name, .. }
+                | Refusal::Quorum { name, .. }
                 | Refusal::OtherCluster { name, .. }
                 | Refusal::Unclear { name, .. }
                 | Refusal::LaterLearner { name, .. }
@@ -403,4 +403,44 @@ fn lost_peers_are_given_by_name_or_id() {
     assert_eq!(find(""), Some(Vec::new()));
     assert_eq!(find("ab, second,"), Some(vec![0xab, 2]));
     assert_eq!([find("own"), find("second,third")], [None, None]);
+}
+
+#[test]
+fn the_flag_forces_a_voter_only_beside_a_minority_without_a_leader() {
+    // A letter for each peer: a voter that is silent, responds, has a leader, is unclear or of another cluster. Capitals
+    // are learners.
+    let decide = |cause, letters: &str| {
+        let peer = |(id, letter): (u64, char)| {
+            let state = |has_leader| PeerProbe::State(PeerState { has_leader, ..PeerState::default() });
+            let probe = match letter.to_ascii_lowercase() {
+                's' => PeerProbe::Silent(String::new()),
+                'r' => state(false),
+                'l' => state(true),
+                'u' => PeerProbe::Refused(String::new()),
+                _ => PeerProbe::OtherCluster(OTHER_CLUSTER),
+            };
+            ProbedPeer::new(
+                &MemberRecord { id, is_learner: letter.is_uppercase(), ..Default::default() },
+                "",
+                probe,
+            )
+        };
+        let peers: Vec<_> = (2..).zip(letters.chars()).map(peer).collect();
+        decide_start(cause, true, &peers, &ForceOptions::default()).ok()
+    };
+    for peers in ["", "s", "ss", "rs", "us", "oo", "rrss", "RU", "rsRR"] {
+        assert_eq!(decide(Cause::Flag, peers), Some(Verdict::Force), "{peers}");
+        assert_eq!(decide(Cause::InheritedFlag, peers), Some(Verdict::Ignore), "{peers}");
+    }
+    for peers in ["r", "u", "rr", "ru", "uu", "ls", "ssL", "rrs", "rrrs", "lsss"] {
+        assert_eq!(decide(Cause::Flag, peers), None, "{peers}");
+    }
+    for (waited, without_quorum) in [(Duration::ZERO, Verdict::Wait), (PEER_GRACE, Verdict::Force)] {
+        for peers in ["", "S", "r", "rs", "us", "ll", "rrss", "ssL"] {
+            assert_eq!(decide(Cause::UsedFlag { waited }, peers), Some(Verdict::Ignore), "{peers}");
+        }
+        for peers in ["s", "ss", "rsss", "ssR"] {
+            assert_eq!(decide(Cause::UsedFlag { waited }, peers), Some(without_quorum), "{peers}");
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::{RangeRequest, RangeResponse};
+use api::etcdserverpb::{PutResponse, RangeRequest, RangeResponse};
 use bytes::BytesMut;
 use net::front;
 use net::front::grpc::{Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services as _, Status};
@@ -17,6 +17,10 @@ use crate::simulation::scenario_clients::put_request;
 
 const PREFIX: &[u8] = b"write-";
 const DIGITS: usize = 6;
+
+pub(super) fn key_of(write: u64) -> String {
+    format!("{}{write:0DIGITS$}", PREFIX.escape_ascii())
+}
 
 /// The number of the write that has put this key.
 pub(super) fn write_of(key: &[u8]) -> u64 {
@@ -35,8 +39,7 @@ fn router(process: &Process) -> Router {
 
 impl Site {
     pub(super) fn put(&mut self, machine: usize) {
-        let key = format!("{}{:0DIGITS$}", PREFIX.escape_ascii(), self.calls.len());
-        self.call(machine, Method::Put, &put_request(&key, "value"));
+        self.call(machine, Method::Put, &put_request(&key_of(self.calls.len() as u64), "value"));
     }
 
     pub(super) fn read(&mut self, machine: usize) {
@@ -48,6 +51,13 @@ impl Site {
     fn call(&mut self, machine: usize, method: Method, request: &impl Message) {
         let host = &self.machines[machine].host;
         let Some(process) = &host.process else { return };
+        if let Some(recoveries) = &mut self.recoveries {
+            // A member serves once it has published itself.
+            if process.member.members().get().member(host.id).is_none_or(|own| own.name.is_empty()) {
+                return;
+            }
+            recoveries.on_call(self.calls.len() as u64, host.cluster_id);
+        }
         let id = front::testing::call(self.calls.len() as u32);
         self.calls.push((id, method));
         let call = Call {
@@ -80,6 +90,12 @@ impl Site {
         };
         if self.calls[number].1 == Method::Put {
             self.acknowledged.insert(number as u64);
+            if let Some(recoveries) = &mut self.recoveries {
+                recoveries.on_write(
+                    number as u64,
+                    PutResponse::decode(response.message()).unwrap().header.unwrap(),
+                );
+            }
             return self.count("acknowledged writes");
         }
         let Some(status) = self.machines[machine].host.status() else { return };
@@ -89,6 +105,7 @@ impl Site {
         if is_sole && status.is_leader() && leader != Some(machine) {
             return self.count("reads at a sole member's copy");
         }
+        let leader = leader.filter(|leader| self.have_one_cluster(machine, *leader));
         let leader = leader.and_then(|leader| self.machines[leader].host.process.as_ref());
         let Some(leader) = leader.filter(|leader| leader.stepper.status.is_leader()) else { return };
         let view = leader.member.reader().view();

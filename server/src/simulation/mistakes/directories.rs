@@ -14,6 +14,7 @@ use crate::simulation::disk_faults::Disk;
 #[derive(Clone)]
 pub(super) struct Volume {
     pub(super) disk: Disk,
+    pub(super) cluster_id: u64,
     pub(super) member_id: u64,
     pub(super) bootstrap: Bootstrap,
     /// The members that it knows before its database lists it.

@@ -10,6 +10,7 @@ use rand::RngExt as _;
 use replication::{Bootstrap, SnapshotDelivery};
 
 use super::directories::{Volume, Volumes};
+use super::recoveries::Recoveries;
 use crate::simulation::database;
 use crate::simulation::disk_faults::Disk;
 use crate::simulation::host::Host;
@@ -47,6 +48,8 @@ pub(super) struct Site {
     /// The writes that must have a copy.
     pub(super) protected: BTreeSet<u64>,
     pub(super) has_mistake: bool,
+    /// Set in a history of recoveries.
+    pub(super) recoveries: Option<Recoveries>,
 }
 
 pub(super) fn peer_url(machine: usize) -> String {
@@ -79,7 +82,10 @@ impl Site {
                 };
                 let first_peers = (1..=settings.voters).map(founder).collect();
                 let (disk, bootstrap) = (Disk::new(Default::default(), true), host.bootstrap.clone());
-                volumes.create(&data_dir, Volume { disk, member_id: host.id, bootstrap, first_peers });
+                volumes.create(
+                    &data_dir,
+                    Volume { disk, cluster_id: host.cluster_id, member_id: host.id, bootstrap, first_peers },
+                );
                 homes.insert(host.id, machine);
             }
             machines.push(Machine {
@@ -92,7 +98,18 @@ impl Site {
             });
         }
         let (calls, acknowledged, protected) = Default::default();
-        Site { world, root, machines, volumes, homes, calls, acknowledged, protected, has_mistake: false }
+        Site {
+            world,
+            root,
+            machines,
+            volumes,
+            homes,
+            calls,
+            acknowledged,
+            protected,
+            has_mistake: false,
+            recoveries: None,
+        }
     }
 
     /// Unlike [`World::count`], it writes nothing to the trace.
@@ -102,6 +119,10 @@ impl Site {
 
     pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
         self.machines[one].isolated_until.max(self.machines[other].isolated_until) <= self.world.now
+    }
+
+    pub(super) fn have_one_cluster(&self, one: usize, other: usize) -> bool {
+        self.machines[one].host.cluster_id == self.machines[other].host.cluster_id
     }
 
     /// The machine that gets a member's messages: the one at its URL, if the member runs there.
@@ -187,7 +208,9 @@ impl Site {
     /// second process with one id; the first and the last of these then stop.
     fn route(&mut self, from: usize, to: u64) -> Option<usize> {
         let sender = self.machines[from].host.status()?.member_id();
-        let to = self.process_of(to).filter(|to| self.are_connected(from, *to))?;
+        let to = self
+            .process_of(to)
+            .filter(|to| self.are_connected(from, *to) && self.have_one_cluster(from, *to))?;
         if self.machines[to].host.process.as_ref()?.member.members().get().removed.contains(&sender) {
             self.on_removed(from);
             return None;

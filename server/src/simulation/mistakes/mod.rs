@@ -16,12 +16,19 @@
 //! GRAVEN_SEEDS=500 cargo test -p graven-server --lib mistakes::members -- --nocapture
 //! GRAVEN_SEED=7 GRAVEN_SEEDS=1 cargo test -p graven-server --lib mistakes::members -- --nocapture
 //! ```
+//!
+//! `recoveries.rs` has another operator on the same machines. Each of its seeds has ten recoveries:
+//!
+//! ```text
+//! GRAVEN_SEEDS=1000 cargo test -p graven-server --lib mistakes::recoveries_ -- --nocapture
+//! ```
 
 mod clients;
 mod copies;
 mod directories;
 mod history;
 mod machines;
+mod recoveries;
 mod starts;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -50,21 +57,25 @@ const SITUATIONS: &[&str] = &[
 ];
 
 fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
+    run_history(Site::play, seed, fault)
+}
+
+fn run_history(play: fn(&mut Site), seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
     base::mutants::plant_fault(fault.map(Into::into));
     let mut site = Site::new(seed);
     site.world.is_verbose = harness::test_size::chosen_seed_count() == Some(1);
-    let Err(panic) = catch_unwind(AssertUnwindSafe(|| site.play())) else { return Ok(site.world.counts) };
+    let Err(panic) = catch_unwind(AssertUnwindSafe(|| play(&mut site))) else { return Ok(site.world.counts) };
     let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     Err(format!("seed {seed} at {} ms: {}", site.world.now, why.unwrap_or_default()))
 }
 
-#[test]
-fn members_survive_the_mistakes_of_operators() {
-    let seeds = harness::test_size::seeds(0..sized(1, SEEDS));
+/// With `usual` seeds or more, the runs must contain all `situations`.
+fn run_seeds(play: fn(&mut Site), (quick, usual): (u64, u64), situations: &[&str]) {
+    let seeds = harness::test_size::seeds(0..sized(quick, usual));
     let count = seeds.end - seeds.start;
     let (mut totals, mut failures) = (Counts::new(), Vec::new());
     for seed in seeds {
-        match run(seed, None) {
+        match run_history(play, seed, None) {
             Ok(counts) => {
                 counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count)
             }
@@ -73,8 +84,45 @@ fn members_survive_the_mistakes_of_operators() {
     }
     println!("totals: {totals:?}");
     assert!(failures.is_empty(), "{failures:#?}");
-    let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
-    assert!(count < SEEDS || missing.is_empty(), "no run has {missing:?}");
+    let missing: Vec<_> = situations.iter().filter(|what| !totals.contains_key(**what)).collect();
+    assert!(count < usual || missing.is_empty(), "no run has {missing:?}");
+}
+
+#[test]
+fn members_survive_the_mistakes_of_operators() {
+    run_seeds(Site::play, (1, SEEDS), SITUATIONS);
+}
+
+#[test]
+fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
+    let situations = [
+        "Flag: done",
+        "Flag: refused",
+        "Command: done",
+        "Command: refused",
+        "RestoreOne: done",
+        "RestoreAll: done",
+        "Import: done",
+        "Export: done",
+        "flags ignored",
+        "waits for peers",
+        "forced with a skip",
+        "forced as the sole voter",
+    ];
+    run_seeds(Site::play_recoveries, (3, 30), &situations);
+}
+
+#[test]
+fn faults_planted_in_recoveries_are_found() {
+    for (fault, expected) in [
+        (OperatorFault::ForcesBesideLeader, "beside a living cluster"),
+        (OperatorFault::ReusesRevisions, "used twice"),
+    ] {
+        let fails = |seed| {
+            run_history(Site::play_recoveries, seed, Some(fault)).is_err_and(|why| why.contains(expected))
+        };
+        assert!((0..FAULT_SEEDS).any(fails), "{fault:?} is not found");
+    }
 }
 
 #[test]

@@ -32,10 +32,15 @@ impl Site {
     }
 
     fn open(&mut self, machine: usize, volume: usize) -> Result<()> {
-        let Volume { disk, member_id, bootstrap, .. } = self.volumes.0[volume].clone();
+        let Volume { disk, cluster_id, member_id, bootstrap, .. } = self.volumes.0[volume].clone();
         let (seed, own) = (self.world.rng.random(), &mut self.machines[machine]);
         (own.host.disk, own.host.id, own.host.bootstrap) = (disk, member_id, bootstrap);
         (own.volume, own.candidate) = (volume, None);
+        own.host.cluster_id = cluster_id;
+        if !self.follow_forcing(machine)? {
+            return Ok(());
+        }
+        let own = &mut self.machines[machine];
         let (data_dir, is_forced) = (own.data_dir.clone(), own.host.is_forced);
         if is_forced {
             simulated::before_forcing(&data_dir)?;
@@ -54,7 +59,9 @@ impl Site {
 
     fn accepts_directory(&self, machine: usize) -> bool {
         let (id, members) = (self.machines[machine].host.id, self.members_at(machine).unwrap());
-        let responds = |other: &usize| *other != machine && self.are_connected(machine, *other);
+        let responds = |other: &usize| {
+            *other != machine && self.are_connected(machine, *other) && self.have_one_cluster(machine, *other)
+        };
         let ask = |urls: &[String]| {
             let asked = (0..MACHINES).filter(responds).filter(|other| urls.contains(&peer_url(*other)));
             let response = |other: usize| {
@@ -144,8 +151,11 @@ impl Site {
                     self.count("directories set aside");
                 }
                 let (disk, first_peers) = (Disk::new(Default::default(), true), membership.members.clone());
-                let volume = Volume { disk, member_id: id, bootstrap: Bootstrap::Join, first_peers };
+                let cluster_id = self.machines[leader].host.cluster_id;
+                let volume =
+                    Volume { disk, cluster_id, member_id: id, bootstrap: Bootstrap::Join, first_peers };
                 self.volumes.create(&self.machines[machine].data_dir, volume);
+                self.inherit_flag(machine);
                 self.homes.insert(id, machine);
                 self.count("joins");
             }

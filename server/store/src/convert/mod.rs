@@ -6,8 +6,8 @@
 //! | to etcd | [`Export::create_directory`] | [`Export::in_place`] |
 //!
 //! Both programs store a database at some applied index, and a log that continues it. The entries have the same format
-//! in both logs. So a conversion rewrites the database and copies the later entries, and applies none of them. In place
-//! it also keeps the term, the vote and the commit index, so the other members see an ordinary restart.
+//! in both logs. So a conversion rewrites the database and copies the later entries. Only a forced export applies them.
+//! In place it also keeps the term, the vote and the commit index, so the other members see an ordinary restart.
 //!
 //! `swap` explains why a conversion in place survives a crash at any point.
 
@@ -23,12 +23,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use base::text::byte_size;
+use base::text::{byte_size, since_epoch};
 use engine::Store;
 pub use export::{Export, Exported, record_quota};
 use replication::InitialMember;
 use rustix::buffer::spare_capacity;
 use state::bolt::{Entry, Reader, Source};
+use state::recovery::{self, Revisions};
 use state::snapshot::{Compacted, InitialLog, Membership, NewMember};
 pub use swap::{Directories, Swap};
 pub use takeover::{Takeover, reported_version_file};
@@ -255,11 +256,17 @@ impl Source for CountedFile<'_> {
 /// Converts the database of `from`, and writes a log with the requests of `state`, which the member applies at its
 /// first start. Returns the revision of the database.
 pub fn import(from: &Directory, state: State, data_dir: &Path, wal_dir: Option<&Path>) -> Result<i64, Error> {
-    let State { member, requests } = state;
+    let State { member, requests, revisions } = state;
     let members =
         vec![InitialMember { id: member.id, context: state::snapshot::encode_member(&record_of(&member)) }];
     let database = Database::open(from.database())?;
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(Error::Target)?;
     database.restore_into(new.store(), &|_| ())?;
-    new.complete(InitialLog { identity: from.identity(), members, requests }).map_err(Error::Target)
+    let revision = new.store().revision();
+    let mut log = InitialLog { identity: from.identity(), members, requests };
+    if revisions == Revisions::Skipped {
+        recovery::begin_cluster(new.store(), &mut log, revisions, since_epoch()).map_err(Error::Target)?;
+    }
+    new.complete(log).map_err(Error::Target)?;
+    Ok(revision)
 }

@@ -11,6 +11,7 @@ use replication::{Identity, Position};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 use state::bolt::{Entry, Reader};
+use state::recovery::Revisions;
 
 use super::snapshot::V2Store;
 use crate::etcd::log::{Log, TornTail, between};
@@ -73,7 +74,7 @@ enum LostDatabase {
 pub enum Cluster {
     /// Keep the membership, which must be a single-member cluster.
     AsIs,
-    /// Keep only this member, and drop uncommitted entries, like etcd's `--force-new-cluster`.
+    /// Keep only this member, with its whole log.
     Forced,
 }
 
@@ -84,6 +85,8 @@ pub struct State {
     pub member: Member,
     /// The `InternalRaftRequest`s still to apply, in order. They change keys, leases, alarms, users or roles.
     pub requests: Vec<Bytes>,
+    /// Whether other voters may have later writes.
+    pub revisions: Revisions,
 }
 
 impl Directory {
@@ -211,14 +214,13 @@ impl Directory {
         // Applied entries are committed, even if the log does not record that.
         let committed = self.log.hard_state.commit.max(self.applied());
         let mut members = self.members_at(committed);
-        let mut last = committed;
         if members.is_only_voter(id) {
             // The only voter commits its whole log as soon as it starts.
             self.log.changes.range(after(committed)).for_each(|(_, change)| members.apply(change, None));
-            last = self.log.last;
         }
-        let member = as_single_member(id, &members, cluster)?;
-        Ok(State { member, requests: self.log.requests(self.applied(), last)? })
+        let (member, revisions) = as_single_member(id, &members, cluster)?;
+        // etcd stores its commit index late, so the entries after it may have been acknowledged.
+        Ok(State { member, requests: self.log.requests(self.applied(), self.log.last)?, revisions })
     }
 
     /// Whether the member has not yet applied the entry that adds it. Its files may name none of its peers.
@@ -302,7 +304,7 @@ pub fn single_member<'l>(
     changes: impl Iterator<Item = &'l Bytes>,
     cluster: Cluster,
     log: &Path,
-) -> Result<Member, Error> {
+) -> Result<(Member, Revisions), Error> {
     let mut members = Members::new(stored, &[]);
     for change in changes {
         let invalid = |reason| Error::foreign(log, format!("a change of the members {reason}"));
@@ -311,7 +313,7 @@ pub fn single_member<'l>(
     as_single_member(id, &members, cluster)
 }
 
-fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<Member, Error> {
+fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<(Member, Revisions), Error> {
     let Some(member) = members.known.get(&id) else { return Err(Error::Removed(id)) };
     if cluster == Cluster::AsIs && (members.known.len() > 1 || member.is_learner) {
         let others = members.known.values().filter(|other| other.id != id);
@@ -321,7 +323,8 @@ fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<Memb
         });
         return Err(Error::Others(names.collect::<Vec<_>>().join(", ")));
     }
-    Ok(Member { is_learner: false, ..member.clone() })
+    let voters = members.current().filter(|member| !member.is_learner).map(|member| member.id);
+    Ok((Member { is_learner: false, ..member.clone() }, Revisions::of_member(id, voters)))
 }
 
 fn is_empty(database: &Path) -> bool {

@@ -11,6 +11,7 @@ use etcd_store::etcd::{Cluster, Directory, Error, Member};
 use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use state::recovery::Revisions;
 use support::{APPLIED, IDENTITY, TestDir, database, make, member, put, records, varint};
 
 /// Some are longer than a sector, and some shorter.
@@ -220,14 +221,16 @@ fn reports_unsupported_entries() {
 
 /// etcd records the commit index later than it acknowledges a write.
 #[test]
-fn the_only_voter_keeps_its_whole_log_beside_a_learner() {
-    let learner = Member { is_learner: true, ..member(7) };
-    let test_dir = make(vec![member(IDENTITY.member_id), learner], &entries());
-    let whole = fs::read(&test_dir.log).expect("the log");
-    let starts = records(&whole);
-    fs::write(&test_dir.log, &whole[..starts[starts.len() - 2]])
-        .expect("written without the last hard state");
-    let directory = Directory::open(test_dir.dir.path(), None).expect("the directory is valid");
-    assert!(matches!(directory.state(Cluster::AsIs), Err(Error::Others(_))));
-    assert_eq!(directory.state(Cluster::Forced).expect("a new cluster is forced").requests, entries());
+fn a_forced_member_keeps_its_whole_log_and_only_a_sole_voter_its_revisions() {
+    for (is_learner, revisions) in [(true, Revisions::Kept), (false, Revisions::Skipped)] {
+        let test_dir = make(vec![member(IDENTITY.member_id), Member { is_learner, ..member(7) }], &entries());
+        let whole = fs::read(&test_dir.log).expect("the log");
+        let starts = records(&whole);
+        fs::write(&test_dir.log, &whole[..starts[starts.len() - 2]])
+            .expect("written without the last hard state");
+        let directory = Directory::open(test_dir.dir.path(), None).expect("the directory is valid");
+        assert!(matches!(directory.state(Cluster::AsIs), Err(Error::Others(_))));
+        let state = directory.state(Cluster::Forced).expect("a new cluster is forced");
+        assert_eq!((state.requests, state.revisions), (entries(), revisions));
+    }
 }

@@ -23,13 +23,13 @@ pub(super) static WITNESS: Command = Command {
 
 pub(super) static FORCE: Command = Command {
     usage: "force --data-dir {directory}",
-    short: "Makes a running learner, or a member with a witness, continue without its lost peers",
-    long: "Makes a running learner, or a member with a witness, continue without its lost peers.
+    short: "Makes a running member continue without its lost peers",
+    long: "Makes a running member continue without its lost peers.
 
 The writes that only the peers have are lost. With --dry-run, the command only says up to where the member has the data,
 whether its backup has more, and what it finds at each peer.
 
-The member restarts as a cluster of one, without a witness. It raises the revision and compacts all history, so that
+The member restarts as a cluster of one, without a witness. It continues at a far higher revision, so that
 watchers list again. It refuses while a peer has a leader, or any voter responds.
 It also refuses if another learner has later writes, or if the restart would fail.
 

@@ -56,7 +56,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         )));
     }
     let mut new = destination.begin().map_err(Exit::error)?;
-    let Destination { data_dir, beginning, compacted, .. } = destination;
+    let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
     let mut progress = Progress::new(plan.bytes(), Instant::now());
     let restored = plan.restore_with_progress(new.store(), compacted, &mut |done| {
         if let Some(report) = progress.poll(done, Instant::now()) {
@@ -64,7 +64,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         }
     });
     let Restored { revision, only_keys_after } = restored.map_err(Exit::error)?;
-    let raised = new.complete(beginning).map_err(Exit::error)?;
+    let raised = new.store().revision();
+    destination.complete(new).map_err(Exit::error)?;
     if let Some(after) = only_keys_after {
         write_err(&format!(
             "note: around revision {revision} only keys were recorded; users, roles and alarms are those of revision {after}, \

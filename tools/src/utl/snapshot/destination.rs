@@ -9,10 +9,11 @@ use base::threads::CoreCount;
 use net::discovery;
 use replication::{Identity, InitialMember};
 use state::compression::Compression;
+use state::recovery::{self, Revisions};
 use state::snapshot;
 use state::snapshot::{Compacted, InitialLog, NewMember};
 
-use crate::cli::{Exit, Flag, Invocation, Kind, Mode};
+use crate::cli::{Exit, Flag, Invocation, Kind, Mode, write_err};
 
 pub(crate) const DATA_DIR: Flag = Flag::new("data-dir", Kind::Text(""), "Path to the output data directory");
 pub(crate) const WAL_DIR: Flag =
@@ -56,6 +57,8 @@ pub(crate) struct Destination {
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) beginning: InitialLog,
     pub(crate) compacted: Compacted,
+    /// `None` under etcd's names, which give the cluster etcd's id and do only what the flags say.
+    revisions: Option<Revisions>,
     compression: Compression,
 }
 
@@ -79,7 +82,9 @@ impl Destination {
         let prefixes = flags.list(UNCOMPRESSED_PREFIXES.name).join(",");
         // The default data directory of a member with that name.
         let ending = if invocation.mode() == Mode::Native { "graven" } else { "etcd" };
+        let revisions = if flags.is_changed(BUMP.name) { Revisions::Kept } else { Revisions::Skipped };
         Ok(Destination {
+            revisions: (invocation.mode() == Mode::Native).then_some(revisions),
             data_dir: if data_dir.is_empty() { format!("{name}.{ending}").into() } else { data_dir.into() },
             wal_dir: Some(wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from),
             beginning: cluster(name, initial, token, urls).map_err(Exit::error)?,
@@ -96,6 +101,22 @@ impl Destination {
             new.compress(settings)?;
         }
         Ok(new)
+    }
+
+    /// Lets a member start on the restored store. Returns the id of its cluster.
+    pub(crate) fn complete(mut self, mut new: NewMember) -> Result<u64, state::snapshot::Error> {
+        if let Some(revisions) = self.revisions {
+            recovery::begin_cluster(new.store(), &mut self.beginning, revisions, base::text::since_epoch())?;
+        }
+        let cluster_id = self.beginning.identity.cluster_id;
+        new.complete(self.beginning)?;
+        if self.revisions == Some(Revisions::Skipped) {
+            write_err(&format!(
+                "the new cluster {cluster_id:x} continues at a far higher revision, so that none is used twice; if no \
+                 write is lost, --bump-revision 0 keeps the revisions\n"
+            ));
+        }
+        Ok(cluster_id)
     }
 }
 

@@ -16,7 +16,6 @@ use replication::InitialMember;
 use serde_json::Value;
 use state::bolt::{Reader, Source};
 use state::lease::ClockReading;
-use state::lost_revisions;
 use state::snapshot::{self, Compacted, NewMember, SnapshotWriter};
 
 use super::destination::{self, Destination};
@@ -73,8 +72,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         ("initial-memory-map-size", flags.uint("initial-memory-map-size").into()),
     ];
     log::info("restoring snapshot", &fields);
-    let (cluster_id, members) = (beginning.identity.cluster_id, beginning.members.clone());
-    let revision = restore(&snapshot, flags.bool("skip-hash-check"), destination).map_err(Exit::error)?;
+    let members = beginning.members.clone();
+    let (revision, cluster_id) =
+        restore(&snapshot, flags.bool("skip-hash-check"), destination).map_err(Exit::error)?;
     log_changes(revision, compacted, cluster_id, &members);
     log::info("restored snapshot", &fields);
     write_err(&format!(
@@ -107,11 +107,11 @@ fn log_changes(revision: i64, compacted: Compacted, cluster_id: u64, members: &[
     }
 }
 
-/// Returns the newest revision.
-fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> Result<i64, String> {
+/// Returns the newest revision, and the id of the cluster.
+fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> Result<(i64, u64), String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
     let mut new = destination.begin().map_err(|error| error.to_string())?;
-    let Destination { data_dir, beginning, compacted, .. } = destination;
+    let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
     let file = opened("open", snapshot)?;
     check_whole_snapshot(snapshot, &file)?;
     if !skip_hash_check && hash_offset(&file).map_err(|error| failed(&error))?.is_none() {
@@ -133,40 +133,22 @@ fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> 
         };
         let reader =
             Reader::open(CountedFile::new(file.try_clone().map_err(|error| failed(&error))?, &on_progress));
-        let members = beginning.members.len();
-        let loaded =
-            reader.map_err(Into::into).and_then(|reader| load(&reader, &mut new, compacted, members));
+        let loaded = reader.map_err(Into::into).and_then(|reader| load(&reader, &mut new, compacted));
         // Report a hash mismatch first, because it explains any other error.
         checked.join().expect("hashing does not panic")?;
         loaded.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
     })?;
-    new.complete(beginning).map_err(|error| error.to_string())
+    Ok((new.store().revision(), destination.complete(new).map_err(|error| error.to_string())?))
 }
 
-/// A snapshot of the library keeps its deadlines, and its lost revisions are skipped, as by `Store::restore`.
+/// A snapshot of the library keeps its deadlines, as in `Store::restore`.
 fn load<S: Source>(
     reader: &Reader<S>,
     new: &mut NewMember,
     compacted: Compacted,
-    members: usize,
 ) -> Result<(), snapshot::Error> {
     snapshot::restore(reader, new.store(), compacted)?;
-    if !snapshot::is_of_library(reader)? {
-        return Ok(());
-    }
-    new.keep_deadlines(reader)?;
-    if compacted != Compacted::AsSaved {
-        return Ok(());
-    }
-    let next = new.unused_revision()?;
-    if members > 1 {
-        return Err(snapshot::Error::Target(format!(
-            "it is a snapshot of the library, and all members must skip the same lost revisions: give each \
-             --bump-revision {} --mark-compacted",
-            next - new.store().revision()
-        )));
-    }
-    Ok(lost_revisions::skip_to(new.store(), next)?)
+    if snapshot::is_of_library(reader)? { new.keep_deadlines(reader) } else { Ok(()) }
 }
 
 /// Mentions `--skip-hash-check` only for a file that can be restored with it.

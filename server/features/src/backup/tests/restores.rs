@@ -47,6 +47,30 @@ fn restores_a_history_with_a_bumped_revision_to_the_same_hash() {
 }
 
 #[test]
+fn a_restore_knows_the_revisions_that_a_recovery_has_skipped() {
+    for skips_before_the_backup in [true, false] {
+        let (site, mut data) = (Site::new(), Data::new());
+        let skip = |data: &mut Data| data.entry(|store| state::lost_revisions::skip_to(store, 100).unwrap());
+        data.work(3);
+        if skips_before_the_backup {
+            skip(&mut data);
+        }
+        let mut member = site.start_single(data);
+        if !skips_before_the_backup {
+            skip(&mut member.data);
+        }
+        for writes in [0, 2] {
+            member.data.work(writes);
+            member.rounds();
+            assert_eq!(site.contents(Target::Newest), member.data.contents());
+        }
+        let (archive, mut restored) = (site.archive(None), Data::new());
+        archive.plan(Target::Newest).unwrap().restore(&mut restored.store, Compacted::AsSaved).unwrap();
+        assert!(state::lost_revisions::is_lost(restored.store.contents(), 50).unwrap());
+    }
+}
+
+#[test]
 fn revisions_missed_in_a_crash_are_reconstructed_without_their_times() {
     let site = Site::new();
     let mut member = site.start_single(Data::new());

@@ -1,6 +1,7 @@
 //! Converts a member's directory for etcd.
 //!
-//! The database holds the member's last checkpoint, and etcd applies the later log entries when it starts.
+//! The database holds the member's last checkpoint, and etcd applies the later log entries when it starts. An export that
+//! skips revisions applies them itself, to a copy.
 
 mod log;
 mod quota;
@@ -19,9 +20,11 @@ use self::quota::Forecast;
 pub use self::quota::record_quota;
 use api::graven::MemberRecord;
 use base::files::{self, Contents, OsDisk};
-use base::text::{Counted, Progress, ProgressReport};
+use base::text::{Counted, Progress, ProgressReport, since_epoch};
 use engine::{Applied, Options, OsFile, Store, SystemBucket, View};
 use replication::witness::is_witness;
+use state::lost_revisions;
+use state::recovery::{self, Revisions};
 use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 
 use crate::convert::{Directories, Error, Release, RequiredSpace, Swap};
@@ -76,18 +79,28 @@ impl Export {
     /// Creates the directory of a single-member cluster of version `release`. Fails if the data exceeds etcd's quota.
     pub fn create_directory(&self, to: &Path, release: Release, cluster: Cluster) -> Result<Exported, Error> {
         let target = Target::begin(to)?;
-        let view = match self.checkpoint()? {
-            Some(view) => view,
-            // Opening a file without a checkpoint writes to it.
-            None => {
-                let copy = target.scratch(&self.database)?;
-                self.view(OsFile::open(&copy).map_err(Error::io("open", &copy))?)?
-            }
+        let copy = || {
+            let copy = target.scratch(&self.database)?;
+            self.store(OsFile::open(&copy).map_err(Error::io("open", &copy))?)
+        };
+        // Opening a file without a checkpoint writes to it.
+        let (mut view, copied) = match self.checkpoint()? {
+            Some(view) => (view, None),
+            None => copy().map(|store| (store.reader().view(), Some(store)))?,
         };
         let mut meta = SnapshotMeta::of(&view).map_err(Error::at(&self.database))?;
         (meta.version, meta.leases) = (release.with_patch(), LeaseTimes::Whole);
-        let log = Log::read(&self.dirs.wal(), meta.applied)?;
-        meta.members = vec![log.sole_member(&meta.members, cluster)?];
+        let mut log = Log::read(&self.dirs.wal(), meta.applied)?;
+        let (member, revisions) = log.sole_member(&meta.members, cluster)?;
+        meta.members = vec![member];
+        if revisions == Revisions::Skipped {
+            let mut machine = log.apply(copied.map_or_else(copy, Ok)?)?;
+            let store = machine.store_mut();
+            log.identity = recovery::begin_etcd(store, log.identity, since_epoch())
+                .map_err(Error::at(&self.database))?;
+            store.checkpoint_now().map_err(Error::at(&self.database))?;
+            (view, meta.applied) = (store.reader().view(), store.applied());
+        }
         if meta.applied.index == 0 {
             // etcd's files cannot represent a state before the first entry, which adds a member.
             meta.applied = log.first_entry()?;
@@ -157,6 +170,11 @@ impl Export {
         meta: SnapshotMeta,
         log: &Log,
     ) -> Result<(SnapshotWriter, Exported), Error> {
+        if lost_revisions::is_pending(view.contents()).map_err(Error::at(&self.database))? {
+            let reason = "it was just restored or imported, and etcd would use its revisions again: run the member until \
+                          it is ready, and stop it with SIGTERM";
+            return Err(Error::unusable(&self.database, reason));
+        }
         let mut forecast = Forecast::of(view).map_err(Error::at(&self.database))?;
         if log.bytes > 0 {
             log.each_entry(meta.applied.index, |entry| match entry.is_membership {
@@ -205,8 +223,11 @@ impl Export {
     }
 
     fn view(&self, file: OsFile) -> Result<View, Error> {
-        let store = Store::open(Arc::new(file), Options::default()).map_err(Error::at(&self.database))?;
-        Ok(store.reader().view())
+        Ok(self.store(file)?.reader().view())
+    }
+
+    fn store(&self, file: OsFile) -> Result<Store, Error> {
+        Store::open(Arc::new(file), Options::default()).map_err(Error::at(&self.database))
     }
 
     fn stores_witness(&self, view: &View) -> Result<bool, Error> {

@@ -1,0 +1,205 @@
+//! Each way to recover a cluster of voters, with real probes and files. `simulation/mistakes/recoveries.rs` combines them.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use cluster_tests::{Client, Cluster, Member, Plan, Role};
+use harness::test_support::{Server, TestCommand, binary, server_binary};
+
+use super::restore::restore;
+use crate::library::restores::check_lost_revisions;
+
+const FLAG: &str = "--force-new-cluster";
+
+async fn header(client: &Client) -> Result<ResponseHeader> {
+    client.status().await?.header.context("no header")
+}
+
+/// Runs gravenutl under `name`. Each path is the value of a flag.
+fn utl(name: &str, words: &[&str], paths: &[(&str, &Path)]) -> Result<()> {
+    let mut command = Command::for_test(binary("gravenutl"));
+    command.arg0(name).args(words);
+    let output =
+        paths.iter().fold(&mut command, |command, (flag, path)| command.arg(flag).arg(path)).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+/// Kills a follower, writes without it, and kills the others. Returns the follower, and its revision.
+async fn lose_the_quorum(cluster: &mut Cluster) -> Result<(usize, i64)> {
+    cluster.put("key", "old").await?;
+    cluster.put("key", "kept").await?;
+    let (kept, left) = (cluster.converged().await?, cluster.follower().await?);
+    cluster[left].kill()?;
+    cluster.put("key", "lost").await?;
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    Ok((left, kept))
+}
+
+async fn check_recovered(client: &Client, kept: i64) -> Result<()> {
+    check_lost_revisions(client, kept).await?;
+    for (revision, value) in [(kept - 1, "old"), (0, "kept")] {
+        let range = RangeRequest { key: "key".into(), revision, ..Default::default() };
+        assert_eq!(client.kv().range(range).await?.into_inner().kvs[0].value, value);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_flag_is_refused_beside_a_living_cluster() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    let forced = cluster.follower().await?;
+    cluster[forced].kill()?;
+    cluster[forced].set_flag(FLAG);
+    // A refusal must not make the flag look used.
+    for _ in 0..2 {
+        cluster[forced].start()?;
+        assert!(!cluster[forced].exited().await?.success());
+    }
+    assert!(cluster[forced].log().contains("start it without the flag"));
+    cluster[forced].unset_flag(FLAG);
+    cluster.start().await?;
+    assert_eq!(cluster[forced].client().members().await?.len(), 3);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_forced_voter_skips_the_lost_revisions_and_then_ignores_its_flag() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    let (left, kept) = lose_the_quorum(&mut cluster).await?;
+    cluster[left].set_flag(FLAG);
+    cluster[left].start()?;
+    cluster[left].ready().await?;
+    check_recovered(&cluster[left].client(), kept).await?;
+
+    let new = cluster.join(server_binary(), Role::Learner).await?;
+    let revision = cluster.converged().await?;
+    cluster[left].kill()?;
+    cluster[left].start()?;
+    cluster[left].ready().await?;
+    assert!(cluster[left].log().contains("ignoring --force-new-cluster"));
+    assert_eq!(cluster[new].client().members().await?.len(), 2);
+    assert_eq!(cluster.converged().await?, revision);
+
+    // After a start without it, the flag counts again. The sole voter has lost nothing.
+    cluster[new].kill()?;
+    for flag in ["--force-new-cluster=false", "--force-new-cluster=true"] {
+        cluster[left].kill()?;
+        cluster[left].set_flag(flag);
+        cluster[left].start()?;
+        cluster[left].ready().await?;
+    }
+    assert_eq!(cluster[left].client().members().await?.len(), 1);
+    assert_eq!(cluster.put("key", "next").await?, revision + 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_members_of_a_restore_agree_on_a_new_id_and_on_revisions_that_no_restore_has_used() -> Result<()>
+{
+    let mut cluster = Plan::of(2).start().await?;
+    cluster.put("key", "old").await?;
+    cluster.put("key", "kept").await?;
+    let (kept, file) = (cluster.converged().await?, cluster.dir().join("saved"));
+    cluster[0].ctl(&["snapshot", "save", file.to_str().unwrap()]).await?;
+    let (old, tool) = (header(&cluster[0].client()).await?, &*binary("gravenutl"));
+    let mut seen = cluster.put("key", "lost").await?;
+    for member in 0..2 {
+        restore(&mut cluster, &[tool, tool], &file, &[]).await?;
+        assert!(cluster.converged().await? > seen);
+        assert_ne!(header(&cluster[member].client()).await?.cluster_id, old.cluster_id);
+        check_recovered(&cluster[member].client(), kept).await?;
+        seen = cluster.converged().await?;
+    }
+
+    for (name, flags, has_etcds_id) in
+        [("gravenutl", &["--bump-revision=0"][..], false), ("etcdutl", &[], true)]
+    {
+        let words = [&["snapshot", "restore", file.to_str().unwrap()], flags].concat();
+        let server =
+            Server::start_prepared(server_binary(), &[], |dir| utl(name, &words, &[("--data-dir", dir)]))?;
+        let ResponseHeader { revision, cluster_id, .. } =
+            header(&Client::at(server.endpoint().parse()?)).await?;
+        assert_eq!((revision, cluster_id == 0xcdf8_1819_4e3a_8c32), (kept, has_etcds_id));
+    }
+
+    // etcd would not skip.
+    let (member, initial) = (&cluster[0], format!("--initial-cluster={}", cluster.initial_cluster(0..2)));
+    let (dir, url) =
+        (cluster.dir().join("unstarted"), format!("--initial-advertise-peer-urls={}", member.peer_url()));
+    let words = ["snapshot", "restore", file.to_str().unwrap(), "--name", &member.name(), &initial, &url];
+    utl("gravenutl", &words, &[("--data-dir", &dir)])?;
+    let error = utl("gravenutl", &["export", "--in-place"], &[("--data-dir", &dir)]).unwrap_err().to_string();
+    assert!(error.contains("just restored"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisions() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    let old_id = header(&cluster[0].client()).await?.cluster_id;
+    // Then the database lists the members, and only the log has the keys.
+    for member in cluster.iter_mut() {
+        member.terminate().await?;
+    }
+    cluster.start().await?;
+    let (left, kept) = lose_the_quorum(&mut cluster).await?;
+    let (dir, exported) = (cluster[left].data_dir(), cluster.dir().join("exported"));
+    let import = |from: &Path, flags: &[&str]| {
+        let words = [&["import"], flags].concat();
+        Server::start_prepared(server_binary(), &[], |to| {
+            utl("gravenutl", &words, &[("--from", from), ("--data-dir", to)])
+        })
+    };
+
+    utl("gravenutl", &["export", FLAG], &[("--data-dir", &dir), ("--to", &exported)])?;
+    let server = import(&exported, &[])?;
+    let client = Client::at(server.endpoint().parse()?);
+    let ResponseHeader { cluster_id, revision, .. } = header(&client).await?;
+    assert!(cluster_id != old_id && revision > kept + 1000);
+    assert_eq!(client.get("key").await?.as_deref(), Some("kept"));
+    // etcd knows no lost revisions.
+    let range = RangeRequest { key: "key".into(), revision: kept, ..Default::default() };
+    assert!(client.kv().range(range).await.unwrap_err().message().contains("compacted"));
+
+    utl("gravenutl", &["export", "--in-place"], &[("--data-dir", &dir)])?;
+    let server = import(&dir, &[FLAG])?;
+    let client = Client::at(server.endpoint().parse()?);
+    assert_ne!(header(&client).await?.cluster_id, old_id);
+    check_recovered(&client, kept).await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run long"]
+    async fn the_command_forces_a_voter_and_a_flag_that_was_left_forces_it_after_a_wait() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let (left, kept) = lose_the_quorum(&mut cluster).await?;
+        cluster[left].start()?;
+        cluster[left].logs("starting etcd server").await?;
+        let dir = cluster[left].data_dir();
+        cluster_tests::eventually("the member is forced", async || {
+            utl("gravenutl", &["force", "--timeout=2m"], &[("--data-dir", &dir)])
+        })
+        .await?;
+        check_recovered(&cluster[left].client(), kept).await?;
+
+        cluster[left].kill()?;
+        cluster[left].set_flag(FLAG);
+        cluster[left].start()?;
+        cluster[left].ready().await?;
+        let new = cluster.join(server_binary(), Role::Learner).await?;
+        cluster.promote(new).await?;
+        let seen = cluster.converged().await?;
+        cluster.iter_mut().try_for_each(Member::kill)?;
+        cluster[left].start()?;
+        cluster[left].logs("Ok(Wait)").await?;
+        cluster[left].ready().await?;
+        check_lost_revisions(&cluster[left].client(), seen).await
+    }
+}
