@@ -237,9 +237,7 @@ pub(super) fn assemble(
         proposer.get_or_init(|| driver.proposer.clone());
         transport.connect(driver.peers.clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
-        if is_forced {
-            force::finish(config, &data_dir, retired.as_deref())?;
-        }
+        force::finish(config, &data_dir, is_forced, retired.as_deref())?;
         Ok((Raft { stop_flag, driver, transport, peers_file }, raft))
     };
     let warm_up = WarmUpThread::start(store.reader());

@@ -297,8 +297,13 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
 }
 
 /// Step 4. `retired` is the result of step 2, if that has found a witness.
-pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>) -> Result<()> {
-    if config.cluster.force_new {
+pub(super) fn finish(
+    config: &Config,
+    data_dir: &DataDir,
+    is_forced: bool,
+    retired: Option<&str>,
+) -> Result<()> {
+    if is_forced && config.cluster.force_new {
         FlagFile::of(data_dir)?.set_used();
     }
     let force = ForceFiles::of(config, data_dir)?;

@@ -81,7 +81,7 @@ async fn a_forced_voter_skips_the_lost_revisions_and_then_ignores_its_flag() -> 
     cluster[left].start()?;
     cluster[left].ready().await?;
     assert!(cluster[left].log().contains("ignoring --force-new-cluster"));
-    assert_eq!(cluster[new].client().members().await?.len(), 2);
+    assert_eq!(cluster[left].client().members().await?.len(), 2);
     assert_eq!(cluster.converged().await?, revision);
 
     // After a start without it, the flag counts again. The sole voter has lost nothing.
@@ -195,6 +195,7 @@ mod long {
         cluster[left].ready().await?;
         let new = cluster.join(server_binary(), Role::Learner).await?;
         cluster.promote(new).await?;
+        cluster.put("key", "again").await?;
         let seen = cluster.converged().await?;
         cluster.iter_mut().try_for_each(Member::kill)?;
         cluster[left].start()?;
