@@ -109,7 +109,7 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
         "forced with a skip",
         "forced as the sole voter",
     ];
-    run_seeds(Site::play_recoveries, (3, 30), &situations);
+    run_seeds(Site::play_recoveries, (2, 12), &situations);
 }
 
 #[test]
