@@ -46,6 +46,12 @@ async fn export_and_import_preserve_the_data() {
     assert!(exported, "{stderr}");
     assert!(dir_contents(&first.data_dir()) == before, "the export has changed what it read");
 
+    // Most writes are only in the log.
+    let database = etcds.join("member/snap/db");
+    let (stderr, hashed) = run(&["hashkv".as_ref(), database.as_ref()]);
+    assert!(!hashed && stderr.contains("lacks the last writes of etcd's log"), "{stderr}");
+    assert!(run(&["hashkv".as_ref(), "--skip-log".as_ref(), database.as_ref()]).1);
+
     let before = dir_contents(&etcds);
     let second = Server::start_prepared(server_binary(), &[], |data_dir| {
         let (stderr, imported) = import(&etcds, data_dir);

@@ -11,7 +11,7 @@ use engine::{OsFile, Store, View};
 use etcd_store::etcd::{Cluster, Directory};
 use tempfile::TempDir;
 
-use super::data_dir::path_error;
+use super::data_dir::{find_wal_dir, path_error};
 use super::lock::{data_dir_of_database, full_paths};
 use crate::cli::{Flag, Invocation, Kind, Mode, write_err};
 
@@ -96,7 +96,8 @@ impl SourceLog {
 
     /// Changes that outgrow the memory go to a copy of the database.
     fn apply(&self, database: &Path, data_dir: &Path, scratch: &Path) -> Result<View, String> {
-        let wal_dir = self.wal_dir.as_deref();
+        let wal_dir = find_wal_dir(data_dir, self.wal_dir.as_deref())?;
+        let wal_dir = wal_dir.as_deref();
         let copy = || {
             let mut copy = tempfile::tempfile_in(scratch)?;
             io::copy(&mut File::open(database)?, &mut copy).map(|_| copy)
@@ -110,7 +111,7 @@ impl SourceLog {
             }
             read => read,
         };
-        read.map_err(|error| error.to_string())
+        read.map(|state| state.store().reader().view()).map_err(|error| error.to_string())
     }
 
     fn without_log(&self, path: &Path, error: &dyn std::fmt::Display) -> String {

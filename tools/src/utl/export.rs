@@ -6,7 +6,7 @@ use base::files::{Contents, OsDisk};
 use etcd_store::convert::{Directories, Export, Exported, Release};
 use etcd_store::etcd::Cluster;
 
-use super::data_dir::{DataDir, contents};
+use super::data_dir::{DataDir, contents, find_wal_dir};
 use super::import::with_advice;
 use super::report::Severity;
 use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, write_err};
@@ -52,6 +52,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let path = |name| Some(flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("export needs --{name}")));
     let (data_dir, wal_dir) = (needed("data-dir")?, path("wal-dir"));
+    let wal_dir = find_wal_dir(&data_dir, wal_dir.as_deref()).map_err(Exit::error)?;
     let wal_dir = wal_dir.as_deref();
     let to = if flags.bool("in-place") { None } else { Some(needed("to")?) };
     let version = flags.text("etcd-version");
@@ -86,7 +87,9 @@ fn to_new_directory(
     cluster: Cluster,
 ) -> Result<String, String> {
     let _member = lock(data_dir, wal_dir)?;
-    let exported = export.create_directory(to, release, cluster).map_err(|error| match error {
+    let apply_log =
+        |copy| graven::read_to_end(data_dir, wal_dir, Some(copy)).map_err(|error| error.to_string());
+    let exported = export.create_directory(to, release, cluster, apply_log).map_err(|error| match error {
         etcd_store::convert::Error::Etcd(error) => with_advice(error),
         error => error.to_string(),
     })?;
@@ -112,6 +115,8 @@ fn in_place(
         etcd_store::etcd::Directory::open(data_dir, wal_dir).map_err(|error| error.to_string())?;
         return Ok(format!("{shown} holds etcd's data already\n"));
     }
+    let log = wal_dir.map_or_else(|| base::files::wal(data_dir), Path::to_owned);
+    state::data_dir::reject_log_of_other(data_dir, &log).map_err(|error| error.to_string())?;
     let mut member = lock(data_dir, wal_dir)?;
     member.lock_for_conversion(data_dir)?;
     let exported = export.in_place(release).map_err(|error| error.to_string())?;

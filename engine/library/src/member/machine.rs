@@ -105,6 +105,10 @@ impl Machine {
         &self.state
     }
 
+    pub(super) fn into_state(self) -> Box<StateMachine> {
+        self.state
+    }
+
     pub(super) fn state_mut(&mut self) -> &mut StateMachine {
         &mut self.state
     }

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use engine::{OsFile, View};
+use engine::OsFile;
 use entries::Identity;
+use state::apply::StateMachine;
 use state::cluster::json;
 use state::data_dir::{DataDir, Writers};
 use state::maintenance::ErasureFailure;
@@ -19,7 +20,11 @@ use super::{Error, Settings, StoredOptions, directory, read_only};
 
 /// The state after the last entry of the log, committed or not. Changes no file of the member. The entries are applied
 /// in memory, which may fail with [`Error::OutOfMemory`], or else to `copy`, a copy of the database.
-pub fn read_to_end(dir: &Path, wal_dir: Option<&Path>, copy: Option<std::fs::File>) -> Result<View, Error> {
+pub fn read_to_end(
+    dir: &Path,
+    wal_dir: Option<&Path>,
+    copy: Option<std::fs::File>,
+) -> Result<Box<StateMachine>, Error> {
     let paths = Paths::new(dir, wal_dir);
     let data_dir = DataDir::open_read_only(dir, wal_dir, Writers::All);
     let data_dir = Arc::new(data_dir.map_err(|error| directory::error(&paths, error))?);
@@ -58,7 +63,10 @@ pub fn read_to_end(dir: &Path, wal_dir: Option<&Path>, copy: Option<std::fs::Fil
         machine.allow_writes();
     }
     read_only::replay(opener, &mut machine, &shared, &data_dir)?;
-    Ok(shared.reader.view())
+    if has_copy {
+        checkpoint_all(&mut machine, &shared.paths)?;
+    }
+    Ok(machine.into_state())
 }
 
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.

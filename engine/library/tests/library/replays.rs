@@ -86,8 +86,8 @@ fn a_tool_applies_the_log_to_a_copy_of_the_database() {
     let mut copy = tempfile::tempfile().unwrap();
     std::io::Write::write_all(&mut copy, &before).unwrap();
 
-    let [in_memory, in_copy] =
-        [None, Some(copy)].map(|copy| graven::read_to_end(dir.path(), None, copy).unwrap());
+    let [in_memory, in_copy] = [None, Some(copy)]
+        .map(|copy| graven::read_to_end(dir.path(), None, copy).unwrap().store().reader().view());
     assert_eq!(
         (in_copy.revision(), in_copy.hash_kv(0).unwrap().hash),
         (9, in_memory.hash_kv(0).unwrap().hash)

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::table::draw;
 use crate::cli::{Action, Code, Command, Exit, Flag, Flags, Invocation, Kind, write_out};
-use crate::utl::data_dir::path_of;
+use crate::utl::data_dir::{find_wal_dir, path_of};
 use crate::utl::examine::examine;
 use crate::utl::print::{self, Format};
 use crate::utl::report::{Report, Verdict};
@@ -67,6 +67,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     }
 
     let (format, dir, wal_dir) = examined_files(&invocation)?;
+    let wal_dir = find_wal_dir(&dir, wal_dir.as_deref()).map_err(undecided)?;
     let printed = open_store(&dir, wal_dir).and_then(|store| match keyspace {
         Some(keyspace) => print_entries(&store, keyspace, flags, format),
         None => print_list(&store, format),

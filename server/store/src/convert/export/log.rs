@@ -2,20 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use engine::{Applied, Store};
+use engine::Applied;
 use prost::Message as _;
 use replication::{EntryKind, Identity, MarkerFile, MembershipChange};
-use state::apply::{Caller, Parts, StateMachine};
-use state::kv::Failure;
-use state::lease::{Clock, Lessor};
-use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, Maintainer};
 use state::recovery::Revisions;
-use state::snapshot::checkpoint_if_needed;
 use wal::{Entry, Summary};
 
 use crate::convert::{Error, Release};
@@ -94,39 +88,6 @@ impl Log {
         let (member, revisions) =
             etcd::single_member(id, stored.iter().map(member_of), changes, cluster, &self.dir)?;
         Ok((record_of(&member), revisions))
-    }
-
-    /// Applies all entries to the copy of a database, except the changes of the members.
-    pub(super) fn apply(&self, store: Store) -> Result<StateMachine, Error> {
-        let (clock, after): (Clock, _) = (Arc::new(Instant::now), store.applied().index);
-        let options = maintenance::Options {
-            checkpoints: CheckpointPolicy::default(),
-            auto_defragment: false,
-            scrub: None,
-            long_view: LONG_VIEW_THRESHOLD,
-        };
-        let parts = Parts {
-            lessor: Arc::new(Lessor::without_leases(Arc::clone(&clock), Duration::ZERO)),
-            members: Default::default(),
-            alarms: Default::default(),
-            hashes: None,
-            sizes: Arc::default(),
-            maintainer: Maintainer::spawn(options, clock, Arc::default()).map_err(Error::at(&self.dir))?,
-            host: Arc::new(()),
-        };
-        let mut machine = StateMachine::new(store, parts).map_err(Error::at(&self.dir))?;
-        self.each_entry(after, |LogEntry { at, is_membership, data }| {
-            if is_membership || data.is_empty() {
-                machine.advance(at);
-            } else if let (_, Err(Failure::Storage(error))) =
-                machine.apply(at, data, Caller::None, &mut ()).map_err(Error::at(&self.dir))?
-            {
-                return Err(Error::unusable(&self.dir, error));
-            }
-            machine.publish_batch().map_err(Error::at(&self.dir))?;
-            checkpoint_if_needed(machine.store_mut()).map_err(Error::at(&self.dir))
-        })?;
-        Ok(machine)
     }
 
     /// The position of the entry with index 1.

@@ -23,6 +23,7 @@ use base::files::{self, Contents, OsDisk};
 use base::text::{Counted, Progress, ProgressReport, since_epoch};
 use engine::{Applied, Options, OsFile, Store, SystemBucket, View};
 use replication::witness::is_witness;
+use state::apply::StateMachine;
 use state::lost_revisions;
 use state::recovery::{self, Revisions};
 use state::snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
@@ -77,16 +78,19 @@ impl Export {
     }
 
     /// Creates the directory of a single-member cluster of version `release`. Fails if the data exceeds etcd's quota.
-    pub fn create_directory(&self, to: &Path, release: Release, cluster: Cluster) -> Result<Exported, Error> {
+    /// `apply_log` applies the whole log to a copy of the database.
+    pub fn create_directory(
+        &self,
+        to: &Path,
+        release: Release,
+        cluster: Cluster,
+        apply_log: impl FnOnce(File) -> Result<Box<StateMachine>, String>,
+    ) -> Result<Exported, Error> {
         let target = Target::begin(to)?;
-        let copy = || {
-            let copy = target.scratch(&self.database)?;
-            self.store(OsFile::open(&copy).map_err(Error::io("open", &copy))?)
-        };
-        // Opening a file without a checkpoint writes to it.
-        let (mut view, copied) = match self.checkpoint()? {
-            Some(view) => (view, None),
-            None => copy().map(|store| (store.reader().view(), Some(store)))?,
+        let mut view = match self.checkpoint()? {
+            Some(view) => view,
+            // Opening a file without a checkpoint writes to it.
+            None => self.view(OsFile::new(target.copy(&self.database)?))?,
         };
         let mut meta = SnapshotMeta::of(&view).map_err(Error::at(&self.database))?;
         (meta.version, meta.leases) = (release.with_patch(), LeaseTimes::Whole);
@@ -94,7 +98,8 @@ impl Export {
         let (member, revisions) = log.sole_member(&meta.members, cluster)?;
         meta.members = vec![member];
         if revisions == Revisions::Skipped {
-            let mut machine = log.apply(copied.map_or_else(copy, Ok)?)?;
+            let mut machine =
+                apply_log(target.copy(&self.database)?).map_err(Error::at(self.dirs.data_dir()))?;
             let store = machine.store_mut();
             log.identity = recovery::begin_etcd(store, log.identity, since_epoch())
                 .map_err(Error::at(&self.database))?;
@@ -175,6 +180,11 @@ impl Export {
                           it is ready, and stop it with SIGTERM";
             return Err(Error::unusable(&self.database, reason));
         }
+        let unsynced = files::member(self.dirs.data_dir()).join("unsynced");
+        if unsynced.metadata().is_ok_and(|file| file.len() > 0) {
+            let reason = "it has writes of a killed program that the log lacks: first run `gravenutl defrag`";
+            return Err(Error::unusable(&unsynced, reason));
+        }
         let mut forecast = Forecast::of(view).map_err(Error::at(&self.database))?;
         if log.bytes > 0 {
             log.each_entry(meta.applied.index, |entry| match entry.is_membership {
@@ -223,11 +233,8 @@ impl Export {
     }
 
     fn view(&self, file: OsFile) -> Result<View, Error> {
-        Ok(self.store(file)?.reader().view())
-    }
-
-    fn store(&self, file: OsFile) -> Result<Store, Error> {
-        Store::open(Arc::new(file), Options::default()).map_err(Error::at(&self.database))
+        let store = Store::open(Arc::new(file), Options::default()).map_err(Error::at(&self.database))?;
+        Ok(store.reader().view())
     }
 
     fn stores_witness(&self, view: &View) -> Result<bool, Error> {
@@ -313,20 +320,20 @@ impl Target {
         self.part.join("wal")
     }
 
-    /// Makes a temporary, writable copy of `file`.
-    fn scratch(&self, file: &Path) -> Result<PathBuf, Error> {
-        let copy = self.part.join("scratch");
-        fs::copy(file, &copy).map_err(Error::io("write", &copy))?;
-        Ok(copy)
+    /// Makes a writable copy of `file`, which has no name.
+    fn copy(&self, file: &Path) -> Result<File, Error> {
+        let path = self.part.join("scratch");
+        let copy = || {
+            fs::copy(file, &path)?;
+            let copy = File::options().read(true).write(true).open(&path)?;
+            fs::remove_file(&path).map(|()| copy)
+        };
+        copy().map_err(Error::io("write", &path))
     }
 
     /// Publishes the directory. After this, etcd can start on it.
     fn complete(mut self) -> Result<(), Error> {
-        let scratch = self.part.join("scratch");
         let finished = || {
-            if scratch.exists() {
-                fs::remove_file(&scratch)?;
-            }
             [self.snap(), self.wal(), self.part.clone()].iter().try_for_each(|dir| files::sync_dir(dir))?;
             files::rename_synced(&self.part, &self.dir.join("member"))
         };

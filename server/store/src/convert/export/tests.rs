@@ -137,7 +137,8 @@ fn the_data_must_fit_the_quota_of_the_last_start_or_the_given_one() {
     );
     assert!(member.rejection(&Export { quota: Some(4_000_000), ..member.export() }).contains("NOSPACE"));
     let to = member.0.path().join("new");
-    let create = |export: Export| export.create_directory(&to, Release::NEWEST, Cluster::AsIs);
+    let create =
+        |export: Export| export.create_directory(&to, Release::NEWEST, Cluster::AsIs, |_| unreachable!());
     assert!(create(member.export()).is_err() && !to.exists());
     let needed = create(Export { quota: Some(-1), ..member.export() }).unwrap().min_quota_bytes;
     Export { quota: Some(needed.cast_signed()), ..member.export() }.in_place(None).unwrap();
@@ -179,7 +180,7 @@ fn compression_changes_no_hash_snapshot_or_export() {
         let snapshot =
             snapshot::SnapshotWriter::for_client(view, || true).unwrap().write(Vec::new()).unwrap();
         let to = member.0.path().join("new");
-        member.export().create_directory(&to, Release::NEWEST, Cluster::AsIs).unwrap();
+        member.export().create_directory(&to, Release::NEWEST, Cluster::AsIs, |_| unreachable!()).unwrap();
         let quota_bytes = member.export().in_place(None).unwrap().min_quota_bytes;
         let databases = [&to, member.0.path()].map(|dir| fs::read(dir.join("member/snap/db")).unwrap());
         (hashes, hash_all, snapshot, quota_bytes, databases)
@@ -261,6 +262,13 @@ fn a_takeover_reports_no_newer_version_than_etcd_can_have() {
         takeover.run(SEGMENT_BYTES, &|_| ()).unwrap();
         assert_eq!(fs::read_to_string(reported_version_file(member.0.path())).unwrap(), reported);
     }
+}
+
+#[test]
+fn rejects_a_store_with_writes_outside_its_log() {
+    let member = Stopped::new(1, &[1], |_| (), &[]);
+    fs::write(files::member(member.dirs().data_dir()).join("unsynced"), "a write").unwrap();
+    assert!(member.rejection(&member.export()).contains("that the log lacks"));
 }
 
 #[test]
