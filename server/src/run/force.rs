@@ -45,7 +45,7 @@ pub(super) const MODE: u32 = 0o600;
 /// Begins the first line of the marker, which has the options. The other lines are for the operator.
 const OPTIONS_LINE: &str = "options ";
 
-/// The name in `member/`, and the contents for [`Cause::InheritedFlag`]. Any others mean [`Cause::UsedFlag`].
+/// The name in `member/`. All contents but those of [`used`] mean [`Cause::InheritedFlag`].
 const FLAG_FILE: &str = "force-flag";
 const INHERITED: &[u8] = b"inherited\n";
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,14 +78,14 @@ impl FlagFile {
             self.write(INHERITED);
         }
         Some(match fs::read(&self.0) {
-            Ok(text) if text != INHERITED => Cause::UsedFlag { waited },
+            Ok(text) if text == used().as_bytes() => Cause::UsedFlag { waited },
             Err(_) if is_restart => Cause::Flag,
             _ => Cause::InheritedFlag,
         })
     }
 
     pub(crate) fn set_used(&self) {
-        self.write(b"used\n");
+        self.write(used().as_bytes());
     }
 
     /// A full disk must not prevent a recovery.
@@ -94,6 +94,12 @@ impl FlagFile {
             warn!(%error, "cannot write member/{FLAG_FILE}; remove --force-new-cluster before the next start");
         }
     }
+}
+
+/// After a power cut the peers may take long to start, and no operator has asked for this start. So a used flag never
+/// forces the member again once its machine has restarted.
+fn used() -> String {
+    format!("used {:x}\n", *state::lease::BOOT_ID)
 }
 
 /// The paths of the files, valid while the directory is locked.

@@ -172,6 +172,19 @@ async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisio
     check_recovered(&client, kept).await
 }
 
+#[tokio::test]
+async fn a_flag_that_was_left_forces_no_member_after_a_reboot() -> Result<()> {
+    let mut cluster = Plan::of(2).start().await?;
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    std::fs::write(cluster[0].data_dir().join("member/force-flag"), "used 1\n")?;
+    cluster[0].set_flag("--force-new-cluster");
+    cluster[0].start()?;
+    cluster[0].logs("ignoring --force-new-cluster").await?;
+    cluster[1].start()?;
+    cluster.put("key", "value").await?;
+    cluster.converged().await.map(drop)
+}
+
 mod long {
     use super::*;
 

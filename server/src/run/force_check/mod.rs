@@ -87,7 +87,7 @@ pub(crate) enum Cause {
     Flag,
     /// The flag has stayed since it forced this member.
     UsedFlag { waited: Duration },
-    /// The flag has stayed since the member was created. All members may have it, so it forces none.
+    /// The flag has stayed since the member was created, or since an earlier boot. It forces no member.
     InheritedFlag,
 }
 
