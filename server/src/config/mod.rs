@@ -346,6 +346,8 @@ mod tests {
         let clients = config(line).unwrap().clients;
         assert_eq!(clients.http_listeners[0].address.to_string(), "127.0.0.1:1");
         assert_eq!(clients.metrics_listeners[0].address.to_string(), "127.0.0.1:2");
+        config("--trusted-ca-file ca --cert-file c --key-file k --listen-metrics-urls https://127.0.0.1:1")
+            .unwrap();
     }
 
     #[test]
@@ -488,8 +490,8 @@ mod tests {
                 "--client-cert-auth, --trusted-ca-file would have no effect beside a self-signed certificate: replace --auto-tls by --cert-file and --key-file",
             ),
             (
-                "--trusted-ca-file ca --cert-file c --key-file k --listen-metrics-urls https://127.0.0.1:1",
-                "--trusted-ca-file would have no effect, because no URL of --listen-client-urls uses TLS: listen on an https URL, or remove the restriction",
+                "--client-cert-auth --trusted-ca-file ca --cert-file c --key-file k --listen-metrics-urls https://127.0.0.1:1",
+                "--client-cert-auth, --trusted-ca-file would have no effect, because no URL of --listen-client-urls uses TLS: listen on an https URL, or remove the restriction",
             ),
             (
                 "--peer-trusted-ca-file ca --peer-cert-allowed-cn ,",

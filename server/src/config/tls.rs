@@ -77,8 +77,9 @@ impl Tls {
                 url.url
             ));
         }
-        // A listener for metrics protects no key.
-        tls.require_effect(flags, &CLIENT, &[&clients.listeners[..], &clients.http_listeners].concat())?;
+        // A CA may be meant for the metrics alone, but a demand for the certificates of clients is not.
+        let of_clients = [&clients.listeners[..], &clients.http_listeners].concat();
+        tls.require_effect(flags, &CLIENT, if flags.bool("client-cert-auth") { &of_clients } else { urls })?;
         tls.check(urls)
     }
 

@@ -340,7 +340,7 @@ fn a_demand_for_certificates_needs_a_ca() {
 #[tokio::test]
 async fn no_configuration_starts_with_a_restriction_lost() {
     let (ca, mut outcomes) = (TestCa::new(), Vec::new());
-    for seed in seeds(0..sized(30, 300)) {
+    for seed in seeds(0..sized(30, 1000)) {
         outcomes.push(check(seed, &ca).await);
     }
     let count = |started| outcomes.iter().filter(|outcome| **outcome == Ok(started)).count();

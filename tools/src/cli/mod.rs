@@ -140,7 +140,7 @@ pub(crate) enum Code {
     /// A flag exists but its value is not supported.
     BadFeature,
     Interrupted,
-    /// `changes` or `undo` did its work, but has left out what it reported.
+    /// `changes`, `undo` or `defrag` did its work, but has left out what it reported.
     Incomplete,
     /// `snapshot save` has saved a file, but its member has not caught up with a leader.
     MayBeOld,

@@ -60,7 +60,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 /// could not erase, each with its remedy.
 fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> Result<Vec<String>, String> {
     let dir = ExclusiveDataDir::open(data_dir, timeout)?;
-    let wal_dir = find_wal_dir(data_dir, wal_dir)?;
+    // The result names a log that is not found.
+    let wal_dir = find_wal_dir(data_dir, wal_dir).unwrap_or_default();
     let wal_dir = wal_dir.as_deref();
     let log_dir = wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned);
     reject_log_of_other(data_dir, &log_dir).map_err(|error| error.to_string())?;

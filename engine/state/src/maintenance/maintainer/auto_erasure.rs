@@ -100,8 +100,9 @@ impl AutoErasure {
 
     fn due_at(&self, store: &Store) -> Option<Duration> {
         let (since, noticed) = self.waiting?;
-        let affordable_at =
-            (self.paid_until.max(since) + cost(store)).saturating_sub(time_to_earn(MAX_BUDGET_BYTES));
+        // A store that exceeds the budget saves up since its last erasure.
+        let saving_since = self.paid_until.max(since.min(self.opened_at));
+        let affordable_at = (saving_since + cost(store)).saturating_sub(time_to_earn(MAX_BUDGET_BYTES));
         // On a full disk, the room is better used for the deletions that free space.
         let when_idle = match store.room_on_full_disk() {
             None => affordable_at.max(self.written_at + IDLE_AFTER),
