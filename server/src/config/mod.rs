@@ -38,7 +38,7 @@ pub(crate) use backup::Backup;
 use base::text;
 use base::threads::CoreCount;
 pub(crate) use bootstrap::{InitialCluster, InitialMember, MemberSource};
-pub(crate) use clients::{Clients, HttpOptions};
+pub(crate) use clients::{Clients, HttpOptions, redacted_command_line};
 pub(crate) use cluster::{AutoJoinSettings, Cluster, FoundingRecordLocation};
 pub use command_line::{FlagError, Flags, Parsed, SHADOWED, help};
 pub(crate) use embedded::EmbeddedFlags;

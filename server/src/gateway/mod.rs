@@ -88,8 +88,8 @@ struct Json {
     values: Values,
     /// The request was invalid JSON, and never reached a service.
     rejected: bool,
-    /// Set while a large response is converted.
-    pieces: Option<PieceWriter>,
+    /// Set while a large response is converted, with the bytes that are still to come.
+    pieces: Option<(PieceWriter, usize)>,
 }
 
 impl Json {
@@ -100,6 +100,19 @@ impl Json {
 
     fn new(call: &'static Call, kind: Kind) -> Json {
         Json { call, kind, values: Values::default(), rejected: false, pieces: None }
+    }
+
+    /// Each message of a stream is a line, with an object around it.
+    fn prefix(&self) -> String {
+        if self.kind.is_stream() { "{\"result\":".to_owned() } else { String::new() }
+    }
+
+    fn suffix(&self) -> &'static str {
+        if self.kind.is_stream() { "}\n" } else { "" }
+    }
+
+    fn escape(&self, text: String) -> String {
+        if self.kind.is_stream() { escape_for_html(text) } else { text }
     }
 
     fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
@@ -124,28 +137,28 @@ impl GatewayCodec for Json {
     }
 
     fn response(&mut self, message: &Frame) -> HttpResponse {
-        let mut text = String::new();
-        if self.kind.is_stream() {
-            text.push_str("{\"result\":");
-        }
+        let mut text = self.prefix();
         if protojson::write(&message.message(), self.call.response, &mut text).is_none() {
             return rejection_response(&UNDECODABLE);
         }
-        if self.kind.is_stream() {
-            text = escape_for_html(text) + "}\n";
-        }
-        success(text)
+        success(self.escape(text) + self.suffix())
     }
 
     fn response_head(&mut self, length: usize) -> Option<HttpResponse> {
-        let mut text = String::new();
-        self.pieces = Some(PieceWriter::new(self.call.response, length, &mut text));
+        let mut text = self.prefix();
+        self.pieces = Some((PieceWriter::new(self.call.response, length, &mut text), length));
         Some(success(text))
     }
 
     fn response_piece(&mut self, piece: &[u8]) -> Result<Bytes, Status> {
+        let (mut writer, remaining) = self.pieces.take().ok_or(UNDECODABLE)?;
         let mut text = String::with_capacity(piece.len() / 2 * 3);
-        self.pieces.as_mut().and_then(|writer| writer.write(piece, &mut text)).ok_or(UNDECODABLE)?;
+        writer.write(piece, &mut text).ok_or(UNDECODABLE)?;
+        let mut text = self.escape(text);
+        match remaining.saturating_sub(piece.len()) {
+            0 => text += self.suffix(),
+            remaining => self.pieces = Some((writer, remaining)),
+        }
         Ok(text.into())
     }
 

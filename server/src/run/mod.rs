@@ -204,8 +204,7 @@ impl Server {
     ) -> Result<Server> {
         let mut router = Router::new(Arc::clone(&assembled.member), config.clients.http.clone());
         router.call_log = audit::call_log(audit.as_ref(), Arc::clone(assembled.member.authorizer()));
-        let hosts =
-            config.clients.advertise_urls.iter().map(String::as_str).chain(config.clients.http.hosts.names());
+        let hosts = config.clients.http.own_names.iter();
         router.console = config.clients.console.then(|| Arc::new(Site::new(hosts)));
         let (tracer, exporter) = match &config.traces {
             Some(options) => {

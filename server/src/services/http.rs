@@ -1,15 +1,16 @@
 //! The plain HTTP endpoints of the client and metrics listeners.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use features::console::security_headers;
-use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
+use features::console::{UNKNOWN_HOST_ADVICE, security_headers};
+use net::front::http::{ForeignPage, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::Protocols;
 use serde_json::json;
 
 use super::access_table::{Page, Visitors};
 use super::{Router, probes};
-use crate::config::HttpOptions;
+use crate::config::{HttpOptions, redacted_command_line};
 use crate::metrics::Metrics;
 use crate::{Member, descriptors, gateway};
 
@@ -37,20 +38,15 @@ pub(super) fn rpc(options: &HttpOptions, head: &HttpRequest) -> Option<GatewayRp
         return None;
     }
     let mut rpc = gateway::rpc(head).ok()?;
-    if !is_from_foreign_page(options, head) {
+    // A browser presents its user's certificate for any page, so `--cors '*'` does not lend it to them all.
+    if options.own_names.check_if_browser(head).is_ok() || options.origins.lists(&origin(head)) {
         rpc.metadata.trust_certificate();
     }
     Some(GatewayRpc { headers: cors(options, head), ..rpc })
 }
 
-/// Whether a browser sends the request for a page of another site that `--cors` does not list by name. A browser
-/// presents its user's certificate for any page, so the certificate does not authenticate such a request.
-fn is_from_foreign_page(options: &HttpOptions, request: &HttpRequest) -> bool {
-    let Some(origin) = request.header("origin").map(String::from_utf8_lossy) else { return false };
-    let authority = origin.strip_prefix("https://").map(str::as_bytes);
-    let is_own = authority.is_some() && authority == request.header("host");
-    let is_listed = !options.origins.allows_all() && options.origins.allows(&origin);
-    !is_own && !is_listed
+fn origin(request: &HttpRequest) -> Cow<'_, str> {
+    String::from_utf8_lossy(request.header("origin").unwrap_or_default())
 }
 
 /// Handles any other request on a client listener.
@@ -79,7 +75,7 @@ pub(super) fn for_clients(
 
 /// Rejects a request without TLS whose host is not on the whitelist.
 pub(super) fn rejection(options: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
-    let host = (!request.secure).then(|| host(request)).filter(|host| !options.hosts.allows(host))?;
+    let host = (!request.secure).then(|| host(request)).filter(|host| !options.allows_host(host))?;
     tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     Some(plain_error(421, &unknown_host(&host)))
 }
@@ -119,10 +115,9 @@ pub(super) fn plain_error(status: u16, text: &str) -> HttpResponse {
 }
 
 fn cors(options: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, String)> {
-    let origin = String::from_utf8_lossy(request.header("origin").unwrap_or_default());
-    let allowed = match options.origins.allows_all() {
+    let allowed = match options.origins.has_all() {
         true => "*".to_owned(),
-        false if options.origins.allows(&origin) => origin.into_owned(),
+        false if options.origins.lists(&origin(request)) => origin(request).into_owned(),
         false => return Vec::new(),
     };
     vec![
@@ -178,12 +173,30 @@ fn debug_vars(member: &Member) -> String {
         "progress": progress,
         "leadtransferee": "0",
     });
-    let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     format!(
         "{{\n\"cmdline\": {},\n\"file_descriptor_limit\": {},\n\"raft.status\": {raft}\n}}\n",
-        json!(words),
+        json!(redacted_command_line(words)),
         descriptors::limit().unwrap_or(u64::MAX)
     )
+}
+
+impl Router {
+    /// Rejects a browser's request for a page to which `--cors` gives no access, on the client and metrics listeners.
+    pub(super) fn page_rejection(&self, head: &HttpRequest) -> Option<HttpResponse> {
+        let HttpOptions { origins, own_names, .. } = &*self.http_options;
+        let page = own_names.check_if_browser(head).err()?;
+        // The console makes the same checks, and adds its headers to the rejection.
+        let is_for_console =
+            head.listener != METRICS_TAG && self.console.as_ref().is_some_and(|site| site.owns(&head.path));
+        if is_for_console || origins.has_all() || origins.lists(&origin(head)) {
+            return None;
+        }
+        Some(page.response_with(match page {
+            ForeignPage::UnknownHost => UNKNOWN_HOST_ADVICE,
+            ForeignPage::OtherSite => "To give a page access, add its origin to --cors.",
+        }))
+    }
 }
 
 /// The console on the client port. Its calls are those of the JSON gateway, so they are admitted like all others.

@@ -13,7 +13,7 @@ use net::front::grpc::{
     self, Call, CallId, ConnectionObserver, Frame, Method, NewConnection, Outcome, Services, Status, Stream,
     StreamWaker,
 };
-use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest};
+use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::LoopId;
 use server_base::admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest, VersionResponse};
 use state::auth::{Access, check_name};
@@ -250,6 +250,10 @@ impl Services for Router {
             stream = Box::new(BufferedStream::new(member, stream, waker.clone()));
         }
         WhileAvailable::wrap(member, stream, waker, method, metadata.require_leader)
+    }
+
+    fn reject_page(&self, head: &HttpRequest) -> Option<HttpResponse> {
+        self.page_rejection(head)
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {

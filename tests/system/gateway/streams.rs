@@ -42,20 +42,55 @@ fn a_watch_streams_past_and_new_events() {
     assert_eq!((&event["kv"]["value"], &event["prev_kv"]["value"]), (&"Mg==".into(), &"MQ==".into()));
 }
 
+/// The client gets one line or one websocket message, however many pieces the member has converted.
+#[test]
+fn a_large_message_of_a_stream_stays_one_message() {
+    let server = Server::start(&[]).unwrap();
+    let value = "AAAA".repeat(40_000);
+    for key in ["azE=", "azI=", "azM=", "azQ=", "azU="] {
+        call(&server, "POST", "/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#));
+    }
+    let create = r#"{"create_request":{"key":"aw==","range_end":"bA==","prev_kv":true}}"#;
+    let mut watch = http::Connection::open(server.endpoint()).unwrap();
+    watch.send(http::request("POST", "/v3/watch", &[], create)).unwrap();
+    watch.read_head().unwrap();
+    let mut next_line = || {
+        let (mut line, mut chunks) = (Vec::new(), 0);
+        while !line.ends_with(b"\n") {
+            line.extend(watch.read_chunk().unwrap().unwrap());
+            chunks += 1;
+        }
+        (serde_json::from_slice::<Value>(&line).unwrap(), chunks)
+    };
+    let mut socket = WebSocket::open(&server.endpoint(), "/v3/watch", &[]);
+    socket.send(1, create);
+    assert_eq!(next_line().0, socket.next());
+
+    call(&server, "POST", "/v3/kv/deleterange", r#"{"key":"aw==","range_end":"bA=="}"#);
+    let (deletion, chunks) = next_line();
+    assert!(chunks >= 3 || !is_graven(), "{chunks} chunks");
+    let events = deletion["result"]["events"].as_array().unwrap();
+    assert!(events.len() == 5 && events.iter().all(|event| event["prev_kv"]["value"] == value));
+    assert!(socket.next() == deletion);
+    call(&server, "POST", "/v3/kv/put", r#"{"key":"aw=="}"#);
+    assert_eq!(next_line().0, socket.next());
+}
+
+pub(crate) const UPGRADE: [(&str, &str); 4] = [
+    ("Connection", "Upgrade"),
+    ("Upgrade", "websocket"),
+    ("Sec-WebSocket-Version", "13"),
+    ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
+];
+
 /// A websocket client for requests below 64 KiB.
 pub(crate) struct WebSocket(http::Connection);
 
 impl WebSocket {
     pub(crate) fn open(endpoint: &str, path: &str, headers: &[(&str, &str)]) -> WebSocket {
-        let upgrade = [
-            ("Connection", "Upgrade"),
-            ("Upgrade", "websocket"),
-            ("Sec-WebSocket-Version", "13"),
-            ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
-        ];
         let mut connection = http::Connection::open(endpoint).unwrap();
         let response =
-            connection.exchange(http::request("GET", path, &[&upgrade, headers].concat(), "")).unwrap();
+            connection.exchange(http::request("GET", path, &[&UPGRADE, headers].concat(), "")).unwrap();
         assert_eq!(response.status, 101);
         assert_eq!(response.header("sec-websocket-accept"), Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
         let offered = headers.iter().any(|(name, _)| *name == "Sec-WebSocket-Protocol");

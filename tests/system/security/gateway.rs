@@ -50,7 +50,7 @@ async fn s13_the_token_identifies_the_client_or_else_its_certificate() {
         ("root", Some(("Authorization", &app)), "permission denied"),
         ("root", Some(("Authorization", "expired.1")), "invalid auth token"),
         ("root", Some(("Origin", "https://console.example:8443")), "users"),
-        ("root", Some(("Origin", "https://elsewhere.example")), "user name is empty"),
+        ("root", Some(("Origin", "https://elsewhere.example")), "--cors"),
     ] {
         let response = post(name, "user/list", header.as_slice(), "{}");
         assert!(response.body.contains(expected), "{name}, {header:?}: {response:?}");

@@ -27,7 +27,7 @@ pub use deletions::{check_deletions, deletions};
 use engine::{End, KeyRange};
 use net::front::grpc::{Code, Status};
 pub use search::{check_search, search};
-pub use site::{Site, security_headers};
+pub use site::{Site, UNKNOWN_HOST_ADVICE, security_headers};
 
 /// Whether the key is one of Kubernetes' secrets, under any `--etcd-prefix` of the API server.
 fn is_secret(key: &[u8]) -> bool {

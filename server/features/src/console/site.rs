@@ -1,11 +1,12 @@
 //! The console's URLs, and the checks that keep the pages of other sites away from them.
 
-use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr};
-
-use net::front::http::{HttpRequest, HttpResponse};
+use net::front::http::{ForeignPage, HttpRequest, HttpResponse, OwnNames};
 
 const ROOT: &str = "/console";
+
+/// For a browser that uses a host name that the member does not know.
+pub const UNKNOWN_HOST_ADVICE: &str =
+    "Use TLS or an IP address, or add the name to --advertise-client-urls or --host-whitelist.";
 
 /// The page may load its own files and call its own member. It cannot be framed, and cannot parse a string as HTML.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -44,8 +45,7 @@ const FILES: &[PageFile] = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
 /// The console on the client port.
 #[derive(Debug)]
 pub struct Site {
-    /// In lowercase.
-    host_names: BTreeSet<String>,
+    host_names: OwnNames,
     is_loopback_only: bool,
 }
 
@@ -53,19 +53,12 @@ impl Site {
     /// Without TLS, the console responds under these names, under `localhost` and under IP addresses. The owner of any
     /// other name could point it at this member (DNS rebinding). A name may have a scheme and a port.
     pub fn new<'n>(host_names: impl IntoIterator<Item = &'n str>) -> Site {
-        let authorities =
-            host_names.into_iter().map(|url| url.split_once("://").map_or(url, |(_, rest)| rest));
-        let names =
-            authorities.chain(["localhost"]).map(|authority| without_port(authority).to_ascii_lowercase());
-        Site {
-            host_names: names.filter(|name| !matches!(name.as_str(), "" | "*")).collect(),
-            is_loopback_only: false,
-        }
+        Site { host_names: OwnNames::new(host_names), is_loopback_only: false }
     }
 
     /// Responds only under the names of loopback, with any port, so that it also works behind `ssh -L`.
     pub fn on_loopback() -> Site {
-        Site { is_loopback_only: true, ..Site::new(["127.0.0.1", "[::1]"]) }
+        Site { is_loopback_only: true, ..Site::new([]) }
     }
 
     /// The path of each call of the page.
@@ -94,32 +87,17 @@ impl Site {
     }
 
     fn rejection(&self, request: &HttpRequest) -> Option<HttpResponse> {
-        let host = String::from_utf8_lossy(request.header("host").unwrap_or_default()).to_ascii_lowercase();
-        if self.is_loopback_only && !self.host_names.contains(without_port(&host)) {
+        if self.is_loopback_only && !matches!(&*request.host_name(), "127.0.0.1" | "[::1]" | "localhost") {
             return Some(HttpResponse::text(
                 421,
                 "The console responds only under 127.0.0.1, [::1] and localhost.\n",
             ));
         }
-        // With TLS the browser has checked the name against the member's certificate.
-        if !request.secure && !self.is_own_name(without_port(&host)) {
-            let text = "The console does not know this host name. Use TLS or an IP address, or add the name to \
-                --advertise-client-urls or --host-whitelist.\n";
-            return Some(HttpResponse::text(421, text));
-        }
-        let origin = String::from_utf8_lossy(request.header("origin")?).to_ascii_lowercase();
-        // A proxy in front of the member may have removed TLS.
-        let authority =
-            origin.strip_prefix("https://").or(origin.strip_prefix("http://").filter(|_| !request.secure));
-        (authority != Some(host.as_str()))
-            .then(|| HttpResponse::text(403, "The console does not respond to the pages of other sites.\n"))
-    }
-
-    fn is_own_name(&self, name: &str) -> bool {
-        let in_brackets = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        name.parse::<Ipv4Addr>().is_ok()
-            || in_brackets.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
-            || self.host_names.contains(name)
+        let page = self.host_names.check(request).err()?;
+        Some(page.response_with(match page {
+            ForeignPage::UnknownHost => UNKNOWN_HOST_ADVICE,
+            ForeignPage::OtherSite => "Open the console itself.",
+        }))
     }
 }
 
@@ -164,13 +142,6 @@ fn file(request: &HttpRequest) -> HttpResponse {
             HttpResponse { content_type: file.content_type.into(), ..HttpResponse::text(200, file.text) }
         }
         (Some(_), _) => with(405, "Method Not Allowed\n", ("Allow", "GET, HEAD")),
-    }
-}
-
-fn without_port(authority: &str) -> &str {
-    match authority.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => authority,
     }
 }
 

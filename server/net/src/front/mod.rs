@@ -41,6 +41,6 @@ pub mod grpc {
 /// The interface for plain HTTP on the client port: `/health`, `/version`, `/metrics` and the JSON gateway.
 pub mod http {
     pub use crate::front::call::{
-        GatewayCodec, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse, ResponseFn,
+        ForeignPage, GatewayCodec, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse, OwnNames, ResponseFn,
     };
 }

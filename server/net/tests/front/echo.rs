@@ -81,11 +81,12 @@ impl Server {
             events: sender,
             driver: Mutex::new(Driver::start(completions.clone())),
             batches: Mutex::default(),
-            calls: AtomicUsize::new(0),
+            calls: Arc::default(),
             inline_calls: AtomicUsize::new(0),
             flooded: Arc::default(),
             started: Mutex::default(),
             gate: Mutex::default(),
+            stream_gate: Arc::default(),
             blocks_next_hold: Mutex::default(),
             blocks_inline_work: Mutex::default(),
             may_block: Mutex::new(true),
@@ -154,8 +155,8 @@ pub(crate) struct Echo {
     driver: Mutex<Driver>,
     /// The puts of each loop's open batch.
     batches: Mutex<HashMap<LoopId, Vec<(CallId, Bytes)>>>,
-    /// Unary calls that reached the service.
-    pub(crate) calls: AtomicUsize,
+    /// Unary calls and slow messages that reached the service.
+    pub(crate) calls: Arc<AtomicUsize>,
     /// How often work could have run inline on the loop's thread.
     pub(crate) inline_calls: AtomicUsize,
     /// Bytes that flooding streams have sent.
@@ -163,6 +164,8 @@ pub(crate) struct Echo {
     pub(crate) started: Mutex<Vec<LoopId>>,
     /// A test holds this to block the loop in a slow call.
     pub(crate) gate: Mutex<()>,
+    /// The same for a slow message of a stream.
+    pub(crate) stream_gate: Arc<Mutex<()>>,
     /// The inline work of the next held call blocks until the sender is dropped.
     pub(crate) blocks_next_hold: Mutex<Option<Receiver<()>>>,
     blocks_inline_work: Mutex<Option<Receiver<()>>>,
@@ -278,6 +281,8 @@ impl Services for Echo {
             events: self.events.clone(),
             flood: 0,
             flooded: self.flooded.clone(),
+            calls: self.calls.clone(),
+            gate: self.stream_gate.clone(),
         }))
     }
 
@@ -331,6 +336,8 @@ struct EchoStream {
     events: UnboundedSender<Event>,
     flood: usize,
     flooded: Arc<AtomicUsize>,
+    calls: Arc<AtomicUsize>,
+    gate: Arc<Mutex<()>>,
 }
 
 pub(crate) const FLOOD_MESSAGE: usize = 8 << 10;
@@ -375,6 +382,16 @@ impl Stream for EchoStream {
             }
             b"hold" => {
                 let _ = self.events.send(Event::Held(self.id));
+            }
+            // Takes longer than a turn.
+            b"slow" => {
+                self.calls.fetch_add(1, Ordering::SeqCst);
+                let _ = self.events.send(Event::Held(self.id));
+                drop(self.gate.lock());
+                std::thread::sleep(Duration::from_millis(2));
+            }
+            message if let Some(length) = message.strip_prefix(b"large ") => {
+                EchoStream::send_text(out, &vec![b'l'; str::from_utf8(length).unwrap().parse().unwrap()]);
             }
             b"timer" => out.wake_at(out.now() + Duration::from_millis(10)),
             b"finish" => out.finish(Status::fixed(Code::DataLoss, "finished by the service")),

@@ -10,6 +10,7 @@ mod echo;
 mod fairness;
 mod floods;
 mod frames;
+mod gateway_turns;
 mod headers;
 mod http1;
 mod isolation;

@@ -29,6 +29,14 @@ impl GatewayCodec for Lines {
         HttpResponse::text(200, message.message().repeat(32))
     }
 
+    fn response_head(&mut self, _: usize) -> Option<HttpResponse> {
+        Some(HttpResponse::text(200, ""))
+    }
+
+    fn response_piece(&mut self, piece: &[u8]) -> Result<Bytes, Status> {
+        Ok([b"<", piece, b">"].concat().into())
+    }
+
     fn end(&mut self, status: &Status) -> HttpResponse {
         HttpResponse::text(500, status.to_string())
     }

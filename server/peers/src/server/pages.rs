@@ -5,11 +5,12 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use net::front::IncomingConnection;
-use net::front::http::HttpResponse;
+use net::front::http::{HttpResponse, OwnNames};
 use net::front::loops::{Acceptor, Listener};
+use net::front::{IncomingConnection, NetStream};
 use tokio::task::{AbortHandle, JoinSet};
 
+use super::routes::without_body;
 use super::{HEADER_TIMEOUT, http1, to_http};
 use crate::client::Client;
 
@@ -61,8 +62,13 @@ pub async fn serve_pages(listener: Listener, pages: Pages) {
 
 async fn serve(accepted: IncomingConnection, pages: Pages) {
     let Some(wire) = accepted.handshake(HEADER_TIMEOUT).await else { return };
+    let secure = matches!(wire, NetStream::Tls(_));
     let respond = service_fn(|request: http::Request<Incoming>| {
-        std::future::ready(to_http(pages(request.method().as_str(), request.uri().path())))
+        let request = without_body(&request.into_parts().0, secure);
+        std::future::ready(to_http(match OwnNames::default().check_if_browser(&request) {
+            Ok(()) => pages(&request.method, &request.path),
+            Err(page) => page.response(),
+        }))
     });
     let mut settings = http1(BUFFER_BYTES);
     // `nc` may close its sending side after the request.

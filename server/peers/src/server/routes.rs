@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};
-use net::front::http::{HttpRequest, HttpResponse};
+use net::front::http::{HttpRequest, HttpResponse, OwnNames};
 use net::front::tls::PeerCertificate;
 
 use super::{HEADER_TIMEOUT, Server};
@@ -51,6 +51,10 @@ pub(crate) enum Outcome {
 impl Server {
     pub(crate) async fn route(&self, caller: &Caller, request: http::Request<Incoming>) -> Outcome {
         let (head, body) = request.into_parts();
+        let request = without_body(&head, caller.secure);
+        if let Err(page) = OwnNames::default().check_if_browser(&request) {
+            return Outcome::Response(page.response());
+        }
         let result = match (head.uri.path(), head.method.as_str()) {
             (probe::PATH, _) => return Outcome::Response(probe::response()),
             ("/raft" | snapshot::PATH, "POST") => {
@@ -72,7 +76,7 @@ impl Server {
             (path, _) if path.starts_with(STREAMS) => Ok(HttpResponse::method_not_allowed()),
             _ if self.is_of_another_cluster(&head) => Err(Rejection::Cluster),
             _ if self.is_low_on_connections() => Err(Rejection::TooManyConnections),
-            _ => return Outcome::Response(self.handle_other(caller, &head, body).await),
+            _ => return Outcome::Response(self.handle_other(request, &head, body).await),
         };
         let mut response = result.unwrap_or_else(|rejection| {
             self.record_rejection(&head, &rejection);
@@ -143,7 +147,7 @@ impl Server {
         if dropped == 0 { Ok(()) } else { Err(Rejection::Busy) }
     }
 
-    async fn handle_other(&self, caller: &Caller, head: &Parts, body: Incoming) -> HttpResponse {
+    async fn handle_other(&self, request: HttpRequest, head: &Parts, body: Incoming) -> HttpResponse {
         let body = match body::read_all(body, MAX_HANDLER_BODY_BYTES, HEADER_TIMEOUT).await {
             Ok(body) => body,
             Err(error) => {
@@ -155,17 +159,19 @@ impl Server {
                 return response;
             }
         };
-        let copy = |value: &http::HeaderValue| Bytes::copy_from_slice(value.as_bytes());
-        let request = HttpRequest {
-            method: head.method.to_string(),
-            path: head.uri.path().to_owned(),
-            query: head.uri.query().unwrap_or_default().to_owned(),
-            headers: head.headers.iter().map(|(name, value)| (name.to_string(), copy(value))).collect(),
-            body,
-            secure: caller.secure,
-            ..HttpRequest::default()
-        };
-        self.handler.page(request).await
+        self.handler.page(HttpRequest { body, ..request }).await
+    }
+}
+
+pub(super) fn without_body(head: &Parts, secure: bool) -> HttpRequest {
+    let copy = |value: &http::HeaderValue| Bytes::copy_from_slice(value.as_bytes());
+    HttpRequest {
+        method: head.method.to_string(),
+        path: head.uri.path().to_owned(),
+        query: head.uri.query().unwrap_or_default().to_owned(),
+        headers: head.headers.iter().map(|(name, value)| (name.to_string(), copy(value))).collect(),
+        secure,
+        ..HttpRequest::default()
     }
 }
 

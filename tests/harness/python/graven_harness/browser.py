@@ -31,7 +31,7 @@ def url_of(page: str | Path) -> str:
 
 
 class Browser:
-    def __init__(self, program: str) -> None:
+    def __init__(self, program: str, *flags: str) -> None:
         # The browser's child processes may still write there after it has exited.
         self.profile = tempfile.TemporaryDirectory(prefix="graven-pages-", ignore_cleanup_errors=True)
         requests_read, self.requests = os.pipe()
@@ -45,7 +45,7 @@ class Browser:
             os.dup2(high_two, 4)
 
         self.process = subprocess.Popen(
-            [program, *FLAGS, f"--user-data-dir={self.profile.name}", "about:blank"],
+            [program, *FLAGS, *flags, f"--user-data-dir={self.profile.name}", "about:blank"],
             preexec_fn=set_up_pipes,
             close_fds=False,
             stdout=subprocess.DEVNULL,

@@ -19,6 +19,7 @@ use super::observer::ConnectionObserver;
 use super::options::Options;
 use super::service::{CallId, Services};
 use super::single_client::{SingleClientDetector, Standby};
+use super::turn::Rounds;
 use super::work::{ConnectionWork, LoopWork};
 use crate::front::listener::IncomingConnection;
 use crate::front::net::Origin;
@@ -46,6 +47,7 @@ pub(crate) struct EventLoop {
     /// `None` if the thread is never replaced.
     pub(crate) standby: Option<Standby>,
     pub(super) batch: Batch,
+    pub(super) gateway_rounds: Rounds,
     open: Cell<usize>,
     stop_deadline: Cell<Option<Instant>>,
     stop_notify: Notify,
@@ -94,6 +96,7 @@ impl EventLoop {
             single_client: SingleClientDetector::default(),
             standby: None,
             batch: Batch::default(),
+            gateway_rounds: Rounds::default(),
             open: Cell::new(0),
             stop_deadline: Cell::new(None),
             stop_notify: Notify::new(),

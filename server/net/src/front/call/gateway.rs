@@ -2,9 +2,12 @@
 //!
 //! The transport pushes the request bytes, polls for response parts, and reports how many bytes are unsent. It drops
 //! the call when the client disconnects.
+//!
+//! A call runs in turns that end by time (`turn.rs`). Its longest steps are one run of its handler, and the conversion
+//! of one piece of a response.
 
 use std::collections::VecDeque;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
@@ -21,7 +24,6 @@ use super::errors::STOPPED;
 use super::frame::Frame;
 use super::gateway_codec::{GatewayCodec, GatewayRpc, LargeResponse, NEEDS_WHOLE_MESSAGES, PIECE_BYTES};
 use super::http_message::{HttpContext, HttpRequest, HttpResponse};
-use super::inbox::InboxItem;
 use super::lifecycle::{
     ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, UnaryOutcome, start_span,
 };
@@ -29,6 +31,7 @@ use super::metadata::Metadata;
 use super::method::{Kind, Method};
 use super::service::{CallId, CallTimer, StreamState};
 use super::shortage::Wait;
+use super::turn::TimeSlice;
 
 pub(crate) enum ResponsePart {
     Whole(HttpResponse),
@@ -36,6 +39,50 @@ pub(crate) enum ResponsePart {
     First(HttpResponse),
     More(Bytes),
     End,
+}
+
+/// Carries one call over HTTP/1.1, HTTP/2 or WebSocket.
+pub(crate) trait GatewayTransport<'a> {
+    type Output;
+
+    fn call(&mut self) -> &mut GatewayCall<'a>;
+
+    /// Moves bytes in both directions until nothing is left to do, or the call's turn is over.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Self::Output>;
+
+    /// Runs until `poll` is ready. `None` if the client has stopped reading while memory is short.
+    async fn run_in_turns(&mut self) -> Option<Self::Output> {
+        let event_loop = &self.call().context.event_loop;
+        let rounds = &event_loop.gateway_rounds;
+        // One write can give every watch stream much to do at once. Other calls wait only after a long turn.
+        let is_watch = self.call().method == Method::Watch;
+        loop {
+            if self.call().turn.is_over() || is_watch && !rounds.is_open() {
+                event_loop.wait_for_round().await;
+            }
+            self.call().begin_turn();
+            let polled = poll_fn(|cx| match self.poll(cx) {
+                Poll::Pending if self.call().is_stalled(cx) => Poll::Ready(Poll::Ready(None)),
+                polled => Poll::Ready(polled.map(Some)),
+            })
+            .await;
+            let turn = &self.call().turn;
+            if is_watch || turn.is_over() {
+                rounds.count(turn.now.elapsed());
+            }
+            match polled {
+                Poll::Ready(output) => return output,
+                Poll::Pending if turn.is_over() => {}
+                // `poll` has registered this task wherever it waits.
+                Poll::Pending => next_wake().await,
+            }
+        }
+    }
+}
+
+async fn next_wake() {
+    let mut has_waited = false;
+    poll_fn(|_| if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
 pub(crate) struct GatewayCall<'a> {
@@ -49,6 +96,8 @@ pub(crate) struct GatewayCall<'a> {
     input: BytesMut,
     /// The client has sent the whole request body.
     input_ended: bool,
+    /// `input` is known to have no complete request.
+    needs_input: bool,
     /// All requests were passed to the service.
     half_closed: bool,
     opened: Instant,
@@ -58,18 +107,24 @@ pub(crate) struct GatewayCall<'a> {
     stage: Stage,
     id: CallId,
     state: StreamState,
+    /// Includes the responses of a stream that are not converted yet.
     unsent: UnsentBytes,
+    /// The part of `unsent` that the transport holds.
+    in_transport: usize,
     /// The bytes that the client has read since the timer for disconnecting it was started.
     read_bytes: usize,
     stalled: Option<Pin<Box<Sleep>>>,
     /// Responses that the transport has not polled yet.
     sending: VecDeque<Frame>,
+    /// The size of those, and of a stream's `large_response`.
+    sending_bytes: usize,
     /// Held back until the final status is known.
     unary_response: Option<Frame>,
-    /// The rest of a unary response that is converted in pieces.
-    large_response: Option<LargeResponse>,
-    /// The next piece waits for a wake, so that the loop serves its other connections first.
-    has_yielded: bool,
+    /// The rest of a response that is converted in pieces, and its share of `sending_bytes`.
+    large_response: Option<(LargeResponse, usize)>,
+    turn: TimeSlice,
+    /// The handler has had its chance to run in this turn.
+    has_handled_events: bool,
     head_sent: bool,
     finished: bool,
     /// Set from the start of the call to its end.
@@ -100,6 +155,7 @@ impl<'a> GatewayCall<'a> {
             headers,
             input: BytesMut::new(),
             input_ended: false,
+            needs_input: true,
             half_closed: false,
             opened: now,
             last_input: now,
@@ -107,12 +163,15 @@ impl<'a> GatewayCall<'a> {
             stage: Stage::None,
             state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
             unsent: UnsentBytes::for_loop(event_loop),
+            in_transport: 0,
             read_bytes: 0,
             stalled: None,
             sending: VecDeque::new(),
+            sending_bytes: 0,
             unary_response: None,
             large_response: None,
-            has_yielded: false,
+            turn: TimeSlice::start(),
+            has_handled_events: false,
             head_sent: false,
             finished: false,
             active: None,
@@ -164,9 +223,19 @@ impl<'a> GatewayCall<'a> {
         self.method
     }
 
-    /// Whether the transport should call `push_input`. False under backpressure.
+    /// Whether the transport should call `push_input`. False under backpressure, and while requests wait for a turn.
     pub(crate) fn wants_input(&self) -> bool {
-        !self.input_ended && !self.finished && self.state.buffered < self.state.buffer_limit
+        let has_room = self.state.buffered < self.state.buffer_limit;
+        !self.input_ended && !self.finished && has_room && (self.needs_input || !self.turn.is_over())
+    }
+
+    pub(crate) fn is_turn_over(&self) -> bool {
+        self.turn.is_over()
+    }
+
+    /// Whether the last part of the response has ended within a message.
+    pub(crate) fn is_inside_message(&self) -> bool {
+        self.large_response.is_some()
     }
 
     /// Whether the call has all its requests, so that `push_input` discards its bytes.
@@ -181,6 +250,7 @@ impl<'a> GatewayCall<'a> {
         }
         let max = self.context.event_loop.options.max_http_body;
         self.input.extend_from_slice(bytes);
+        self.needs_input = false;
         self.last_input = Instant::now();
         if self.input.len() > max {
             self.reject_too_large(self.input.len(), max);
@@ -204,52 +274,80 @@ impl<'a> GatewayCall<'a> {
         self.input_ended = true;
     }
 
+    fn begin_turn(&mut self) {
+        self.turn = TimeSlice::start();
+        self.has_handled_events = false;
+    }
+
     /// Polls for the next part of the response. `unsent` is the number of bytes that the transport still holds.
     pub(crate) fn poll_next(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<ResponsePart> {
         self.context.mailbox.waker.wait(cx.waker());
-        if self.large_response.is_some() {
-            return self.poll_piece(unsent, cx);
+        self.set_unsent(unsent);
+        // Responses may fill every turn. The handler must still run, or its events would pile up.
+        if !std::mem::replace(&mut self.has_handled_events, true) && !self.is_all_converted() {
+            self.handle_events(cx);
         }
-        loop {
-            if let Some(part) = self.take_part() {
-                return Poll::Ready(part);
+        while !self.turn.is_over() {
+            let part = self.poll_part(cx);
+            if part.is_pending() && !self.handle_events(cx) {
+                break;
             }
-            self.set_unsent(unsent);
-            self.state.buffered = unsent;
-            self.state.buffer_limit = self.unsent.stream_limit(self.context.event_loop.options.stream_buffer);
-            if !(self.take_request() | self.process_mailbox() | self.poll_timers(cx)) {
-                return Poll::Pending;
+            self.turn.read_clock();
+            if part.is_ready() {
+                return part;
             }
         }
+        Poll::Pending
     }
 
-    fn poll_piece(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<ResponsePart> {
-        self.set_unsent(unsent);
-        self.has_yielded &= !self.context.mailbox.wakes.take().contains(&self.id);
-        let is_ready = !self.has_yielded && unsent < PIECE_BYTES;
-        let Some(response) = self.large_response.as_mut().filter(|_| is_ready) else { return Poll::Pending };
-        let Some(piece) = ready!(response.poll_next(cx)).transpose() else {
-            self.large_response = None;
-            return Poll::Ready(ResponsePart::End);
+    fn is_all_converted(&self) -> bool {
+        self.large_response.is_none() && self.sending.is_empty() && self.state.outbox.is_empty()
+    }
+
+    /// Returns whether there was any progress.
+    fn handle_events(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.finished || self.state.finish.is_some() {
+            // The client may take long to read the last responses.
+            self.leave_stage();
+            return false;
+        }
+        self.set_unsent(self.in_transport);
+        self.state.buffer_limit = self.unsent.stream_limit(self.context.event_loop.options.stream_buffer);
+        let progressed = self.take_request() | self.process_mailbox() | self.poll_timers(cx);
+        self.set_unsent(self.in_transport);
+        progressed
+    }
+
+    fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<ResponsePart> {
+        let Some((response, bytes)) = &mut self.large_response else {
+            return self.take_part().map_or(Poll::Pending, Poll::Ready);
         };
-        self.has_yielded = true;
-        self.context.event_loop.inbox.send(InboxItem::Wake(self.id));
-        let text = piece.and_then(|piece| self.form.response_piece(&piece)).unwrap_or_else(|status| {
-            // The head is sent, so the error can only follow the incomplete body.
+        if self.in_transport >= PIECE_BYTES {
+            return Poll::Pending;
+        }
+        let text = ready!(response.poll_next(cx)).and_then(|piece| self.form.response_piece(&piece));
+        if response.is_complete() || text.is_err() {
+            self.sending_bytes -= *bytes;
             self.large_response = None;
+        }
+        // The head is sent, so an error can only follow the incomplete body.
+        Poll::Ready(ResponsePart::More(text.unwrap_or_else(|status| {
+            self.finish(&status);
             self.form.end(&status).body
-        });
-        Poll::Ready(ResponsePart::More(text))
+        })))
     }
 
     /// Records the number of response bytes that the transport still holds.
     pub(crate) fn set_unsent(&mut self, unsent: usize) {
-        self.read_bytes += self.unsent.get().saturating_sub(unsent);
-        self.unsent.set(unsent);
+        self.read_bytes += std::mem::replace(&mut self.in_transport, unsent).saturating_sub(unsent);
+        // A unary response has its own reservation.
+        let unconverted = self.sending_bytes + self.state.outbox_bytes;
+        self.state.buffered = unsent + if self.method.kind().is_stream() { unconverted } else { 0 };
+        self.unsent.set(self.state.buffered);
     }
 
     /// Whether the client has stopped reading while memory is short. Schedules a wake for the next check.
-    pub(crate) fn is_stalled(&mut self, cx: &mut Context<'_>) -> bool {
+    fn is_stalled(&mut self, cx: &mut Context<'_>) -> bool {
         if self.unsent.get() < REPORT_STEP {
             self.stalled = None;
             return false;
@@ -275,17 +373,18 @@ impl<'a> GatewayCall<'a> {
         }
         if self.sending.is_empty() {
             self.sending.extend(self.state.outbox.drain(..));
-            self.state.outbox_bytes = 0;
+            self.sending_bytes = std::mem::take(&mut self.state.outbox_bytes);
         }
         if let Some(frame) = self.sending.pop_front() {
             if let Some(active) = &self.active {
                 active.count_response(&self.context.event_loop, &frame);
             }
+            self.sending_bytes -= frame.len();
             if !self.method.kind().is_stream() {
                 self.unary_response = Some(frame);
                 return self.take_part();
             }
-            let response = self.form.response(&frame);
+            let response = self.convert(frame);
             let is_first = !std::mem::replace(&mut self.head_sent, true);
             return Some(if is_first {
                 // By default nginx holds a response back until its buffer is full.
@@ -296,33 +395,38 @@ impl<'a> GatewayCall<'a> {
             });
         }
         let status = self.state.finish.take()?;
-        self.leave_stage();
-        self.end(&status);
-        self.finished = true;
+        self.finish(&status);
         let response = match self.unary_response.take() {
-            Some(frame) if status.code == Code::Ok => return Some(self.unary_part(frame)),
+            Some(frame) if status.code == Code::Ok => self.convert(frame),
             _ if self.head_sent && status.code == Code::Ok => return Some(ResponsePart::End),
             _ => self.form.end(&status),
         };
         Some(if self.head_sent {
             ResponsePart::More(response.body)
+        } else if self.is_inside_message() {
+            ResponsePart::First(self.with_headers(response))
         } else {
             ResponsePart::Whole(self.with_headers(response))
         })
     }
 
-    fn unary_part(&mut self, frame: Frame) -> ResponsePart {
-        if (frame.is_in_pieces() || frame.len() > PIECE_BYTES)
-            && let Some(head) = self.form.response_head(frame.len() - PREFIX_BYTES)
+    fn finish(&mut self, status: &Status) {
+        self.leave_stage();
+        self.end(status);
+        self.finished = true;
+    }
+
+    /// Converts a message, or only the start of a large one.
+    fn convert(&mut self, frame: Frame) -> HttpResponse {
+        let bytes = frame.len();
+        if (frame.is_in_pieces() || bytes > PIECE_BYTES)
+            && let Some(head) = self.form.response_head(bytes - PREFIX_BYTES)
         {
-            self.large_response = Some(LargeResponse::new(frame));
-            return ResponsePart::First(self.with_headers(head));
+            self.sending_bytes += bytes;
+            self.large_response = Some((LargeResponse::new(frame), bytes));
+            return head;
         }
-        let response = match frame.is_in_pieces() {
-            true => self.form.end(&NEEDS_WHOLE_MESSAGES),
-            false => self.form.response(&frame),
-        };
-        ResponsePart::Whole(self.with_headers(response))
+        if frame.is_in_pieces() { self.form.end(&NEEDS_WHOLE_MESSAGES) } else { self.form.response(&frame) }
     }
 
     fn with_headers(&mut self, mut response: HttpResponse) -> HttpResponse {
@@ -343,7 +447,10 @@ impl<'a> GatewayCall<'a> {
                 }
             }
             Ok(None) if self.input_ended => self.half_close(),
-            Ok(None) => return false,
+            Ok(None) => {
+                self.needs_input = true;
+                return false;
+            }
             Err(status) => self.state.finish = Some(status),
         }
         true
@@ -408,6 +515,7 @@ impl<'a> GatewayCall<'a> {
         };
         let status = match result {
             Ok(frame) => {
+                self.state.outbox_bytes += frame.len();
                 self.state.outbox.push(frame);
                 Status::OK
             }

@@ -36,8 +36,8 @@ pub trait GatewayCodec {
     /// Encodes a response. In a stream, the first response supplies the head, and the bodies are concatenated.
     fn response(&mut self, message: &Frame) -> HttpResponse;
 
-    /// Starts to encode a large unary response of `length` bytes, which follow through `response_piece`. Returns the
-    /// head, or `None` if the codec needs whole messages.
+    /// Starts to encode a large response of `length` bytes, which follow through `response_piece`. Returns the
+    /// head as `response` does, or `None` if the codec needs whole messages.
     fn response_head(&mut self, _length: usize) -> Option<HttpResponse> {
         None
     }
@@ -52,11 +52,10 @@ pub trait GatewayCodec {
     fn end(&mut self, status: &Status) -> HttpResponse;
 }
 
-// A large unary response on its way through the JSON gateway, which converts it one piece at a time.
-
-/// The bytes that are converted in one turn of the loop, if the message was built as a whole.
+/// The bytes that are converted at once, if the message was built as a whole.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 
+/// A large response on its way through the JSON gateway, which converts it one piece at a time.
 pub(super) struct LargeResponse {
     built: [Bytes; 2],
     pieces: Option<Box<Pieces>>,
@@ -72,11 +71,17 @@ impl LargeResponse {
         LargeResponse { built: [head, tail], pieces, _frame: frame }
     }
 
-    /// The next piece, or `None` once the message is complete.
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+    pub(super) fn is_complete(&self) -> bool {
+        self.built.iter().all(Bytes::is_empty)
+            && self.pieces.as_ref().is_none_or(|rest| rest.remaining() == 0)
+    }
+
+    /// The next piece, which is empty if the message is complete.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         if let Some(part) = self.built.iter_mut().find(|part| !part.is_empty()) {
-            return Poll::Ready(Ok(Some(part.split_to(part.len().min(PIECE_BYTES)))));
+            return Poll::Ready(Ok(part.split_to(part.len().min(PIECE_BYTES))));
         }
-        self.pieces.as_mut().map_or(Poll::Ready(Ok(None)), |pieces| pieces.poll_next(cx))
+        let piece = self.pieces.as_mut().map_or(Poll::Ready(Ok(None)), |pieces| pieces.poll_next(cx));
+        piece.map_ok(Option::unwrap_or_default)
     }
 }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::event_loop::{EventLoop, Mailbox};
 use super::frame::Frame;
+use super::gateway_codec::GatewayRpc;
 use super::service::{CallId, Timeout};
 use crate::front::net::Origin;
 
@@ -31,6 +32,8 @@ pub struct HttpRequest {
     pub query: String,
     /// In the order received, with lowercase names.
     pub headers: Vec<(String, Bytes)>,
+    /// Whether an HTTP/1.1 client has written the name `Host` in lowercase.
+    pub has_lowercase_host: bool,
     /// The decoded body.
     pub body: Bytes,
     /// The tag of the listener that accepted the connection (`loops::Protocols::tag`).
@@ -254,7 +257,16 @@ impl HttpContext {
         CallId { loop_id: self.event_loop.id, connection: self.mailbox.index, stream_index: 0, generation }
     }
 
+    /// With `None` the request goes to `handle`.
+    pub(crate) fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
+        let services = &self.event_loop.services;
+        services.reject_page(head).is_none().then(|| services.rpc(head))?
+    }
+
     pub(crate) async fn handle(&self, mut request: HttpRequest) -> HttpResponse {
+        if let Some(rejection) = self.event_loop.services.reject_page(&request) {
+            return rejection;
+        }
         let id = self.next_id();
         request.id = id;
         match self.event_loop.services.http(request) {

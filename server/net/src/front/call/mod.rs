@@ -14,6 +14,7 @@
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
 
 mod batch;
+mod browser;
 mod budget;
 mod cancellation;
 mod client_addresses;
@@ -36,8 +37,10 @@ mod pacer;
 mod service;
 mod shortage;
 mod single_client;
+mod turn;
 mod work;
 
+pub use browser::{ForeignPage, OwnNames};
 pub use budget::{Claim, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
 pub use cancellation::{Cancellation, Cancellations};
 pub(crate) use connection_bytes::{REPORT_STEP, RequestBytes, UnsentBytes};
@@ -47,7 +50,7 @@ pub(crate) use errors::STOPPED;
 pub(crate) use event_loop::{Buffers, ConnectionGuard, EventLoop, Mailbox};
 pub(crate) use frame::Pieces;
 pub use frame::{Frame, FrameBuilder, PieceSource};
-pub(crate) use gateway::{GatewayCall, ResponsePart};
+pub(crate) use gateway::{GatewayCall, GatewayTransport, ResponsePart};
 pub use gateway_codec::{GatewayCodec, GatewayRpc};
 pub(crate) use http_message::{HttpContext, http_date};
 pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
@@ -77,4 +80,5 @@ pub use service::{
 };
 pub(crate) use shortage::Wait;
 pub(crate) use single_client::{DetachedConnection, Standby, WriteSlot, is_thread_replaced, until_replaced};
+pub(crate) use turn::TimeSlice;
 pub(crate) use work::{NOTABLE_SHARE, STEADY_CALLS_PER_SECOND};

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use server_base::grpc::Status;
 
+use super::browser::{ForeignPage, OwnNames};
 use super::frame::Frame;
 use super::gateway_codec::GatewayRpc;
-use super::http_message::{HttpOutcome, HttpRequest};
+use super::http_message::{HttpOutcome, HttpRequest, HttpResponse};
 use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
@@ -81,6 +82,11 @@ pub trait Services: Send + Sync + 'static {
 
     /// Opens a streaming call. The returned `Stream` receives its messages.
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status>;
+
+    /// The response to a browser's request for a page that has no access. Neither `rpc` nor `http` then sees it.
+    fn reject_page(&self, head: &HttpRequest) -> Option<HttpResponse> {
+        OwnNames::default().check_if_browser(head).err().map(ForeignPage::response)
+    }
 
     /// Maps the head of a plain HTTP request to an RPC of the JSON gateway. With `None` the request goes to `http`.
     fn rpc(&self, _head: &HttpRequest) -> Option<GatewayRpc> {

@@ -97,12 +97,14 @@ impl Connection {
                 Some(Ok(head)) => head,
                 Some(Err(rejection)) => return self.reject(rejection).await,
             };
+            // Pipelined requests can keep the loop from parking.
+            self.event_loop.deliver();
             self.event_loop.count_turn(&self.context.mailbox, REQUEST_TIME);
             let Head { mut request, body, keep_alive, wants_continue, supports_chunked } = head;
             request.listener = self.context.origin.serves.tag;
             request.secure = self.context.origin.secure;
             request.common_name.clone_from(&self.context.origin.common_name);
-            if let Some(rpc) = self.event_loop.services.rpc(&request) {
+            if let Some(rpc) = self.context.rpc(&request) {
                 if request.is_websocket_upgrade() && supports_chunked {
                     return self.serve_websocket(&request, rpc).await;
                 }
@@ -351,6 +353,7 @@ fn parse(bytes: &[u8]) -> Result<Option<(usize, Head)>, Rejection> {
         ..HttpRequest::default()
     };
     for header in raw.headers.iter() {
+        request.has_lowercase_host |= header.name == "host";
         request.headers.push((header.name.to_ascii_lowercase(), Bytes::copy_from_slice(header.value)));
     }
     if minor == 1 && request.headers.iter().filter(|(name, _)| name == "host").count() != 1 {

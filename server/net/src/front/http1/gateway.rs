@@ -1,6 +1,6 @@
 //! The JSON gateway over HTTP/1.1. It reads the request while it writes the response, and a disconnect ends both.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::Body;
 use super::connection::{BodyFraming, Rejection, append_head};
-use crate::front::call::{GatewayCall, RequestBytes, ResponsePart};
+use crate::front::call::{GatewayCall, GatewayTransport, RequestBytes, ResponsePart};
 use crate::front::net::NetStream;
 
 /// Reading pauses at this many buffered bytes. A disconnect then goes unnoticed.
@@ -29,28 +29,19 @@ pub(super) struct Http1Gateway<'c> {
     pub(super) keep_alive: bool,
 }
 
-impl Http1Gateway<'_> {
-    /// Runs the call. Returns the unwritten output, and whether the connection can be reused.
-    pub(super) async fn run(mut self) -> io::Result<(BytesMut, bool)> {
-        let mut finished = false;
-        let step = |cx: &mut Context<'_>| match self.poll(&mut finished, cx) {
-            Poll::Pending if self.call.is_stalled(cx) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
-            polled => polled,
-        };
-        poll_fn(step).await?;
-        Ok((self.out, self.keep_alive))
+impl<'c> GatewayTransport<'c> for Http1Gateway<'c> {
+    type Output = io::Result<()>;
+
+    fn call(&mut self) -> &mut GatewayCall<'c> {
+        &mut self.call
     }
 
-    fn poll(&mut self, finished: &mut bool, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            while !*finished {
-                match self.call.poll_next(self.out.len(), cx) {
-                    Poll::Ready(part) => *finished = self.put(part),
-                    Poll::Pending => break,
+            while let Poll::Ready(part) = self.call.poll_next(self.out.len(), cx) {
+                if self.put(part) {
+                    return Poll::Ready(Ok(()));
                 }
-            }
-            if *finished {
-                return Poll::Ready(Ok(()));
             }
             let mut progressed = false;
             if !self.out.is_empty()
@@ -75,6 +66,14 @@ impl Http1Gateway<'_> {
                 return Poll::Pending;
             }
         }
+    }
+}
+
+impl Http1Gateway<'_> {
+    /// Runs the call. Returns the unwritten output, and whether the connection can be reused.
+    pub(super) async fn run(mut self) -> io::Result<(BytesMut, bool)> {
+        self.run_in_turns().await.ok_or(io::ErrorKind::TimedOut)??;
+        Ok((self.out, self.keep_alive))
     }
 
     /// Passes the buffered body to the call. Returns whether there was any progress.

@@ -1,11 +1,10 @@
 //! The JSON gateway over WebSocket. Each WebSocket message is one request or one response.
 
-use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures_util::{Sink, Stream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -15,7 +14,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::connection::Rejection;
-use crate::front::call::{GatewayCall, HttpRequest, Kind, ResponsePart};
+use crate::front::call::{GatewayCall, GatewayTransport, HttpRequest, Kind, ResponsePart};
 use crate::front::net::NetStream;
 
 /// Validates the upgrade request and returns the response head.
@@ -43,6 +42,10 @@ pub(super) struct WebSocketGateway<'c> {
     socket: WebSocketStream<&'c mut NetStream>,
     /// Bytes passed to the socket since its last complete flush.
     unsent: usize,
+    /// The next frame continues a message.
+    is_inside_message: bool,
+    /// The call has returned its last part.
+    finished: bool,
 }
 
 impl<'c> WebSocketGateway<'c> {
@@ -56,43 +59,74 @@ impl<'c> WebSocketGateway<'c> {
             WebSocketConfig::default().max_message_size(Some(max_message)).max_frame_size(Some(max_message));
         let socket =
             WebSocketStream::from_partially_read(stream, buffer.into(), Role::Server, Some(config)).await;
-        WebSocketGateway { call, socket, unsent: 0 }
+        WebSocketGateway { call, socket, unsent: 0, is_inside_message: false, finished: false }
     }
 
     /// Runs until the call ends or the client disconnects.
     pub(super) async fn run(mut self) -> io::Result<()> {
-        let step = |cx: &mut Context<'_>| match self.poll(cx) {
-            Poll::Pending if self.call.is_stalled(cx) => {
-                Poll::Ready(Err(io::Error::from(io::ErrorKind::TimedOut).into()))
-            }
-            polled => polled,
-        };
-        let ended = poll_fn(step).await;
+        let ended = self.run_in_turns().await.ok_or(io::ErrorKind::TimedOut)?;
         match ended {
             Ok(()) => self.socket.close(None).await.or_else(ignore_disconnect),
             Err(error) => ignore_disconnect(error),
         }
     }
 
+    fn feed_input(&mut self, request: &[u8]) {
+        self.call.push_input(request);
+        self.call.push_input(b"\n");
+        if self.call.method().kind() != Kind::BidiStream {
+            self.call.end_input();
+        }
+    }
+
+    /// Sends a part of the response. Returns whether it was the last.
+    fn put(&mut self, part: ResponsePart) -> Result<bool, Error> {
+        let (mut text, ends) = match part {
+            ResponsePart::End => return Ok(true),
+            ResponsePart::More(body) => (body, false),
+            ResponsePart::First(response) => (response.body, false),
+            ResponsePart::Whole(response) => (response.body, true),
+        };
+        // The pieces of a large response are the fragments of one message.
+        let is_last = !self.call.is_inside_message();
+        let is_first = !std::mem::replace(&mut self.is_inside_message, !is_last);
+        if is_last && text.ends_with(b"\n") {
+            text.truncate(text.len() - 1);
+        }
+        if !(is_first && is_last && text.is_empty()) {
+            self.unsent += text.len();
+            let kind = if is_first { Data::Text } else { Data::Continue };
+            let frame = Frame::message(text, OpCode::Data(kind), is_last);
+            Pin::new(&mut self.socket).start_send(Message::Frame(frame))?;
+        }
+        Ok(ends)
+    }
+}
+
+impl<'c> GatewayTransport<'c> for WebSocketGateway<'c> {
+    type Output = Result<(), Error>;
+
+    fn call(&mut self) -> &mut GatewayCall<'c> {
+        &mut self.call
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         loop {
-            let mut finished = false;
-            while !finished {
-                match self.call.poll_next(self.unsent, cx) {
-                    Poll::Ready(part) => finished = self.put(part)?,
-                    Poll::Pending => break,
-                }
+            while !self.finished
+                && let Poll::Ready(part) = self.call.poll_next(self.unsent, cx)
+            {
+                self.finished = self.put(part)?;
             }
             self.call.set_unsent(self.unsent);
             if Pin::new(&mut self.socket).poll_flush(cx)?.is_ready() {
                 let was_full = std::mem::take(&mut self.unsent) > 0;
-                if finished {
+                if self.finished {
                     return Poll::Ready(Ok(()));
                 }
                 if was_full {
                     continue;
                 }
-            } else if finished {
+            } else if self.finished {
                 return Poll::Pending;
             }
             // Only a read notices that the client has left. It may queue a pong, so it waits for unsent responses.
@@ -109,44 +143,10 @@ impl<'c> WebSocketGateway<'c> {
                 Poll::Ready(Some(Message::Binary(bytes))) => self.feed_input(&bytes),
                 Poll::Ready(Some(_)) => {}
             }
+            if self.call.is_turn_over() {
+                return Poll::Pending;
+            }
         }
-    }
-
-    fn feed_input(&mut self, request: &[u8]) {
-        self.call.push_input(request);
-        self.call.push_input(b"\n");
-        if self.call.method().kind() != Kind::BidiStream {
-            self.call.end_input();
-        }
-    }
-
-    /// Sends a part of the response. Returns whether it was the last.
-    fn put(&mut self, part: ResponsePart) -> Result<bool, Error> {
-        let is_unary = !self.call.method().kind().is_stream();
-        let (body, ends) = match part {
-            ResponsePart::First(head) if is_unary => return self.put_fragment(Data::Text, head.body, false),
-            ResponsePart::More(body) if is_unary => return self.put_fragment(Data::Continue, body, false),
-            ResponsePart::End if is_unary => return self.put_fragment(Data::Continue, Bytes::new(), true),
-            ResponsePart::End => return Ok(true),
-            ResponsePart::More(body) => (body, false),
-            ResponsePart::First(response) => (response.body, false),
-            ResponsePart::Whole(response) => (response.body, true),
-        };
-        let line = body.strip_suffix(b"\n").unwrap_or(&body);
-        if !line.is_empty() {
-            self.unsent += line.len();
-            let text = String::from_utf8_lossy(line).into_owned();
-            Pin::new(&mut self.socket).start_send(Message::text(text))?;
-        }
-        Ok(ends)
-    }
-
-    /// The parts of a unary response are the fragments of one message.
-    fn put_fragment(&mut self, kind: Data, text: Bytes, is_last: bool) -> Result<bool, Error> {
-        self.unsent += text.len();
-        let fragment = Frame::message(text, OpCode::Data(kind), is_last);
-        Pin::new(&mut self.socket).start_send(Message::Frame(fragment))?;
-        Ok(is_last)
     }
 }
 

@@ -8,13 +8,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::call_table::{CallEntry, CallTable, Pending, Reading, State};
-use super::connection::{Connection, TimeSlice};
+use super::connection::Connection;
 use super::heads::{Heads, MovedHeads, Request};
 use super::socket::Socket;
 use super::timeouts::Timeouts;
 use crate::front::call::{
     ActiveCall, CallId, ConnectionGuard, DetachedConnection, EventLoop, LoopId, Mailbox, Move,
-    MovedConnection, MovedObserver, RequestBytes, UnsentBytes,
+    MovedConnection, MovedObserver, RequestBytes, TimeSlice, UnsentBytes,
 };
 use crate::front::net::Origin;
 use crate::http2::server::{Connection as Protocol, StreamKey};

@@ -19,8 +19,8 @@ use super::connection::Connection;
 use super::request::is_grpc;
 use super::response::plain_head;
 use crate::front::call::{
-    CallId, EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Mailbox, Method, ResponsePart,
-    UnsentBytes, Wait,
+    CallId, EventLoop, GatewayCall, GatewayTransport, HttpContext, HttpRequest, HttpResponse, Mailbox,
+    Method, ResponsePart, UnsentBytes, Wait,
 };
 use crate::front::net::Origin;
 use crate::http2::frame::code;
@@ -137,8 +137,10 @@ impl Connection {
 
 async fn serve(event_loop: Rc<EventLoop>, origin: Origin, mut request: HttpRequest, exchange: Exchange) {
     let context = HttpContext::new(event_loop.clone(), origin);
-    if let Some(rpc) = event_loop.services.rpc(&request) {
-        return Http2Gateway::new(GatewayCall::open(&context, rpc, &request), exchange).run().await;
+    if let Some(rpc) = context.rpc(&request) {
+        // The stream is reset if the client has stopped reading.
+        Http2Gateway::new(GatewayCall::open(&context, rpc, &request), exchange).run_in_turns().await;
+        return;
     }
     let head_only = request.method == "HEAD";
     let mut response = match read_body(&exchange, &event_loop).await {
@@ -309,18 +311,11 @@ struct Http2Gateway<'a> {
     finished: bool,
 }
 
-impl<'a> Http2Gateway<'a> {
-    fn new(call: GatewayCall<'a>, exchange: Exchange) -> Http2Gateway<'a> {
-        Http2Gateway { call, exchange, queue: VecDeque::new(), queued_bytes: 0, finished: false }
-    }
+impl<'a> GatewayTransport<'a> for Http2Gateway<'a> {
+    type Output = ();
 
-    /// Runs until the response is complete or the client has stopped reading it.
-    async fn run(mut self) {
-        poll_fn(|cx| match self.poll(cx) {
-            Poll::Pending if !self.call.is_stalled(cx) => Poll::Pending,
-            _ => Poll::Ready(()),
-        })
-        .await;
+    fn call(&mut self) -> &mut GatewayCall<'a> {
+        &mut self.call
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -340,6 +335,12 @@ impl<'a> Http2Gateway<'a> {
                 return Poll::Pending;
             }
         }
+    }
+}
+
+impl<'a> Http2Gateway<'a> {
+    fn new(call: GatewayCall<'a>, exchange: Exchange) -> Http2Gateway<'a> {
+        Http2Gateway { call, exchange, queue: VecDeque::new(), queued_bytes: 0, finished: false }
     }
 
     fn feed_input(&mut self, cx: &Context<'_>) -> bool {
