@@ -86,6 +86,8 @@ def test_the_cluster_and_its_usage_are_shown(tab, members):
     tab.wait("/kB/.test(text('#size .figure')) && !/iB/.test(text('main'))")
     tab.wait_for_text("#heat-map", "/registry/")
     tab.wait_for_text("#space-map", "254 keys, mostly below /registry/events/")
+    tab.go("#/usage")
+    tab.wait("texts('#space-table .key').slice(1, 4).join() == '/registry/,/registry/events/,/registry/events/shop/'")
     tab.click("#space-map .label", "shop/")
     tab.wait_for_text("#space-table", "/registry/events/shop/ single keys", "250")
     assert tab.route() == "#/usage?prefix=/registry/events/shop/"
@@ -235,16 +237,31 @@ def test_the_keyboard_reaches_a_key_and_its_link_leads_there(tab, members):
     tab.wait(f"text('#lines') == {json.dumps(lines[0])} && text('[aria-selected=true]') == 'web-1'")
 
 
-def test_long_lists_come_in_pages(tab, _):
+def test_long_lists_come_in_pages(tab, members):
     tab.go("#/keys?prefix=/registry/events/shop/")
     for shown in (100, 200):
         tab.wait(f"texts('#tree [title*=event-]').length == {shown}")
         tab.click("#tree button")
     tab.wait("texts('#tree [title*=event-]').length == 250 && !$('#tree button')")
+    added = [f"/registry/events/shop/event-{number}-new" for number in ("000", "150", "249")]
+    put(members[0], dict.fromkeys(added, ""))
+    tab.wait("texts('#tree [title*=event-]').length == 253 && texts('#tree [title$=-new]').length == 3")
+    for key in added:
+        members[0].request("kv/deleterange", key=b64(key))
     tab.go("#/keys?filter=/registry/events/shop/event-24")
     tab.wait("texts('#tree a').length == 10 && text('#tree a').startsWith('event-240')")
     assert "50 found in 50 of 250 keys" in search_two_pages(tab, "#/keys?prefix=/registry/events/&search=NEEDLE")
     tab.wait("texts('#results li').length == 100 && texts('#results mark')[0] == 'Needle'")
+
+
+def test_a_repeated_search_has_new_results(tab, members):
+    put(members[0], {"/again/1": "repeated"})
+    tab.go("#/keys?prefix=/again/&search=repeated")
+    tab.wait("texts('#results li').length == 1")
+    put(members[0], {"/again/2": "repeated"})
+    tab.press("/", "Enter")
+    tab.wait("texts('#results li').length == 2")
+    members[0].request("kv/deleterange", **prefix_range("/again/"))
 
 
 def test_changes_appear_live_with_their_undo_command(tab, members):
@@ -435,7 +452,7 @@ def test_a_visitor_sees_what_its_user_may_read(tab, members):
     assert "events/" not in tab.texts("#tree")[0]
     for route, place in [(key_route("/config/limits"), "#value"), ("#/usage", "#clients")]:
         tab.go(route)
-        tab.wait_for_text(place, "no permission")
+        tab.wait_for_text(place, "no permission", "Log in as another user")
     tab.browser.evaluate("setTimeout(() => document.getElementById('log-out').click())")
     tab.browser.wait_for("Page.loadEventFired")
     log_in("root", "secret")
@@ -452,6 +469,30 @@ def test_a_visitor_sees_what_its_user_may_read(tab, members):
     member.headers = {}
     assert [error for error in tab.errors() if "Failed to load resource" not in error] == []
     tab.browser.events.clear()
+
+
+def test_gravenctl_offers_no_login(tab, _):
+    with cluster(1, *FLAGS) as [member]:
+        for name in ("root", "alice"):
+            member.request("auth/user/add", name=name, password="secret")
+        member.request("auth/user/grant", user="root", role="root")
+        member.request("auth/enable")
+        with local_console(f"--endpoints={member.endpoint}", "--user=alice:secret") as console:
+            tab.visit(console, "#/usage")
+            tab.wait_for_text("#clients", "no permission", "Restart gravenctl console with another --user")
+            assert not tab.has("#clients .empty button")
+            tab.leave()
+
+
+def test_the_data_of_a_dead_member_is_dimmed_and_has_its_age(tab, _):
+    dimmed = "['#members .scroll', '#findings'].every(part => getComputedStyle($(part)).opacity < 1)"
+    with cluster(1, "--console", *FLAGS) as [member]:
+        tab.visit(member, "")
+        tab.wait(f"text('#members').includes('1 of 1 member responding') && !{dimmed}")
+        member.stop(signal.SIGKILL)
+        tab.wait(f"text('#status') == 'No response' && {dimmed} && !text('#members').includes('responding')")
+        tab.wait("/does not respond. What follows is \\d+ (s|min) old/.test(text('#members .error'))")
+        tab.leave()
 
 
 def test_the_lag_of_a_replica_is_shown(tab, members):
@@ -486,9 +527,7 @@ def test_the_states_of_a_witness_are_shown(tab, members):
         tab.wait_for_text("#findings .critical", "gravenutl witness force")
         tab.wait("$('#findings code') && !text('#findings').includes('`')")
         # This member rejects the requests for keys.
-        assert [error for error in tab.errors() if "Failed to load resource" not in error] == []
-        tab.browser.close(tab.target)
-        tab.target = None
+        tab.leave()
         tab.visit(members[0], "")
         follower.stop(signal.SIGKILL)
     members[0].request("kv/deleterange", key=b64("/witness"))
@@ -496,10 +535,12 @@ def test_the_states_of_a_witness_are_shown(tab, members):
 
 def test_it_works_without_a_quorum(tab, members):
     """The last test, because it stops members."""
-    for member in members[1:]:
-        member.stop(signal.SIGKILL)
+    members[1].stop(signal.SIGKILL)
+    tab.wait_for_text("#status .critical", "<s>graven-1 not responding")
+    members[2].stop(signal.SIGKILL)
     tab.wait_for_text("#members", "1 of 3 members responding", "no response")
-    tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
+    tab.wait_for_text("#status .critical", "No quorum", "2 of 3 not responding")
+    tab.wait("/quorum/.test(text('#findings .critical'))")
     tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
     tab.wait_for_text("#missing", "<s>graven-1", "<s>graven-2")
     tab.wait("$('#revisions .mark.no-leader') && text('#revisions desc') != 'Peak 0/s'")

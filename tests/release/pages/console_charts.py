@@ -104,8 +104,8 @@ def test_an_unread_record_is_not_called_empty(tab):
     tab.wait("text('#missing').includes('i/o timeout') && !text('#record').includes('Nothing is recorded')")
 
 
-def test_the_badge_counts_the_cards(tab):
-    tab.wait("texts('.finding').length == 3 && text('#status .badge.warning') == '3 findings'")
+def test_the_badge_names_the_worst_finding(tab):
+    tab.wait("texts('.finding').length == 3 && text('#status .badge.warning') == 'Slow network +1'")
 
 
 def test_revisions_are_not_summed_over_the_members(tab):

@@ -76,6 +76,12 @@ class Tab:
         self.url = f"http://{member.endpoint}" + (member.path if isinstance(member, LocalConsole) else "/console/")
         self.target, _ = self.browser.open(self.url + route, 1440, "light")
 
+    def leave(self):
+        """Replaces the tab with an empty one. The member may have rejected or missed its requests."""
+        assert [error for error in self.errors() if "Failed to load resource" not in error] == [], self.errors()
+        self.browser.close(self.target)
+        self.target, _ = self.browser.open("about:blank", 1440, "light")
+
     def __enter__(self):
         return self
 

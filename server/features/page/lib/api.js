@@ -9,10 +9,14 @@ const PERMISSION_DENIED = 7;
 const NOT_LOGGED_IN = /user name is empty|invalid auth token|revision of auth store is old/;
 
 export class CallError extends Error {
-  /** @param {string} message @param {number} [code] The gRPC status, if the member sent one. */
-  constructor(message, code) {
+  /**
+   * @param {string} message @param {number} [code] The gRPC status, if the member sent one.
+   * @param {string} [remedy] From `gravenctl console`, which has no login.
+   */
+  constructor(message, code, remedy) {
     super(message.replace(/^(etcdserver|graven): /, ""));
     this.isDenied = code === PERMISSION_DENIED;
+    this.remedy = remedy;
     this.needsLogin = NOT_LOGGED_IN.test(message);
   }
 }
@@ -56,7 +60,7 @@ export async function call(name, request, signal) {
       throw new CallError(`${response.status}: ${(await response.text()).slice(0, 200)}`);
     }
     const body = await response.json();
-    if (!response.ok) throw new CallError(body.message, body.code);
+    if (!response.ok) throw new CallError(body.message, body.code, body.remedy);
     return body;
   };
   // Users or roles changed during the call. If it fails again, the token is a JWT from before that change.

@@ -6,9 +6,11 @@ import { resource } from "./resources.js";
 /** @import { Responses } from "./messages.js" */
 
 const REFRESH_MS = 5000;
+/** The member waits only 3 s for its peers, so after this time it is frozen or cut off. */
+const TIMEOUT_MS = 10_000;
 
 export function health() {
-  return resource(["health"], () => call("explain", {}), REFRESH_MS);
+  return resource(["health"], () => call("explain", {}, AbortSignal.timeout(TIMEOUT_MS)), REFRESH_MS);
 }
 
 /** The member that serves the page. @param {Responses["explain"]} diagnosis */

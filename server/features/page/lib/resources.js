@@ -4,8 +4,8 @@
 import { CallError, call } from "./api.js";
 
 /** @import { Responses } from "./messages.js" */
-/** @template T @typedef {{data?: T, error?: CallError}} Resource */
-/** @typedef {Resource<unknown> & {abort: AbortController, isUsed: boolean, group?: string}} Entry */
+/** @template T @typedef {{data?: T, loadedAt?: number, error?: CallError}} Resource */
+/** @typedef {Resource<unknown> & {kind: unknown, abort: AbortController, isUsed: boolean, group?: string}} Entry */
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
@@ -31,9 +31,9 @@ export function redraw() {
   });
 }
 
-/** Forgets all data, because the visitor has changed. */
-export function reload() {
-  drop(() => true);
+/** Forgets all data, or that of one kind. @param {string} [kind] The first part of an identity. */
+export function reload(kind) {
+  drop((entry) => !kind || entry.kind === kind);
   redraw();
 }
 
@@ -63,8 +63,8 @@ export function resource(identity, load, everyMs, group) {
   const name = JSON.stringify(identity);
   let entry = entries.get(name);
   if (!entry) {
-    const data = [...entries.values()].find((other) => group && other.group === group)?.data;
-    entry = { abort: new AbortController(), isUsed: true, group, data };
+    const { data, loadedAt } = [...entries.values()].find((other) => group && other.group === group) ?? {};
+    entry = { kind: identity[0], abort: new AbortController(), isUsed: true, group, data, loadedAt };
     entries.set(name, entry);
     keepFresh(/** @type {Resource<T>} */ (entry), entry.abort.signal, load, everyMs);
   }
@@ -89,6 +89,7 @@ async function keepFresh(entry, signal, load, everyMs) {
   while (!signal.aborted) {
     try {
       entry.data = await load(signal, entry.data);
+      entry.loadedAt = Date.now();
       entry.error = undefined;
     } catch (error) {
       entry.error = error instanceof CallError ? error : new CallError(String(error));

@@ -2,6 +2,7 @@
 
 import { folders, show } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
+import { span } from "../lib/format.js";
 import { link, linkWith } from "../lib/route.js";
 import { askForLogin } from "../views/login.js";
 
@@ -19,15 +20,22 @@ export function card({ id, title, note, tools }, ...body) {
 }
 
 /**
- * Shows a resource, or why it is missing. After a failure the last data stays, below the error.
+ * Shows a resource, or why it is missing. After a failure the last data stays below the error, dimmed and with its age.
  * @template T @param {Resource<T>} resource @param {(data: T) => Child} view @returns {Child}
  */
-export function loaded({ data, error }, view) {
-  const logIn = error?.isDenied && html("button", { onclick: askForLogin }, "Log in as another user");
-  const text = error?.isDenied ? "Your user has no permission to see this." : `Error: ${error?.message}.`;
-  const status = error ? html(error.isDenied ? "p.empty" : "p.error", { role: "status" }, text, " ", logIn) : undefined;
-  if (data === undefined) return status ?? html("p.empty", { "aria-busy": "true" }, "Loading\u2026");
-  return [status ?? html("p", { hidden: true }), view(data)];
+export function loaded({ data, loadedAt, error }, view) {
+  const failure = `Error: ${error?.message}.`;
+  if (data !== undefined) {
+    const age = `What follows is ${span((Date.now() - (loadedAt ?? 0)) / 1000)} old.`;
+    return [
+      error ? html("p.error.stale", { role: "status" }, failure, " ", age) : html("p", { hidden: true }),
+      view(data),
+    ];
+  }
+  if (!error) return html("p.empty", { "aria-busy": "true" }, "Loading\u2026");
+  if (!error.isDenied) return html("p.error", { role: "status" }, failure);
+  const remedy = error.remedy ?? html("button", { onclick: askForLogin }, "Log in as another user");
+  return html("p.empty", { role: "status" }, "Your user has no permission to see this. ", remedy);
 }
 
 /** @param {string} text */

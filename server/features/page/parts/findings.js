@@ -22,6 +22,11 @@ export function toneOf({ severity }) {
   return severity === "CRITICAL" ? "critical" : severity === "WARNING" ? "warning" : "plain";
 }
 
+/** The code in words, such as "No quorum". @param {Finding} finding */
+export function titleOf({ code = "" }) {
+  return visible(code.replaceAll("-", " ").replace(/^(cpu|io|.)/, (start) => start.toUpperCase()));
+}
+
 /** A finding has commands between backticks. One in a quoted name is only a character. @param {string} [text] */
 function withCode(text = "") {
   return visible(text)

@@ -1,10 +1,10 @@
-// The tree of keys. It loads one page of an open folder at a time, so its speed does not depend on the number of keys.
+// The tree of keys. It loads an open folder in pages, so its speed does not depend on the number of keys.
 
-import { bytesOf, numberOf } from "../lib/api.js";
+import { bytesOf, call, numberOf } from "../lib/api.js";
 import { fromText, show } from "../lib/bytes.js";
 import { html, submitted } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { query, redraw } from "../lib/resources.js";
+import { redraw, resource } from "../lib/resources.js";
 import { currentRoute, link, linkWith } from "../lib/route.js";
 import { empty, loaded } from "./card.js";
 
@@ -31,35 +31,39 @@ addEventListener("hashchange", () => {
   [...opened.keys()].filter(isAbove).forEach((folder) => opened.set(folder, true));
 });
 
-/** @param {Bytes} parent @param {number} level @returns {Child[]} */
-function folderRows(parent, level) {
-  const style = { "--level": String(level) };
-  const pageCount = pageCounts.get(parent) ?? 1;
-  /** @type {Child[]} */
-  const rows = [];
+/**
+ * Each page starts where the previous one ends, so they are loaded together.
+ * @param {Bytes} parent @param {number} pageCount @param {AbortSignal} signal
+ */
+async function loadPages(parent, pageCount, signal) {
+  /** @type {SpaceChild[]} */
+  const children = [];
   /** @type {string | undefined} */
   let start = "";
   for (let number = 0; number < pageCount && start !== undefined; number++) {
     /** @type {object} */
     const request = { prefix: btoa(parent), order: "KEY", count_only: true, limit: PAGE_ROWS, start };
-    // A new first page would move the starts of the others.
-    const page = query("space", request, pageCount === 1 ? REFRESH_MS : undefined);
-    if (!page.data)
-      return [
-        ...rows,
-        html(
-          "div.row",
-          { style },
-          loaded(page, () => ""),
-        ),
-      ];
-    const { children = [], next } = page.data;
-    rows.push(...children.flatMap((child) => childRows(parent, child, level, children.length === 1)));
-    start = next;
+    const page = await call("space", request, signal);
+    children.push(...(page.children ?? []));
+    start = page.next;
   }
+  return { children, hasMore: start !== undefined };
+}
+
+/** @param {Bytes} parent @param {number} level @returns {Child[]} */
+function folderRows(parent, level) {
+  const style = { "--level": String(level) };
+  const pageCount = pageCounts.get(parent) ?? 1;
+  const load = (/** @type {AbortSignal} */ signal) => loadPages(parent, pageCount, signal);
+  const folder = resource(["folder", parent, pageCount], load, REFRESH_MS, `folder ${parent}`);
+  // The top level alone says that the tree is old.
+  const status = (!folder.data || (folder.error && level === 1)) && loaded(folder, () => "");
+  if (!folder.data) return [html("div.row", { style }, status)];
+  const { children, hasMore } = folder.data;
+  const rows = children.flatMap((child) => childRows(parent, child, level, children.length === 1));
   const onclick = () => (pageCounts.set(parent, pageCount + 1), redraw());
   const more = { role: "treeitem", "aria-level": level, tabindex: -1, style, onclick };
-  return start === undefined ? rows : [...rows, html("button.row.more", more, "Show more")];
+  return [...(status ? [status] : []), ...rows, ...(hasMore ? [html("button.row.more", more, "Show more")] : [])];
 }
 
 /** @param {Bytes} parent @param {SpaceChild} child @param {number} level @param {boolean} isOnlyChild */

@@ -23,7 +23,7 @@ import { card, empty, keyName, loaded, meter, table } from "./card.js";
  */
 
 const REFRESH_MS = 10_000;
-/** A prefix with this share of the bytes is replaced by its children, as `/registry/` usually is. */
+/** A prefix with this share of the bytes is replaced by its children in the map, as `/registry/` usually is. */
 const DOMINANT_SHARE = 0.8;
 const MAX_DESCENTS = 4;
 const COLORS = 8;
@@ -50,11 +50,14 @@ async function load(prefix, signal) {
   const top = await space(prefix);
   const total = area(prefix, top.total);
   let [areas, base] = [areasOf(prefix, top), prefix];
+  /** @type {Area[]} */
+  const replaced = [];
   for (let descents = 0; descents < MAX_DESCENTS; descents++) {
     const dominant = areas.find(({ bytes, rest }) => !rest && bytes > DOMINANT_SHARE * total.bytes);
     const inside = dominant && (await space(dominant.prefix));
     if (!dominant || !inside?.children) break;
     areas = [...areas.filter((other) => other !== dominant), ...areasOf(dominant.prefix, inside)];
+    replaced.push(dominant);
     base = dominant.prefix;
   }
   const { children = [] } = await space(base, 2, 300);
@@ -62,7 +65,8 @@ async function load(prefix, signal) {
   for (const outer of areas.filter(({ rest }) => !rest)) {
     outer.parts = deeper.filter((inner) => inner.prefix !== outer.prefix && inner.prefix.startsWith(outer.prefix));
   }
-  return { total, base, areas: areas.filter(({ bytes }) => bytes > 0).sort((one, other) => other.bytes - one.bytes) };
+  areas = areas.filter(({ bytes }) => bytes > 0).sort((one, other) => other.bytes - one.bytes);
+  return { total, base, replaced, areas };
 }
 
 /** @param {Bytes} prefix */
@@ -145,16 +149,17 @@ export function spaceTable(prefix) {
   const head = { id: "space-table", title: "Largest prefixes", note: "A compaction discards the history" };
   return card(
     head,
-    loaded(spaceOf(prefix), ({ areas, total }) => {
-      const rows = areas
-        .slice(0, TABLE_ROWS)
-        .map((row, rank) => [
-          [keyName(row.prefix, linkTo(row).href), row.rest && html("span.note", {}, ` ${row.rest}`)],
-          meter(row.bytes / total.bytes, `color-${row.rest ? "none" : rank % COLORS}`),
-          count(row.keys),
-          size(row.bytes - row.history),
-          size(row.history),
-        ]);
+    loaded(spaceOf(prefix), ({ replaced, areas, total }) => {
+      const rows = [...replaced, ...areas.slice(0, TABLE_ROWS)].map((row) => [
+        [keyName(row.prefix, linkTo(row).href), row.rest && html("span.note", {}, ` ${row.rest}`)],
+        meter(
+          row.bytes / total.bytes,
+          `color-${row.rest || replaced.includes(row) ? "none" : areas.indexOf(row) % COLORS}`,
+        ),
+        count(row.keys),
+        size(row.bytes - row.history),
+        size(row.history),
+      ]);
       return table(["Prefix", "Share", "#Keys", "#Live", "#History"], rows);
     }),
   );

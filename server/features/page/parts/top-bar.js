@@ -3,12 +3,12 @@
 import { logOut, session } from "../lib/api.js";
 import { fromText, show, visible } from "../lib/bytes.js";
 import { html, submitted } from "../lib/dom.js";
-import { plural } from "../lib/format.js";
 import { health, ownMember } from "../lib/health.js";
+import { reload } from "../lib/resources.js";
 import { currentRoute, link } from "../lib/route.js";
 import { isLoginOpen } from "../views/login.js";
 import { badge } from "./card.js";
-import { toneOf } from "./findings.js";
+import { titleOf, toneOf } from "./findings.js";
 import { memberName } from "./members.js";
 
 const THEME = "graven-theme";
@@ -34,21 +34,26 @@ function status() {
   const { data, error } = health();
   if (error) return badge("No response", "critical");
   if (!data) return undefined;
-  const { findings = [] } = data;
-  // Notes alone leave the cluster healthy, but each has a card, and so counts.
-  const worst = findings.find(({ severity }) => severity);
+  const { findings = [], members = [] } = data;
+  // Notes alone leave the cluster healthy.
+  const [worst, ...others] = findings.filter(({ severity }) => severity);
+  const silent = members.filter(({ error }) => error);
+  const who = silent.length === 1 ? memberName(silent[0]) : `${silent.length} of ${members.length}`;
   const own = ownMember(data);
   return [
     html("span.note", {}, own && memberName(own)),
-    worst ? badge(plural(findings.length, "finding"), toneOf(worst)) : badge("Healthy", "good"),
+    worst && badge([titleOf(worst), others.length > 0 && ` +${others.length}`], toneOf(worst)),
+    silent.length > 0 ? badge(`${who} not responding`, "critical") : worst ? undefined : badge("Healthy", "good"),
   ];
 }
 
 function searchForm() {
   const { prefix, search = "", scope } = currentRoute().parameters;
-  const onsubmit = submitted((field) =>
-    location.assign(link("keys", { prefix, scope, search: fromText(field("search")) })),
-  );
+  const onsubmit = submitted((field) => {
+    location.assign(link("keys", { prefix, scope, search: fromText(field("search")) }));
+    // The same search leaves the URL as it is.
+    reload("search");
+  });
   const label = prefix ? `Search below ${show(prefix)}` : "Search keys and values";
   const input = { id: "search", name: "search", value: show(search), placeholder: label, "aria-label": label };
   return html(

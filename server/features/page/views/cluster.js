@@ -2,7 +2,7 @@
 
 import { numberOf } from "../lib/api.js";
 import { html } from "../lib/dom.js";
-import { id, plural } from "../lib/format.js";
+import { id, integer, plural } from "../lib/format.js";
 import { health, ownMember } from "../lib/health.js";
 import { card, loaded } from "../parts/card.js";
 import { deletionList } from "../parts/deletions.js";
@@ -19,7 +19,7 @@ function summary(data) {
   const { members = [], header } = data;
   const up = `${members.filter(({ error }) => !error).length} of ${plural(members.length, "member")} responding`;
   const leader = members.some(({ is_leader }) => is_leader)
-    ? `term ${numberOf(ownMember(data)?.facts?.term)}`
+    ? `term ${integer(numberOf(ownMember(data)?.facts?.term))}`
     : "no leader";
   const witness = members.some(({ facts }) => facts?.witness) ? ["with a witness"] : [];
   return [up, ...witness, leader, `cluster ${id(header?.cluster_id)}`].join(" \u00b7 ");
@@ -27,10 +27,12 @@ function summary(data) {
 
 export function clusterView() {
   const found = health();
+  const findings = found.data && loaded(found, ({ findings = [] }) => findingList(findings));
+  const note = found.data && !found.error && summary(found.data);
   return [
-    findingList(found.data?.findings ?? []),
+    html("div.stack", { hidden: !found.data || !(found.error || found.data.findings) }, findings),
     recordCharts(),
-    card({ id: "members", title: "Members", note: found.data && summary(found.data) }, loaded(found, memberTable)),
+    card({ id: "members", title: "Members", note }, loaded(found, memberTable)),
     html("div.columns", {}, eventList(), deletionList()),
     html("div.columns", {}, spaceMap(""), heatMap("", "brief")),
   ];

@@ -191,10 +191,10 @@ async fn make_call(session: &Session, gateway_path: &str, body: Bytes) -> HttpRe
         Code::PermissionDenied | Code::Unauthenticated => 403,
         _ => 502,
     };
-    HttpResponse {
-        status,
-        ..HttpResponse::json(json!({"code": code as i32, "message": message}).to_string())
-    }
+    // The page shows it in place of its login.
+    let remedy = (code == Code::PermissionDenied).then_some("Restart gravenctl console with another --user.");
+    let body = json!({"code": code as i32, "message": message, "remedy": remedy});
+    HttpResponse { status, ..HttpResponse::json(body.to_string()) }
 }
 
 /// Of etcd's methods, only Range. A login would give the browser a token that can write.
