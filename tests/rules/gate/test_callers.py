@@ -11,7 +11,7 @@ ROOT = Path(__file__).resolve().parents[3]
 NOT_CHECKS = (
     # Measurements without a verdict.
     "bench/scripts/disk/cold", "bench/scripts/disk/large", "bench/scripts/redis", "tests/times",
-    "tests/release/pages/console_speed.py",
+    "bench/scripts/clients", "tests/release/pages/console_speed.py",
     # These write files of the repository.
     "tests/compat/formats/make", "tests/compat/formats/make-library", "tests/release/pages/console_picture.py",
     # Libraries and wrappers of tests.
