@@ -28,6 +28,33 @@ pub(crate) struct Activity {
     /// The new bytes before compression, divided by those after it.
     pub(crate) log_compression: Option<f64>,
     pub(crate) database_compression: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cpu_quota: Option<UsedQuota>,
+}
+
+/// The CPU quota of a cgroup that has throttled the member most.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct UsedQuota {
+    pub(crate) cpus: f64,
+    pub(crate) throttled_seconds: f64,
+}
+
+impl UsedQuota {
+    fn between(before: &str, after: &str) -> Option<UsedQuota> {
+        let all = |page: &str| {
+            let lines = page.lines().filter(|line| line.starts_with("graven_cgroup_throttled_seconds_total"));
+            Vec::from_iter(lines.filter_map(Series::parse).filter(|one| one.label("resource") == "cpu"))
+        };
+        let earlier = all(before);
+        let used = all(after).into_iter().filter_map(|series| {
+            let same = earlier.iter().find(|one| one.label("limit") == series.label("limit"));
+            let throttled_seconds = series.value - same.map_or(0.0, |one| one.value);
+            let cpus: f64 = series.label("limit").parse().ok()?;
+            ((cpus + throttled_seconds).is_finite() && throttled_seconds > 0.0)
+                .then_some(UsedQuota { cpus, throttled_seconds })
+        });
+        used.max_by(|one, other| one.throttled_seconds.total_cmp(&other.throttled_seconds))
+    }
 }
 
 impl Activity {
@@ -45,6 +72,7 @@ impl Activity {
         Some(Activity {
             other_write_seconds: if is_etcd { other.into_iter().filter_map(growth).sum() } else { 0.0 },
             cpu_seconds: growth("process_cpu_seconds_total")?,
+            cpu_quota: UsedQuota::between(before, after),
             writes: growth(APPLIED)?,
             syncs: growth("etcd_disk_wal_fsync_duration_seconds_count")?,
             sync_seconds: growth("etcd_disk_wal_fsync_duration_seconds_sum")?,
@@ -225,6 +253,21 @@ mod tests {
         assert_eq!(server_name(etcd).unwrap(), "etcd 3.7.1");
         assert_eq!(server_name(&graven).unwrap(), "Graven 0.4.0");
         assert_eq!(server_name("up 1"), None);
+    }
+
+    #[test]
+    fn only_a_quota_that_has_throttled_during_the_load_counts() {
+        let page = |own: f64, parent: f64| {
+            let series = [("1", "cpu", own), ("2.5", "cpu", parent), ("9", "io", 9.0 * parent)];
+            let line = |(limit, resource, seconds)| {
+                let labels = format!("limit=\"{limit}\",resource=\"{resource}\"");
+                format!("graven_cgroup_throttled_seconds_total{{{labels}}} {seconds}\n")
+            };
+            series.map(line).concat()
+        };
+        let used = UsedQuota::between(&page(70.0, 1.0), &page(71.0, 9.0));
+        assert_eq!(used, Some(UsedQuota { cpus: 2.5, throttled_seconds: 8.0 }));
+        assert_eq!(UsedQuota::between(&page(70.0, 1.0), &page(70.0, 1.0)), None);
     }
 
     fn totals(applied: u64, raft: f64, apply: f64) -> StageTotals {

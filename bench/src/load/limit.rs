@@ -17,6 +17,8 @@ const MAX_SYNCS_PER_REQUEST: f64 = 4.0;
 const LARGE_SYNC_BYTES: f64 = 128.0 * 1024.0;
 /// `--clients` holds an open loop back if this share of the requests finds no free client.
 const MANY_QUEUED: f64 = 0.5;
+/// A CPU quota is the limit if it is used up for this share of the time. The member's figure can be a second old.
+const OFTEN_THROTTLED: f64 = 0.25;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Limit {
@@ -34,6 +36,8 @@ pub(crate) enum Cause {
     Disk,
     /// The CPUs that the generator and the server share.
     Machine,
+    /// Of the server's cgroup.
+    CpuQuota,
     Server,
 }
 
@@ -82,6 +86,15 @@ fn cause(document: &Document) -> (Cause, String) {
     let is_serial = load.rate.is_none() && load.clients <= load.threads;
     let waiting = if is_serial && waiting < 2.0 * running { 0.0 } else { waiting };
     let member = results.member.unwrap_or_default();
+    if let Some(quota) = member.cpu_quota
+        && let throttled = quota.throttled_seconds / seconds
+        && throttled >= OFTEN_THROTTLED
+    {
+        let (cpus, throttled) = (quota.cpus, share(throttled));
+        let text =
+            format!("the server's quota of {cpus} CPUs, which throttles it during {throttled} of the time");
+        return (Cause::CpuQuota, text);
+    }
     if let Some(stages) = &results.stages
         && let busy = member.writes / seconds / stages.max_per_second
         && busy >= SATURATED.max(running)
@@ -146,7 +159,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::activity::{Activity, Stages};
+    use crate::activity::{Activity, Stages, UsedQuota};
 
     /// Ten clients of a remote member, whose puts take 10 ms each, for 10 s.
     fn document(change: impl FnOnce(&mut Document, &mut ThreadUsage, &mut Activity)) -> Document {
@@ -182,6 +195,10 @@ mod tests {
         assert_eq!(by(|_, _, member| member.sync_seconds = 9.0), Cause::Disk);
         assert_eq!(by(|_, _, member| (member.sync_seconds, member.syncs) = (9.0, 9000.0)), Cause::Clients);
         assert_eq!(by(|_, _, member| member.cpu_seconds = 19.0), Cause::Server);
+        for (throttled_seconds, expected) in [(1.0, Cause::Clients), (9.0, Cause::CpuQuota)] {
+            let quota = Some(UsedQuota { cpus: 0.1, throttled_seconds });
+            assert_eq!(by(|_, _, member| member.cpu_quota = quota), expected);
+        }
         let commits =
             Activity { other_write_seconds: 9.0, syncs: 20.0, log_bytes: 1e7, ..Activity::default() };
         assert_eq!(by(|_, _, member| *member = commits), Cause::Disk);

@@ -198,9 +198,21 @@ pub struct MemberDetails {
     /// The snapshots that the member sends or receives now.
     #[prost(message, repeated, tag = "201")]
     pub transfers: ::prost::alloc::vec::Vec<Finding>,
-    /// The limits of its cgroups on writes, such as "wiops=120 on device 254:0".
-    #[prost(string, tag = "202")]
-    pub write_limits: ::prost::alloc::string::String,
+    /// The limits of its cgroups that it has reached within `RecentFacts.window_ms`.
+    #[prost(message, repeated, tag = "203")]
+    pub throttling: ::prost::alloc::vec::Vec<Throttling>,
+}
+/// As in the metric graven_cgroup_throttled_seconds_total.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Throttling {
+    /// "cpu" or "io".
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+    /// A number of CPUs, such as "0.5", or a limit on I/O, such as "wiops=120 on device 254:0".
+    #[prost(string, tag = "2")]
+    pub limit: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub throttled_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {

@@ -636,7 +636,12 @@ Field { number: 107, name: "leader_losses", json_name: "leaderLosses", kind: Kin
 Field { number: 108, name: "rejected_connections", json_name: "rejectedConnections", kind: Kind::Message(&GRAVENPB__REJECTEDCONNECTIONS), repeated: true, oneof: None },
 Field { number: 109, name: "failed_requests", json_name: "failedRequests", kind: Kind::Message(&GRAVENPB__FAILEDREQUESTS), repeated: true, oneof: None },
 Field { number: 201, name: "transfers", json_name: "transfers", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
-Field { number: 202, name: "write_limits", json_name: "writeLimits", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 203, name: "throttling", json_name: "throttling", kind: Kind::Message(&GRAVENPB__THROTTLING), repeated: true, oneof: None },
+] };
+static GRAVENPB__THROTTLING: Message = Message { name: "gravenpb.Throttling", fields: &[
+Field { number: 1, name: "resource", json_name: "resource", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "limit", json_name: "limit", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "throttled_ms", json_name: "throttledMs", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__FINDING: Message = Message { name: "gravenpb.Finding", fields: &[
 Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },

@@ -17,7 +17,7 @@ use net::front::Counters;
 use net::front::grpc::CallId;
 use net::front::loops::LoopId;
 use net::spans::Span;
-pub(crate) use process::open_and_max_files;
+pub(crate) use process::{open_and_max_files, render_throttling};
 use prometheus::{Encoder, Registry, TextEncoder};
 pub(crate) use registry::gauge_series;
 pub(crate) use requests::{Operations, ReadTimes, Request, Times};

@@ -6,6 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use base::host::{self, KernelStats, Stat};
+use features::diagnosis::ThrottledTimes;
 use features::usage::{Figure, Figures};
 use rustix::process::{Resource, getrlimit};
 
@@ -43,6 +44,16 @@ pub(super) fn render(out: &mut String) {
     let max = getrlimit(Resource::As).current.map_or(-1.0, |limit| limit as f64);
     let help = "Maximum amount of virtual memory available in bytes.";
     gauge("process_virtual_memory_max_bytes", "gauge", help, max);
+}
+
+/// One series for each limit of the process's cgroups.
+pub(crate) fn render_throttling(times: &ThrottledTimes, out: &mut String) {
+    let (name, help) = (ThrottledTimes::METRIC, "Time during which a limit of a cgroup was used up.");
+    let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} counter");
+    for (limit, time) in &times.0 {
+        let (resource, limit) = limit.labels();
+        let _ = writeln!(out, "{name}{{limit=\"{limit}\",resource=\"{resource}\"}} {}", time.as_secs_f64());
+    }
 }
 
 pub(super) fn add_figures(figures: &mut Figures) {

@@ -173,7 +173,7 @@ def check(plane: ControlPlane, flags: argparse.Namespace) -> None:
     create(plane)
     before = stable_objects(plane)
     # A healthy control plane causes no warning.
-    plane.ctl("doctor --ignore=data-at-risk,backup-at-risk,member-paused")
+    plane.ctl("doctor --ignore=data-at-risk,backup-at-risk,member-paused,cpu-throttled")
     for name in ("used", "unused"):
         before[f"/persistentvolumes/{name}"]["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
     ids = delete(plane)

@@ -21,7 +21,7 @@ from undo import NAMESPACES, metadata, workload
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 APPS = [f"app-{number}" for number in range(5)]
 # The test has one disk.
-DOCTOR = "doctor --ignore=data-at-risk,backup-at-risk -w json || true"
+DOCTOR = "doctor --ignore=data-at-risk,backup-at-risk,cpu-throttled -w json || true"
 INTERVAL = 20
 
 

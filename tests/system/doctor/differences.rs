@@ -50,7 +50,7 @@ async fn force_new_cluster_left_on_and_data_in_memory() -> Result<()> {
     cluster[0].set_flag(&format!("--data-dir={}", dir.path().display()));
     cluster.start().await?;
     expect_first(&cluster, &[0], &[], "force-new-cluster", &["m0: "]).await?;
-    let flags = ["--ignore=member-paused,force-new-cluster"];
+    let flags = ["--ignore=member-paused,cpu-throttled,force-new-cluster"];
     expect_first(&cluster, &[0], &flags, "data-at-risk", &["m0: ", "tmpfs"]).await.map(drop)
 }
 
@@ -67,7 +67,7 @@ mod long {
         cluster[follower].set_flag("--election-timeout=50");
         cluster[follower].start()?;
         let (asked, name) = ([(follower + 1) % 3], format!("m{follower}: "));
-        let ignore = "--ignore=member-paused,member-lagging";
+        let ignore = "--ignore=member-paused,cpu-throttled,member-lagging";
         expect_first(&cluster, &asked, &[ignore], "leader-contact-lost", &[&name]).await?;
         let flags = [ignore, "--ignore=leader-contact-lost"];
         expect_first(&cluster, &asked, &flags, "settings-differ", &[&name, "--election-timeout differs"])

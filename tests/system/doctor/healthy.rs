@@ -45,9 +45,10 @@ fn start_load(cluster: &Cluster, writers: u64, pause: u64) {
 async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
     let (start, mut runs) = (Instant::now(), 0);
     while start.elapsed() < duration {
-        let output = doctor(cluster, &[runs % 3], &["--ignore=data-at-risk"]).await?;
+        let output = doctor(cluster, &[runs % 3], &["--ignore=data-at-risk,cpu-throttled"]).await?;
         ensure!(output.code == 0, "{}{}", output.stdout, output.stderr);
-        let output = doctor(cluster, &[runs % 3], &["--ignore=data-at-risk", "--since=0"]).await?;
+        let output =
+            doctor(cluster, &[runs % 3], &["--ignore=data-at-risk,cpu-throttled", "--since=0"]).await?;
         ensure!(output.stdout.ends_with("\nNo findings.\n"), "{}{}", output.stdout, output.stderr);
         let count = |word| output.stdout.matches(word).count();
         ensure!((count(" leader "), count(" follower ")) == (1, 2), "{}", output.stdout);
@@ -120,6 +121,8 @@ async fn control_characters_are_escaped_and_bad_flags_rejected() -> Result<()> {
         let output = doctor(&cluster, &[0], &[flag]).await?;
         assert_eq!((output.code, output.stdout.as_str()), (code, ""), "{flag}: {output:?}");
     }
+    let output = doctor(&cluster, &[0], &["--ignore=data-at-risk,disk-slwo"]).await?;
+    assert!(output.code == 128 && output.stderr.contains("the code \"disk-slwo\""), "{output:?}");
     Ok(())
 }
 

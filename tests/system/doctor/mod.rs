@@ -33,7 +33,7 @@ async fn doctor(cluster: &Cluster, members: &[usize], flags: &[&str]) -> Result<
     command.env_reset().args(["doctor", "--endpoints", &endpoints.join(",")]).args(flags);
     // The harness keeps the data in memory, and the machine may be busy.
     if !flags.iter().any(|flag| flag.starts_with("--ignore")) {
-        command.arg("--ignore=data-at-risk,member-paused");
+        command.arg("--ignore=data-at-risk,member-paused,cpu-throttled");
     }
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);

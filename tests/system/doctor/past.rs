@@ -62,7 +62,7 @@ async fn dropped_audit_lines() -> Result<()> {
     fs::rename(&logs, cluster.dir().join("moved"))?;
     fs::remove_dir_all(cluster.dir().join("moved"))?;
     repeat(&cluster[0].client(), 20, async |client, _| client.put("key", "").await);
-    let flags = ["--ignore=data-at-risk,member-paused,next-start-fails,member-complains"];
+    let flags = ["--ignore=data-at-risk,member-paused,cpu-throttled,next-start-fails,member-complains"];
     expect_first(&cluster, &[0], &flags, "audit-failing", &["were dropped"]).await.map(drop)
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -12,12 +13,13 @@ use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberUpdateRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use harness::test_support::{Port, Process, TestCommand, binary, server_binary};
+use harness::test_support::{MetricsPage, Port, Process, TestCommand, binary, server_binary};
 use net::tls::testing::TestCa;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use serde_json::Value;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
-use super::{doctor, expect_first, expect_none, fill, hammer, repeat};
+use super::{doctor, expect_first, expect_none, fill, hammer, repeat, report};
 
 const QUOTA_OF_8_MB: &str = "--quota-backend-bytes=8000000";
 
@@ -145,6 +147,48 @@ async fn quota_exceeded() -> Result<()> {
     expect_first(&cluster, &[0], &[], "quota-exceeded", &["NOSPACE", "alarm disarm"]).await.map(drop)
 }
 
+/// The member sees a directory of the test in place of the kernel's cgroups, in which each counter keeps rising.
+#[tokio::test]
+#[ignore = "tests/system/doctor/run"]
+async fn cpu_quota_and_io_limit() -> Result<()> {
+    let mut cluster = Plan::of(1).prepare()?;
+    let (groups, script) = (cluster[0].dir().join("cgroups"), cluster[0].dir().join("limited"));
+    fs::create_dir(&groups)?;
+    // Version 2 is mounted there if the machine also has version 1.
+    std::os::unix::fs::symlink(".", groups.join("unified"))?;
+    fs::write(groups.join("cpu.max"), "50000 100000")?;
+    fs::write(groups.join("io.max"), "8:0 wiops=100")?;
+    let mount = format!("mount --bind {groups:?} /sys/fs/cgroup; exec \"$@\"");
+    let command = format!("exec unshare --mount sh -ec '{mount}' sh {:?} \"$@\"", cluster[0].program);
+    fs::write(&script, format!("#!/bin/sh\n{command}\n"))?;
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
+    cluster[0].program = script;
+    cluster.start().await?;
+    repeat(&cluster[0].client(), 100, move |client, round| {
+        for (file, text) in [("cpu.stat", "nr_throttled "), ("io.stat", "8:0 wios=")] {
+            _ = fs::write(groups.join("new"), format!("{text}{}", round * 1000));
+            _ = fs::rename(groups.join("new"), groups.join(file));
+        }
+        async move { client.put("key", "value").await }
+    });
+    eventually("doctor names both limits, and the record has their beginning", async || {
+        let (report, _) = report(&cluster, &[0], &["--ignore=member-paused"]).await?;
+        for text in ["quota of 0.5 CPUs", "I/O limit of wiops=100 on device 8:0"] {
+            let names_it = |one: &Value| {
+                one["cause"].as_str().is_some_and(|cause| cause.contains(text))
+                    && one["severity"] == "warning"
+                    && one["since_ms"].is_number()
+            };
+            ensure!(report["findings"].as_array().into_iter().flatten().any(names_it), "{report:#}");
+        }
+        Ok(())
+    })
+    .await?;
+    let page = MetricsPage::get(cluster[0].endpoint())?;
+    ensure!(page.value(r#"graven_cgroup_throttled_seconds_total{limit="0.5",resource="cpu"}"#) > Some(0.0));
+    Ok(())
+}
+
 #[tokio::test]
 #[ignore = "tests/system/doctor/run"]
 async fn clock_drift() -> Result<()> {
@@ -224,7 +268,7 @@ mod long {
         expect_first(
             &cluster,
             &[0],
-            &["--ignore=member-paused,runaway-writer,fast-growth"],
+            &["--ignore=member-paused,cpu-throttled,runaway-writer,fast-growth"],
             "no-compaction",
             &["never compacted", "of 5 keys"],
         )

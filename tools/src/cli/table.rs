@@ -1,5 +1,6 @@
 //! Tables with box-drawing borders, and plain columns of figures and names.
 
+pub(crate) use base::text::count;
 use comfy_table::{CellAlignment, ContentLineStyle, LineStyle, Table, TableStyle, presets};
 
 const BARS: ContentLineStyle = ContentLineStyle::new('\u{2502}', '\u{2502}', '\u{2502}');
@@ -33,13 +34,6 @@ pub(crate) fn align(head: &[&str], figures: usize, rows: Vec<Vec<String>>) -> Ve
         column.set_padding((0, 2)).set_cell_alignment(alignment);
     }
     table.lines().map(|line| line.trim_end().to_owned()).collect()
-}
-
-/// A number with commas between its thousands.
-pub(crate) fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    groups.join(",")
 }
 
 #[cfg(test)]

@@ -16,10 +16,11 @@ const NOTABLE: &str =
     "member-crashed audit-failing limit-rejects quota-exceeded setting-changed cluster-changed clock-jumped";
 
 /// Findings that are only half of a trouble, and what completes them if it happened at the same time, best first.
-const COMPLETED_BY: [(&str, &str); 9] = [
+const COMPLETED_BY: [(&str, &str); 10] = [
     (
         "slow-requests requests-failed",
-        "member-restarted network-partition disk-stalled slow-network new-load member-paused load-changed leader-lost",
+        "member-restarted network-partition disk-stalled cpu-throttled io-throttled slow-network new-load member-paused \
+         load-changed leader-lost",
     ),
     ("requests-rejected requests-unsuccessful", "keys-deleted compaction load-changed new-load"),
     ("setting-changed cluster-changed", "setting-changed cluster-changed"),
@@ -34,6 +35,7 @@ const COMPLETED_BY: [(&str, &str); 9] = [
     ),
     ("member-paused slow-network", "slow-network member-paused new-load"),
     ("network-partition leader-contact-lost leader-changes slow-network", "connections-lost"),
+    ("cpu-throttled io-throttled", "slow-requests new-load"),
     ("load-changed", "keys-deleted usage-changed"),
     ("leader-changes usage-changed stuck-watcher slow-clients", "load-changed"),
 ];

@@ -6,6 +6,7 @@ use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
 
 use crate::diagnosis::diagnostic_record::{self, Timeline};
+use crate::diagnosis::is_code;
 use crate::diagnosis::observations::Observations;
 use crate::diagnosis::words::{display_name, names, remedy, sentence};
 
@@ -147,6 +148,7 @@ impl Findings {
     /// `members` is empty for a problem of the whole cluster.
     pub(crate) fn add(&mut self, members: &[&MemberReport], problem: Problem) {
         let Problem { severity, code, cause, remedy } = problem;
+        debug_assert!(is_code(code), "{code} is missing in codes.rs");
         let cause = match members {
             [] => sentence(&cause),
             _ => format!("{}: {cause}.", names(members)),

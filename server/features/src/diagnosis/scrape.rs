@@ -1,5 +1,7 @@
 //! Facts from metrics in Prometheus' text format, under etcd's names and Graven's.
 
+use std::time::Duration;
+
 use base::text::Series;
 use server_base::admin_api::gravenpb::witness_view::Problem;
 use server_base::admin_api::gravenpb::{
@@ -7,7 +9,9 @@ use server_base::admin_api::gravenpb::{
 };
 
 use crate::backup::Risk;
-use crate::diagnosis::{Counters, FailureCounts, Overload, add_backup_risk, witness_facts};
+use crate::diagnosis::{
+    CgroupLimit, Counters, FailureCounts, Overload, ThrottledTimes, add_backup_risk, witness_facts,
+};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -109,6 +113,15 @@ impl Scrape {
                 .map(|series| (series.label("grpc_method"), series.label("grpc_code"), series.value as u64))
                 .chain(overloads),
         )
+    }
+
+    /// For how long the limits of the member's cgroups have been used up since it started.
+    pub fn throttled_times(&self) -> ThrottledTimes {
+        let times = self.all(ThrottledTimes::METRIC).filter_map(|series| {
+            let limit = CgroupLimit::from_labels(series.label("resource"), series.label("limit"))?;
+            Some((limit, Duration::try_from_secs_f64(series.value).ok()?))
+        });
+        ThrottledTimes(times.collect())
     }
 
     /// False if no user or role was ever added.

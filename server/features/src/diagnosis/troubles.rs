@@ -32,7 +32,7 @@ const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
 /// Slowness and outages explain no rejection, and no change but a passing one of the ordinary load.
 const SLOW: &str = "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable \
-                    connections-lost";
+                    connections-lost cpu-throttled io-throttled";
 /// Changes whose effects last.
 const CHANGES: &str = "setting-changed cluster-changed quota-exceeded keys-deleted disk-full resource-leak";
 const REJECTIONS: &str = "requests-rejected requests-unsuccessful lock-contended handshakes-failed wrong-passwords \
@@ -43,7 +43,7 @@ const EFFECTS: [(&str, &str); 21] = [
     ("no-quorum witness-refused member-down network-partition wrong-peer-url", "peer-unreachable"),
     ("clock-drift", "clock-jumped"),
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
-    ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
+    ("disk-stalled disk-slow member-paused member-crashed cpu-throttled io-throttled", UNAVAILABLE),
     ("member-down network-partition member-crashed", "slow-network"),
     ("too-many-connections", "endpoint-unreachable wrong-client-url"),
     ("no-quorum witness-refused", "member-down"),
@@ -61,6 +61,13 @@ const EFFECTS: [(&str, &str); 21] = [
     ("clients-rejected peers-rejected", "handshakes-failed member-complains"),
     ("settings-differ", "setting-changed"),
     ("backup-stale", "backup-failing member-complains"),
+];
+
+/// The same for effects on the member itself, or on a round trip from or to it.
+const OWN_EFFECTS: [(&str, &str); 3] = [
+    ("member-paused", "slow-network"),
+    ("cpu-throttled", "member-paused slow-network"),
+    ("io-throttled", "disk-slow disk-stalled checkpoints-behind"),
 ];
 
 /// Codes of rules, and the codes or series of other symptoms that begin with them. Other effects may begin much later.
@@ -91,6 +98,7 @@ pub struct Trouble {
     /// The cause without the period and what is related. Each further finding of the same kind adds one.
     pub(crate) causes: Vec<String>,
     pub(crate) evidence: Vec<String>,
+    far_end: Option<u64>,
     /// Otherwise it is a finding of the rules.
     is_from_record: bool,
 }
@@ -125,9 +133,21 @@ impl Trouble {
             || others.code == "member-complains";
         let has_effect =
             |(causes, effects): &(&str, &str)| is_among(&own.code, causes) && is_among(&others.code, effects);
-        let is_effect = can_affect && !is_apart && EFFECTS.iter().any(has_effect);
+        // Slight pauses, or those of a host that is busy for all, leave a slow link unexplained.
+        let is_clear =
+            own.code != "member-paused" || (own.severity() > Severity::Note && own.members.len() == 1);
+        let is_own_effect = is_clear
+            && is_own_effect((&own.code, &own.members), (&others.code, &others.members), other.far_end);
+        let is_effect = can_affect && !is_apart && (EFFECTS.iter().any(has_effect) || is_own_effect);
         is_present(self) && is_present(other) && (is_same || (is_effect && own.severity >= others.severity))
     }
+}
+
+/// The cause and the effect are each a code and its members.
+fn is_own_effect(cause: (&str, &[u64]), effect: (&str, &[u64]), far_end: Option<u64>) -> bool {
+    let is_affected = |id: &u64| cause.1.contains(id);
+    OWN_EFFECTS.iter().any(|(causes, effects)| is_among(cause.0, causes) && is_among(effect.0, effects))
+        && (effect.1.iter().all(is_affected) || far_end.as_ref().is_some_and(is_affected))
 }
 
 /// Worst first.
@@ -181,6 +201,15 @@ fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
     for pause in symptoms.iter_mut().filter(|one| one.code == "member-paused" && one.members.len() > 1) {
         if links.iter().any(|link| link.weight >= 1.0 && belongs_to(pause, link)) {
             pause.weight = MILD;
+        }
+    }
+    // The kernel's counter of a limit says more than the delays that follow from it.
+    let limits = Vec::from_iter(symptoms.iter().filter(|one| one.code.ends_with("-throttled")).cloned());
+    for limit in limits {
+        for one in symptoms.iter_mut().filter(|one| belongs_to(one, &limit)) {
+            if is_own_effect((limit.code, &limit.members), (one.code, &one.members), one.far_end) {
+                one.weight = one.weight.min(limit.weight / 2.0);
+            }
         }
     }
     symptoms.sort_by_key(|one| {
@@ -280,6 +309,7 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
         until_ms: (!first.is_ongoing).then_some(first.last_ms),
         related: related.map(|(code, text)| (code.to_owned(), plain(&text))).collect(),
         evidence: group.iter().filter_map(|one| one.evidence.as_deref()).map(plain).collect(),
+        far_end: first.far_end,
         is_from_record: true,
         ..finding.sorted().remove(0).into()
     }

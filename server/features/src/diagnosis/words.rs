@@ -41,7 +41,7 @@ pub(crate) fn amount(value: f64, unit: &str) -> String {
         "bytes" => text::byte_size(value as u64),
         "us" => duration(value as u64),
         _ if value < 10.0 && value.fract() > 0.0 => format!("{value:.1}"),
-        _ => format!("{value:.0}"),
+        _ => text::count(value.round() as u64),
     }
 }
 
@@ -104,18 +104,26 @@ pub(crate) fn remedy(code: &str) -> &'static str {
     match code {
         "member-crashed" => "Read its log, and look for disk errors, the OOM killer or a liveness probe.",
         "member-restarted" => "Unless that was intended, ask its service manager why it ended.",
-        "member-paused" => "Check its CPU limit, swapping, and pauses of its container or virtual machine.",
+        "member-paused" => "Check for swapping, busy CPUs, and pauses of its container or virtual machine.",
+        "cpu-throttled" => {
+            "Raise or remove that quota: a container's CPU limit, or CPUQuota= in systemd. It may be set on a parent \
+             cgroup, and be used up by other processes there."
+        }
+        "io-throttled" => {
+            "Raise or remove that limit: io.max or blkio.throttle of the cgroup, or IOWriteIOPSMax= and the like in \
+             systemd. It may be set on a parent cgroup, and be used up by other processes there."
+        }
         "member-lagging" => "Unless it has just started, check its disk, CPU and network.",
         "member-complains" => "The member's log has the full lines.",
         "keys-deleted" => "`gravenctl deleted` lists the deletions and how to undo them.",
         "resource-leak" => "Unless that is intended, find the client with `gravenctl top`.",
         "disk-full" => "Remove other files from the disk, or enlarge it. The member needs no restart.",
         "leader-changes" | "election" | "leader-lost" => {
-            "Unless restarts or `move-leader` explain it, look for disk stalls, CPU limits and packet loss. \
+            "Unless restarts or `move-leader` explain it, look for disk stalls and packet loss. \
              --election-timeout should be ten round trips between members or more."
         }
         "disk-slow" => {
-            "Look for other programs on the disk and for a limit of IOPS. `graven-disk check DIR` tests a disk, and \
+            "Look for other programs on the disk and for the volume's limit of IOPS. `graven-disk check DIR` tests a disk, and \
              --wal-dir puts the log on a faster one."
         }
         "disk-stalled" => {
@@ -127,7 +135,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "peer-unreachable" => "Check that member's log for that time, and the network to it.",
         "clock-jumped" => "Check NTP on that machine, and whether it was suspended.",
         "handshakes-failed" => "The member's log has the address and the reason.",
-        "slow-network" => "Check the network between these members, and their CPU limits.",
+        "slow-network" => "Check the network between these members.",
         "backup-failing" => "Check --backup-url, its credentials and space, and --backup-key-file.",
         "audit-failing" => "Check the space and the speed of --audit-log-path, or the reader of its pipe.",
         "next-start-fails" => "Correct that before the member restarts.",

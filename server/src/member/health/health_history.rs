@@ -1,21 +1,23 @@
 //! The last readings of the member's counters, so that `Diagnose` reports recent figures instead of totals.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use features::backup::Risk;
-use features::diagnosis::{Counters, FailureCounts};
+use features::diagnosis::{Counters, FailureCounts, ThrottledTimes};
 use server_base::admin_api::gravenpb::{MemberDetails, RecentFacts, Setting};
 use tokio::sync::Semaphore;
 
+use super::throttling::ThrottleMeter;
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::config::{AuthTokens, AutoCompaction, Config, Security};
 use crate::member::IDLE_INTERVAL;
+use crate::metrics::render_throttling;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Between readings, the task sleeps in steps of this length. A step that ends late by as much again is a pause.
@@ -46,7 +48,7 @@ pub(super) struct HealthHistory {
     readings: Mutex<Readings>,
     /// The sum of all pauses.
     pub(super) paused_us: AtomicU64,
-    /// The sum of the shorter delays, such as those of a CPU quota.
+    /// The sum of the shorter delays, such as those on a busy machine.
     pub(super) cpu_wait_us: AtomicU64,
     /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
     disk_query: Arc<Semaphore>,
@@ -69,10 +71,23 @@ impl HealthHistory {
         self.settings.get().cloned().unwrap_or_default()
     }
 
-    fn add_reading(&self, now: Instant, counters: Counters, failures: FailureCounts, term: u64) {
+    fn add_reading(
+        &self,
+        now: Instant,
+        counters: Counters,
+        failures: FailureCounts,
+        throttled: ThrottledTimes,
+        term: u64,
+    ) {
         let mut readings = lock(&self.readings);
         readings.record(now, counters, term);
         readings.failures.push_back((now, failures));
+        readings.throttled.push_back((now, throttled));
+    }
+
+    /// As of the last reading.
+    pub(super) fn throttled_times(&self) -> ThrottledTimes {
+        lock(&self.readings).throttled.back().map(|(_, times)| times.clone()).unwrap_or_default()
     }
 
     /// The free and total bytes of the member's fullest file system.
@@ -106,6 +121,7 @@ struct Readings {
     leader_term: u64,
     slow_watchers_since: Option<Instant>,
     failures: VecDeque<(Instant, FailureCounts)>,
+    throttled: VecDeque<(Instant, ThrottledTimes)>,
     /// When each pause ended, and its length.
     pauses: VecDeque<(Instant, Duration)>,
 }
@@ -138,6 +154,7 @@ impl Readings {
         // The next reading is compared with the last one.
         let last = self.counters.back().map(|(at, _)| *at);
         self.counters.retain(|(at, _)| now - *at <= WINDOW || Some(*at) == last);
+        self.throttled.retain(|(at, _)| now - *at <= WINDOW || Some(*at) == last);
         self
     }
 
@@ -171,16 +188,24 @@ impl Member {
             has_auto_compaction: config.auto_compaction != AutoCompaction::Off,
             backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
         });
+        let meter = ThrottleMeter::new(Path::new("/"), &self.health.settings().directories);
+        let member = Arc::downgrade(self);
+        self.metrics().on_render(move |text| {
+            if let Some(member) = member.upgrade() {
+                render_throttling(&member.health.history.throttled_times(), text);
+            }
+        });
         let member = Arc::clone(self);
-        self.tasks.spawn(async move { member.read_counters_regularly().await });
+        self.tasks.spawn(async move { member.read_counters_regularly(meter).await });
     }
 
     /// Never returns.
-    async fn read_counters_regularly(&self) {
+    async fn read_counters_regularly(&self, mut meter: ThrottleMeter) {
         loop {
             let counters = self.health_counters();
             let now = self.now();
-            self.health.history.add_reading(now, counters, self.failure_counts(), self.status.term());
+            let (failures, throttled) = (self.failure_counts(), meter.read(now));
+            self.health.history.add_reading(now, counters, failures, throttled, self.status.term());
 
             let is_idle = self.handles.activity.is_idle();
             self.advance_record(is_idle);
@@ -222,8 +247,10 @@ impl Member {
         let failures = self.failure_counts();
         let mut readings = lock(&self.health.history.readings);
         readings.expire(self.now());
+        let throttled = readings.throttled.back().zip(readings.throttled.front());
         MemberDetails {
             member_id: self.member_id(),
+            throttling: throttled.map(|((_, last), (_, oldest))| last.since(oldest)).unwrap_or_default(),
             paused_ms: readings.pauses.iter().map(|(_, pause)| pause.as_millis() as u64).sum(),
             leader_losses: readings.leader_losses.iter().map(|(_, count)| count).sum(),
             failed_requests: readings

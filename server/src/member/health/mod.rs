@@ -2,12 +2,13 @@
 //!
 //! Only `availability.rs` and the phase of the start change what the member serves. That file also detects write stalls
 //! for the probes. The other files observe the member: for the metrics (`metrics_scrape.rs`), `gravenctl doctor`
-//! (`health_history.rs`) and the diagnostic record (`recording.rs`).
+//! (`health_history.rs`, `throttling.rs`) and the diagnostic record (`recording.rs`).
 
 mod availability;
 mod health_history;
 mod metrics_scrape;
 mod recording;
+mod throttling;
 
 use std::sync::{Arc, OnceLock};
 

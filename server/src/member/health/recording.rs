@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use base::threads::{self, lock};
+use features::diagnosis::CgroupLimit;
 use features::limiter;
 use features::usage::{DiagnosticRecord, Figure, Figures};
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember, Setting, StartCheck};
@@ -164,6 +165,12 @@ impl Member {
             (Figure::NoLeader, (status.leader() == 0).into()),
         ] {
             figures.add(figure, "", value);
+        }
+        for (limit, time) in self.health.history.throttled_times().0 {
+            match limit {
+                CgroupLimit::Cpu(cpus) => figures.add(Figure::CpuThrottled, &cpus, time.as_micros() as u64),
+                CgroupLimit::Io(limit) => figures.add(Figure::IoThrottled, &limit, time.as_micros() as u64),
+            }
         }
         for id in self.unreachable_peers() {
             figures.add(Figure::PeerUnreachable, &format!("{id:x}"), 1);

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
-use base::host::Cgroups;
 use facts::own_facts;
 use features::diagnosis::{
     self, Cluster, DEFAULT_SINCE, Observations, PeerProbe, SNAPSHOT_TRANSFER, Trouble, display_name,
@@ -158,7 +157,6 @@ const REJECTION_WINDOW: Duration = Duration::from_secs(120);
 
 fn own_details(member: &Member) -> MemberDetails {
     let mut details = member.health_details();
-    details.write_limits = Cgroups::own().describe_write_limits();
     details.transfers = own_transfers(&member.metrics().transfers, member.now());
     for (endpoint, tls) in member.health.tls_listeners() {
         let mut by_address = BTreeMap::<_, RejectedConnections>::new();

@@ -24,6 +24,7 @@ process_max_fds 1
 grpc_server_handled_total{grpc_code="InvalidArgument",grpc_method="Put"} 2e19
 graven_peer_clock_drift_seconds{To="b"} -1e19
 graven_backup_age_seconds NaN
+graven_cgroup_throttled_seconds_total{limit="1",resource="cpu"} 1e19
 graven_certificate_expiry_seconds{common_name="\"\\\n",file="f"} -1e19
 "#;
     vec![page.into()]
@@ -38,8 +39,13 @@ pub(super) fn metrics(bytes: &[u8]) {
     let mut members: Vec<_> = scrape.members().into_iter().map(report).collect();
     members[0].facts = Some(facts);
     let failed_requests = scrape.failures().since(&Default::default());
-    let details =
-        vec![MemberDetails { member_id: scrape.member_id(), failed_requests, ..Default::default() }];
+    let throttling = scrape.throttled_times().since(&Default::default());
+    let details = vec![MemberDetails {
+        member_id: scrape.member_id(),
+        failed_requests,
+        throttling,
+        ..Default::default()
+    }];
     let (records, since) = (vec![record(scrape.member_id(), bytes)], features::diagnosis::MAX_SINCE);
     let observations = Observations { details, records, since, ..Default::default() };
     let troubles = Cluster::new(members, Vec::new()).with_observations(observations).troubles(Some(&[]), &[]);

@@ -102,8 +102,12 @@ impl Cgroups {
 
     /// The lowest quota of CPU time.
     pub fn cpu_quota(&self) -> Option<CpuQuota> {
-        let quotas = self.directories("cpu").into_iter().filter_map(CpuQuota::of);
-        quotas.min_by(|one, other| one.cpus.total_cmp(&other.cpus))
+        self.cpu_quotas().min_by(|one, other| one.cpus.total_cmp(&other.cpus))
+    }
+
+    /// Any of them can stop the process, because other processes use the quotas of ancestors too.
+    pub fn cpu_quotas(&self) -> impl Iterator<Item = CpuQuota> {
+        self.directories("cpu").into_iter().filter_map(CpuQuota::of)
     }
 
     /// The time for which the quotas have stopped threads so far.

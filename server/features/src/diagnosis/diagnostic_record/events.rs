@@ -213,5 +213,5 @@ fn error_among(fields: &str) -> String {
 }
 
 pub(super) fn how_often(count: u64) -> String {
-    if count > 1 { format!(" {count} times") } else { String::new() }
+    if count > 1 { format!(" {} times", base::text::count(count)) } else { String::new() }
 }

@@ -62,11 +62,13 @@ const RARE: Figure = rate("requests", "{label} requests arrived at {}", 3.0, 10)
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 33] = [
+const FIGURES: [Figure; 35] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk averaged {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("cpu_wait", "the process waited for CPU time for at least {}", (1e5, 1e5, 15), Resource, "member-paused"),
+    harm("cpu_throttled", "a cgroup's quota of {label} CPUs throttled the process during {}", (1e5, 1e5, 10), Resource, "cpu-throttled"),
+    harm("io_throttled", "a cgroup's I/O limit of {label} throttled the process during {}", (1e5, 1e5, 10), Resource, "io-throttled"),
     harm("peer_round_trip", "a round trip to the member {label} took {}", (SLOW_US, 2e5, 10), Resource, "slow-network"),
     harm("peer_disconnects", "the connection to the member {label} was lost {} times", (ANY, ANY, 0), Resource, LOST),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
@@ -299,13 +301,16 @@ impl Reading<'_> {
             // It says more than each single outage.
             (symptom.weight, symptom.peer) = (9.0, u64::from_str_radix(&series.label, 16).ok());
         }
+        if figure.code == "slow-network" {
+            symptom.far_end = u64::from_str_radix(&series.label, 16).ok();
+        }
         if figure.series == "paused" {
             let first_ms = (points[0].value * self.length_ms(1) as f64 / 1e6) as i64;
             symptom.since_ms -= (first_ms - self.length_ms(1) / 2).clamp(0, MAX_SINCE.as_millis() as i64);
         }
         if figure.series == ERRORS.series {
             let (method, code) = series.label.split_once(' ').unwrap_or(("other", "various errors"));
-            symptom.text = format!("{size} {method} requests failed with {code}");
+            symptom.text = format!("{} {method} requests failed with {code}", amount(size, ""));
             if !["Unavailable", "DeadlineExceeded", "Internal", "DataLoss"].contains(&code) {
                 symptom.code = "requests-rejected";
                 symptom.remedy = remedy_for_rejection(method, code).unwrap_or_default();

@@ -81,6 +81,8 @@ pub(crate) struct Symptom {
     pub(crate) failure: Option<timeline::Failure>,
     /// The member that `members` could not reach.
     pub(crate) peer: Option<u64>,
+    /// The other member of a slow round trip.
+    pub(crate) far_end: Option<u64>,
     /// Too detailed for `text`.
     pub(crate) evidence: Option<String>,
     /// Of a log line or a change of the cluster.
@@ -166,6 +168,7 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
             first.weight = first.weight.max(later.weight) + if first.peer.is_some() { 0.1 } else { 0.0 };
             if later.size > first.size && later.severity >= first.severity {
                 (first.size, first.remedy, first.failure) = (later.size, later.remedy, later.failure);
+                first.far_end = later.far_end;
                 first.calls = std::mem::take(&mut later.calls);
                 first.text = std::mem::take(&mut later.text);
                 std::mem::swap(&mut first.members, &mut later.members);

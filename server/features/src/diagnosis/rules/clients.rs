@@ -1,5 +1,6 @@
 //! Clients that are rejected, or that are sent to a wrong address.
 
+use base::text;
 use server_base::admin_api::gravenpb::finding::Severity::{Note, Warning};
 use server_base::admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFacts, MemberReport};
 
@@ -42,9 +43,10 @@ pub(super) fn rejected_connections(details: &MemberDetails, port: Port) -> Optio
         Port::Client => ("clients-rejected", "client", "--trusted-ca-file"),
         Port::Peer => ("peers-rejected", "peer", "--peer-trusted-ca-file"),
     };
+    let count = text::count(count);
     let mut cause = format!("at least {count} TLS handshakes failed on the {kind} port within two minutes");
     if !most.address.is_empty() {
-        cause += &format!(", {} of them from {}", most.count, most.address);
+        cause += &format!(", {} of them from {}", text::count(most.count), most.address);
     }
     if !most.last_error.is_empty() {
         cause += &format!(" ({})", most.last_error);
@@ -67,6 +69,7 @@ fn rejected_requests(cluster: &Cluster, facts: &MemberFacts, failed: &FailedRequ
     let own = cluster.timeline(facts.member_id);
     let now_ms = own.map_or(0, |own| own.now_ms);
     let from = sender(own.as_slice(), &format!("{method} {code}"), (now_ms - GAP_MS, now_ms));
+    let count = text::count(*count);
     let cause = format!("{count} {method} requests were rejected with {code} in the last {window}{from}");
     Some(Problem::new(Warning, "requests-rejected", cause, remedy))
 }

@@ -1,6 +1,6 @@
 //! Disks that are full, stalled, slow or corrupt.
 
-use base::text::byte_size;
+use base::text::{byte_size, count};
 use server_base::admin_api::gravenpb::MemberFacts;
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
 
@@ -22,7 +22,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, corrupt);
     findings.for_each(cluster, full);
     findings.for_each(cluster, |facts| stalled(cluster, facts));
-    findings.for_each(cluster, |facts| slow(cluster, facts));
+    findings.for_each(cluster, slow);
     findings.for_each(cluster, |facts| overloaded(cluster, facts));
 }
 
@@ -60,29 +60,21 @@ fn stalled(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
     let (severity, cause) = if facts.stall_ms >= STALL_MS {
         (Critical, format!("the disk does not respond: a write has hung for {}", millis(facts.stall_ms)))
     } else if recent.stalled_syncs > 0 && paused_ms < 1000 {
-        let (count, window) = (recent.stalled_syncs, millis(recent.window_ms));
+        let (count, window) = (count(recent.stalled_syncs), millis(recent.window_ms));
         (Warning, format!("{count} of the log's writes to the disk in the last {window} took over a second"))
     } else {
         return None;
     };
-    Some(Problem::of_symptom(severity, "disk-stalled", with_write_limits(cluster, facts, cause)))
+    Some(Problem::of_symptom(severity, "disk-stalled", cause))
 }
 
-fn slow(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
+fn slow(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.syncs >= MIN_SYNCS && recent.sync_p50_us > SLOW_MEDIAN_MICROS).then(|| {
         let (median, p99) = (duration(recent.sync_p50_us), duration(recent.sync_p99_us));
         let cause = format!("durable writes to the disk take {median} (median), and {p99} at p99");
-        Problem::of_symptom(Warning, "disk-slow", with_write_limits(cluster, facts, cause))
+        Problem::of_symptom(Warning, "disk-slow", cause)
     })
-}
-
-/// A cgroup's limit on writes looks like a slow disk.
-fn with_write_limits(cluster: &Cluster, facts: &MemberFacts, cause: String) -> String {
-    match cluster.details(facts.member_id).filter(|details| !details.write_limits.is_empty()) {
-        Some(details) => format!("{cause}; its cgroup allows {}", details.write_limits),
-        None => cause,
-    }
 }
 
 fn overloaded(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
@@ -91,8 +83,11 @@ fn overloaded(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let problems = failed.filter(|failed| failed.method == Overload::METHOD).filter_map(|failed| {
         let cause = Overload::ALL.into_iter().find(|cause| cause.label() == failed.code)?;
         let code = if cause.is_of_database() { "checkpoints-behind" } else { "too-many-writes" };
-        let text =
-            format!("{}, so {} writes were rejected in the last {window}", cause.summary(), failed.count);
+        let text = format!(
+            "{}, so {} writes were rejected in the last {window}",
+            cause.summary(),
+            count(failed.count)
+        );
         (failed.count > 0).then(|| Problem::new(Warning, code, text, cause.remedy()))
     });
     problems.collect()

@@ -1,6 +1,6 @@
 //! Clients that harm the cluster.
 
-use base::text::byte_size;
+use base::text::{byte_size, count};
 use server_base::admin_api::gravenpb::finding::Severity::{Note, Warning};
 use server_base::admin_api::gravenpb::{LoadFacts, MemberFacts};
 
@@ -91,7 +91,8 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
         Some(load) => {
             let (who, place, bytes) =
                 (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
-            let cause = format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", load.writes);
+            let cause =
+                format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", count(load.writes));
             let remedy = format!(
                 "Unless intended, stop that load. {} A compaction frees what it has overwritten, but also discards the \
                  history that `gravenctl undo` needs.",
@@ -128,7 +129,7 @@ fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
         _ if behind_ms < STUCK_WATCHER_MS => return None,
         Some(slowest) if slowest.lag_revisions < STUCK_WATCHER_REVISIONS => return None,
         Some(slowest) => {
-            let (who, lag) = (client(&slowest.client), slowest.lag_revisions);
+            let (who, lag) = (client(&slowest.client), count(slowest.lag_revisions));
             format!("a watcher of {who} is {lag} revisions behind")
         }
         None => format!("watchers have been behind the store for {}", millis(behind_ms)),
@@ -140,6 +141,7 @@ fn open_files(facts: &MemberFacts) -> Option<Problem> {
     let (open, max) = (facts.open_files, facts.max_open_files);
     let usable = max - if facts.graven_version.is_empty() { 0 } else { RESERVED_FILES.min(max / 2) };
     (open.saturating_mul(100).checked_div(usable)? >= MAX_OPEN_FILES_PERCENT).then(|| {
+        let (open, max) = (count(open), count(max));
         let cause = format!("{open} of {max} file descriptors are in use. Near that, new connections fail");
         let remedy = "Look for a client that leaks connections with `gravenctl top`, or raise the limit (LimitNOFILE).";
         Problem::new(Warning, "too-many-connections", cause, remedy)
@@ -149,7 +151,7 @@ fn open_files(facts: &MemberFacts) -> Option<Problem> {
 fn wrong_passwords(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.rejected_logins > 0).then(|| {
-        let (count, window) = (recent.rejected_logins, millis(recent.window_ms));
+        let (count, window) = (count(recent.rejected_logins), millis(recent.window_ms));
         let cause =
             format!("{count} logins in the last {window} were rejected after too many wrong passwords");
         Problem::of_symptom(Warning, "wrong-passwords", cause)

@@ -1,6 +1,7 @@
-//! The rules, by subject. Each file starts with its thresholds. docs/DOCTOR.md lists the codes.
+//! The rules, by subject. Each file starts with its thresholds. `codes.rs` lists the codes.
 
 mod availability;
+mod cgroups;
 mod clients;
 mod data;
 mod disks;
@@ -27,6 +28,7 @@ use crate::diagnosis::words::names;
 
 /// Causes come before their effects: a stalled disk makes a member lag, and a runaway writer fills the quota.
 pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {
+    cgroups::apply(cluster, findings);
     disks::apply(cluster, findings);
     findings.for_each(cluster, |facts| {
         clients::rejected_connections(cluster.details(facts.member_id)?, clients::Port::Peer)

@@ -1,9 +1,11 @@
 //! The rules that need more than the members' facts.
 
-use server_base::admin_api::gravenpb::{FailedRequests, MemberDetails, RejectedConnections, Setting};
+use server_base::admin_api::gravenpb::{
+    FailedRequests, MemberDetails, RejectedConnections, Setting, Throttling,
+};
 
 use super::tests::healthy;
-use crate::diagnosis::{ClientUrlCheck, Cluster, DataReading, Observations};
+use crate::diagnosis::{ClientUrlCheck, Cluster, DataReading, Observations, Scrape, ThrottledTimes, Trouble};
 
 fn observations() -> Observations {
     let details = |member_id| MemberDetails {
@@ -36,6 +38,11 @@ fn failed(method: &str, code: &str, count: u64) -> Vec<FailedRequests> {
     vec![FailedRequests { method: method.into(), code: code.into(), count }]
 }
 
+fn throttled(resource: &str, limit: &str, seconds: u64) -> Vec<Throttling> {
+    let page = format!("{}{{limit=\"{limit}\",resource=\"{resource}\"}} {seconds}", ThrottledTimes::METRIC);
+    Scrape::parse(&page).throttled_times().since(&ThrottledTimes::default())
+}
+
 fn unreachable(url: &str) -> Vec<ClientUrlCheck> {
     vec![ClientUrlCheck { member_id: 1, url: url.into(), responder: Err("refused".into()) }]
 }
@@ -61,6 +68,8 @@ fn thresholds() {
         ("", |o| o.details[0].paused_ms = 5999),
         ("Warning member-paused [1]", |o| o.details[0].paused_ms = 6000),
         ("Warning member-paused [1]", |o| o.details[0].paused_ms = u64::MAX),
+        ("", |o| o.details[0].throttling = throttled("cpu", "2", 2)),
+        ("Warning cpu-throttled [1]", |o| o.details[0].throttling = throttled("cpu", "2", 3)),
         ("", |o| o.details[1].leader_losses = 3),
         ("Warning leader-contact-lost [2]", |o| o.details[1].leader_losses = 4),
         ("", |o| o.details[0].rejected_connections = handshakes(2, false)),
@@ -122,8 +131,7 @@ fn each_cause_of_an_overload_has_its_own_advice() {
         ("apply", "too-many-writes", "gravenctl top"),
         ("log", "too-many-writes", "the log's disk"),
     ] {
-        let scrape =
-            crate::diagnosis::Scrape::parse(&format!("graven_writes_rejected_total{{cause=\"{cause}\"}} 30"));
+        let scrape = Scrape::parse(&format!("graven_writes_rejected_total{{cause=\"{cause}\"}} 30"));
         let mut observations = observations();
         observations.details[0].failed_requests = scrape.failures().since(&Default::default());
         let findings = Cluster::new(healthy(), Vec::new()).with_observations(observations).diagnose();
@@ -134,14 +142,24 @@ fn each_cause_of_an_overload_has_its_own_advice() {
 }
 
 #[test]
-fn a_slow_disk_names_the_limit_of_its_cgroup() {
-    let mut members = healthy();
-    let recent = members[0].facts.as_mut().unwrap().recent.get_or_insert_default();
-    recent.syncs = 100;
-    recent.sync_p50_us = 50_000;
-    let mut observations = observations();
-    observations.details[0].write_limits = "wiops=20 on device 8:0".into();
-    let findings = Cluster::new(members, Vec::new()).with_observations(observations).diagnose();
-    let slow = findings.iter().find(|finding| finding.code == "disk-slow").unwrap();
-    assert!(slow.cause.ends_with("; its cgroup allows wiops=20 on device 8:0."), "{slow:?}");
+fn a_limit_that_is_reached_explains_only_its_own_member() {
+    let briefs = |throttling, slow: usize| {
+        let (mut members, mut observations) = (healthy(), observations());
+        members[slow].facts.as_mut().unwrap().recent.get_or_insert_default().sync_p50_us = 50_000;
+        observations.details[slow].paused_ms = 9000;
+        observations.details[0].throttling = throttling;
+        let troubles = Cluster::new(members, Vec::new()).with_observations(observations).troubles(None, &[]);
+        Vec::from_iter(troubles.iter().map(Trouble::brief))
+    };
+    let io = || throttled("io", "wiops=20 on device 8:0", 29);
+    for (throttling, slow, codes, cause) in [
+        (io(), 0, "io-throttled member-paused", "I/O limit of wiops=20 on device 8:0"),
+        (io(), 1, "io-throttled disk-slow member-paused", "during 29 s of the last 30 s"),
+        (throttled("cpu", "0.1", 99), 0, "cpu-throttled disk-slow", "quota of 0.1 CPUs"),
+        (throttled("cpu", "0.1", 99), 1, "cpu-throttled disk-slow member-paused", "30 s of the last 30 s"),
+    ] {
+        let found = briefs(throttling, slow);
+        assert_eq!(Vec::from_iter(found.iter().map(|one| one.code.as_str())).join(" "), codes);
+        assert!(found[0].cause.contains(cause), "{found:?}");
+    }
 }

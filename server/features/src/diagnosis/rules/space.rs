@@ -1,6 +1,6 @@
 //! Alarms, the quota and history. All members have the same data, so each rule reports the worst of them.
 
-use base::text::byte_size;
+use base::text::{byte_size, count};
 use server_base::admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
@@ -87,7 +87,8 @@ fn is_history_unbounded(facts: &MemberFacts) -> bool {
 
 fn history(facts: &MemberFacts) -> Problem {
     let when = if facts.compact_revision <= 0 { "never compacted" } else { "not compacted in the last hour" };
-    let (revisions, keys, size) = (kept_revisions(facts), facts.keys, byte_size(facts.quota_used_bytes));
+    let (revisions, keys, size) =
+        (count(kept_revisions(facts)), count(facts.keys), byte_size(facts.quota_used_bytes));
     let cause = format!("history was {when}: {revisions} revisions of {keys} keys take {size}");
     let remedy = format!(
         "Set --auto-compaction-retention, or under Kubernetes check kube-apiserver's --etcd-compaction-interval. \

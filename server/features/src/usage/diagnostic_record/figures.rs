@@ -85,6 +85,8 @@ figures! {
     Unsuccessful "unsuccessful" Count "";
     LockWaiters "lock_waiters" Peak "";
     PeerDisconnects "peer_disconnects" Count "";
+    CpuThrottled "cpu_throttled" Count "us";
+    IoThrottled "io_throttled" Count "us";
 }
 
 impl Figure {

@@ -10,7 +10,7 @@ mod survey;
 
 use std::time::Duration;
 
-use features::diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
+use features::diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble, is_code};
 use observe::ClientPorts;
 use server_base::admin_api::gravenpb::finding::Severity;
 use survey::Survey;
@@ -79,6 +79,11 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
     let compares_data = invocation.flags.bool("compare-data");
     let with_evidence = invocation.flags.bool("evidence");
     let ignored = invocation.flags.list("ignore").to_vec();
+    if let Some(code) = ignored.iter().find(|code| !is_code(code)) {
+        return Err(Exit::bad_args(format!(
+            "--ignore: no finding has the code {code:?}. Give the word after a finding's severity, such as data-at-risk"
+        )));
+    }
     let session = Session::unauthenticated(invocation)?;
     let is_json = super::du::is_json(&session)?;
     let timeout = session.command_timeout;

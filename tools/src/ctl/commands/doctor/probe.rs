@@ -208,6 +208,7 @@ impl Probe {
         {
             facts.recent = Some(counters.since(&earlier.counters(), now - at));
             details.failed_requests = scrape.failures().since(&earlier.failures());
+            details.throttling = scrape.throttled_times().since(&earlier.throttled_times());
             facts.is_lagging = now - at >= Duration::from_secs(2) && facts.applied_index < commit_index;
         }
         let report = |(id, is_learner)| MemberReport { id, is_learner, ..MemberReport::default() };

@@ -309,6 +309,22 @@ fn a_busy_host_explains_only_slightly_slower_round_trips() {
 }
 
 #[test]
+fn a_limit_of_a_cgroup_is_the_cause_of_its_delays() {
+    for (limit, effect, code, text) in [
+        ("cpu_throttled/0.5", "paused", "cpu-throttled m2", "quota of 0.5 CPUs"),
+        ("io_throttled/wiops=9 on device 8:0", "sync_latency", "io-throttled m2", "wiops=9 on device 8:0"),
+    ] {
+        let found = lines(|record, id| {
+            if id == 2 {
+                record.set(limit, PAST, |_| 2_000_000);
+                record.set(effect, PAST, |_| 900_000);
+            }
+        });
+        assert!(matches!(&found[..], [one] if one.starts_with(code) && one.contains(text)), "{found:?}");
+    }
+}
+
+#[test]
 fn waits_for_the_cpu_and_later_pauses_are_one_finding() {
     let found = lines(|record, _| {
         record.set("cpu_wait", 150..STEPS, |_| 800_000);
@@ -428,7 +444,7 @@ fn bursts_and_rare_failures_are_stated_as_such() {
         ("requests/Snapshot", 1, ": 4 Snapshot requests arrived @"),
         ("leases_expired", 1, "leases expired at 0.2/s at times"),
         ("unsuccessful/Watch Compacted", 2, "compacted revision at 0.4/s at times"),
-        ("puts", 5000, "keys were written at 1000/s at times"),
+        ("puts", 5000, "keys were written at 1,000/s at times"),
     ] {
         let found = lines(|record, _| record.set(series, NOW, |n| if n % 3 == 0 { count } else { 0 }));
         assert!(matches!(&found[..], [one] if one.contains(text)), "{found:?}");

@@ -35,7 +35,7 @@ impl Record {
                 "keys" | "leases" | "watchers" | "connections" => (Kind::Level, ""),
                 "peer_unreachable" | "no_leader" | "lock_waiters" | "slow_watchers" => (Kind::Peak, ""),
                 "disk_stall" => (Kind::Peak, "us"),
-                "paused" | "cpu_wait" => (Kind::Count, "us"),
+                "paused" | "cpu_wait" | "cpu_throttled" | "io_throttled" => (Kind::Count, "us"),
                 "data_bytes" | "disk_free_bytes" => (Kind::Level, "bytes"),
                 _ => (Kind::Count, if name.ends_with("bytes") { "bytes" } else { "" }),
             };
@@ -89,6 +89,10 @@ impl Record {
 }
 
 fn diagnose(members: Vec<MemberReport>, since: Duration, change: impl Fn(&mut Record)) -> Vec<Trouble> {
+    Cluster::new(members, Vec::new()).with_observations(recorded(since, change)).troubles(None, &[])
+}
+
+fn recorded(since: Duration, change: impl Fn(&mut Record)) -> Observations {
     let record = |id| {
         let recorded_ms = (0..STEPS).map(|step| if step < START { 0 } else { 5000 }).collect();
         let now_ms = STEPS as i64 * 5000;
@@ -106,9 +110,7 @@ fn diagnose(members: Vec<MemberReport>, since: Duration, change: impl Fn(&mut Re
         change(&mut record);
         record.0
     };
-    let observations =
-        Observations { records: (1..=3).map(record).collect(), since, ..Observations::default() };
-    Cluster::new(members, Vec::new()).with_observations(observations).troubles(None, &[])
+    Observations { records: (1..=3).map(record).collect(), since, ..Observations::default() }
 }
 
 fn summary(troubles: &[Trouble]) -> String {
@@ -117,6 +119,24 @@ fn summary(troubles: &[Trouble]) -> String {
         .map(|one| format!("{:?} {}", one.finding.severity(), one.finding.code))
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+/// A member that is frozen again and again may report its facts, and be frozen when its record is requested.
+#[test]
+fn a_frozen_member_explains_only_its_own_slow_round_trips() {
+    for (frozen, expected) in
+        [(2, "Warning member-paused"), (3, "Warning member-paused, Warning slow-network")]
+    {
+        let mut observations = recorded(DEFAULT_SINCE, |record| match record.0.id {
+            1 => record.set("peer_round_trip/2", NOW, |_| 400_000),
+            id if id == frozen => record.0.error = "timeout".into(),
+            _ => {}
+        });
+        observations.details =
+            vec![MemberDetails { member_id: frozen, paused_ms: 20_000, ..Default::default() }];
+        let cluster = Cluster::new(healthy(), Vec::new()).with_observations(observations);
+        assert_eq!(summary(&cluster.troubles(None, &["no-record".into()])), expected);
+    }
 }
 
 #[test]
@@ -159,7 +179,7 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
                 r.writes(steps.start..steps.start + 1, "admin", "/registry/", 1, 30);
             },
         ),
-        ("Warning resource-leak", "Warning resource-leak", "leases rose from 0 to 30000", |r, steps| {
+        ("Warning resource-leak", "Warning resource-leak", "leases rose from 0 to 30,000", |r, steps| {
             r.set("leases", steps.start..STEPS, |n| 2500 * (n + 1).min(12))
         }),
         (
