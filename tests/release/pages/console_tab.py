@@ -77,16 +77,18 @@ class Tab:
         self.target, _ = self.browser.open(self.url + route, 1440, "light")
 
     def leave(self):
-        """Replaces the tab with an empty one. The member may have rejected or missed its requests."""
+        """Closes the tab. The member may have rejected or missed its requests."""
         assert [error for error in self.errors() if "Failed to load resource" not in error] == [], self.errors()
         self.browser.close(self.target)
-        self.target, _ = self.browser.open("about:blank", 1440, "light")
+        self.browser.events.clear()
+        self.target = None
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        self.browser.close(self.target)
+        if self.target:
+            self.browser.close(self.target)
 
     def wait(self, condition):
         script = WAIT_SCRIPT.replace("TIMEOUT", str(1000 * (TIMEOUT_SECONDS - 10))).replace("CONDITION", condition)
