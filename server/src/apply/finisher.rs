@@ -1,5 +1,7 @@
 //! Finishes a published batch: reads and posts its events, encodes and sends its responses, and records its metrics.
 
+use std::sync::Arc;
+
 use base::mutants::fault;
 use bytes::BytesMut;
 use engine::DeferredChanges;
@@ -10,6 +12,7 @@ use state::metrics::Executed;
 use super::request_times::{BatchTimes, RequestTimer};
 use super::simple_response::SimpleResponse;
 use super::{ChangeSink, Handles};
+use crate::watch::{ChangedKeys, Compaction, HeldCompactions};
 
 /// The lists of a batch shrink to this capacity when it is finished.
 const MAX_KEPT: usize = 4096;
@@ -24,7 +27,8 @@ const MAX_ARENAS: usize = 64;
 pub(super) struct Batch {
     pub(super) changes: Option<DeferredChanges>,
     /// Replaces `changes` after a spill: watchers read the changes up to this revision from the history.
-    pub(super) history_revision: Option<i64>,
+    pub(super) in_history: Option<(i64, ChangedKeys)>,
+    pub(super) compaction: Option<Arc<Compaction>>,
     pub(super) permissions_revoked: bool,
     pub(super) executed: Executed,
     pub(super) responses: Vec<(CallId, Response)>,
@@ -45,6 +49,7 @@ pub(super) struct Finisher {
     arenas: Vec<BytesMut>,
     responses: CompletionBatch,
     pub(super) timer: RequestTimer,
+    pub(super) held_compactions: HeldCompactions,
     has_failed: bool,
 }
 
@@ -55,13 +60,19 @@ impl Finisher {
             arenas: Vec::new(),
             responses: handles.completions.batch(),
             timer: RequestTimer::new(handles),
+            held_compactions: HeldCompactions::default(),
             has_failed: false,
         }
     }
 
+    pub(super) fn has_watchers(&self) -> bool {
+        self.changes.wants_changes()
+    }
+
     /// A snapshot at `revision` has replaced the state.
-    pub(super) fn installed(&self, revision: i64) {
-        self.changes.installed(revision);
+    pub(super) fn installed(&self, revision: i64, compact_revision: i64) {
+        self.changes.installed(revision, ChangedKeys::default());
+        self.changes.compacted(&Compaction::in_snapshot(compact_revision));
         self.changes.permissions_changed();
     }
 
@@ -73,8 +84,12 @@ impl Finisher {
         if let Some(changes) = batch.changes.take().filter(|_| self.changes.wants_changes()) {
             self.publish(changes, handles);
         }
-        if let Some(revision) = batch.history_revision.take() {
-            self.changes.installed(revision);
+        if let Some((revision, keys)) = batch.in_history.take() {
+            self.changes.installed(revision, keys);
+        }
+        if let Some(compaction) = batch.compaction.take() {
+            self.changes.compacted(&compaction);
+            self.held_compactions.add(&compaction);
         }
         if std::mem::take(&mut batch.permissions_revoked) {
             self.changes.permissions_changed();

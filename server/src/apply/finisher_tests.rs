@@ -18,6 +18,7 @@ use super::finisher::{Batch, Finisher, Response};
 use super::test_fixture::{CLOCK_READS, Fixture};
 use super::tests::put;
 use super::{ChangeSink, Handles};
+use crate::watch::ChangedKeys;
 
 #[derive(Default)]
 struct Observations {
@@ -43,7 +44,7 @@ impl ChangeSink for Arc<Mutex<Observations>> {
         !self.lock().unwrap().has_no_watchers
     }
 
-    fn installed(&self, revision: i64) {
+    fn installed(&self, revision: i64, _: ChangedKeys) {
         self.lock().unwrap().revisions.push(revision);
     }
 }
@@ -77,7 +78,7 @@ fn finishes_in_order() -> bool {
     for revision in 2..=6_i64 {
         let changes = next_changes();
         if revision == 4 {
-            finisher.installed(revision);
+            finisher.installed(revision, -1);
             continue;
         }
         let id = revision.cast_unsigned();
@@ -174,7 +175,7 @@ impl ChangeSink for PostQueue<()> {
         true
     }
 
-    fn installed(&self, _: i64) {}
+    fn installed(&self, _: i64, _: ChangedKeys) {}
 }
 
 #[test]

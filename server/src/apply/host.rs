@@ -10,7 +10,7 @@ use state::auth::AuthPolicy;
 
 use super::Handles;
 use super::simple_response::MAX_PUT_RESPONSE_BYTES;
-use crate::watch::{EventBatch, Hub};
+use crate::watch::{ChangedKeys, Compaction, EventBatch, Hub};
 use crate::wire::max_message_bytes;
 
 pub(super) struct ServerHost(pub(super) Handles);
@@ -64,7 +64,10 @@ pub(crate) trait ChangeSink: Send {
 
     /// A snapshot has replaced the state, or a batch was too large for `publish`. Readers already see the result. The
     /// changes up to `revision` are only in its history.
-    fn installed(&self, revision: i64);
+    fn installed(&self, revision: i64, keys: ChangedKeys);
+
+    /// The compact revision has changed. Follows the changes of the same batch or snapshot.
+    fn compacted(&self, _: &Arc<Compaction>) {}
 
     /// A permission may have been revoked, so watchers must be authorized again.
     fn permissions_changed(&self) {}
@@ -81,8 +84,12 @@ impl ChangeSink for Arc<Hub> {
         self.has_watchers()
     }
 
-    fn installed(&self, revision: i64) {
-        Hub::installed(self, revision);
+    fn installed(&self, revision: i64, keys: ChangedKeys) {
+        Hub::installed(self, revision, keys);
+    }
+
+    fn compacted(&self, compaction: &Arc<Compaction>) {
+        Hub::compacted(self, compaction);
     }
 
     fn permissions_changed(&self) {

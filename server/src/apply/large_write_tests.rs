@@ -18,6 +18,7 @@ use state::memory::MemoryFollower;
 use super::test_fixture::{Events, Fixture, ProposalResult};
 use super::tests::{op, put};
 use super::{ChangeSink, Ticket};
+use crate::watch::ChangedKeys;
 
 /// With this limit for changes, a batch spills after 4 MiB.
 const LIMIT_BYTES: usize = 8 << 20;
@@ -41,7 +42,9 @@ impl ChangeSink for Sink {
         self.0.publish(changes);
     }
 
-    fn installed(&self, revision: i64) {
+    fn installed(&self, revision: i64, keys: ChangedKeys) {
+        let single = |key: Bytes| KeyRange::from_etcd(key, Bytes::new());
+        assert!([0, KEYS - 1].iter().all(|number| keys.may_overlap(&single(key(*number)))));
         self.1.store(revision, Ordering::Relaxed);
     }
 }

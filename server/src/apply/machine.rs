@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
@@ -34,6 +35,7 @@ use super::stopwatch::{LogWrites, Stopwatch};
 use super::{ChangeSink, Handles, InternalProposal, Ticket, Waiter};
 use crate::kv::Failure;
 use crate::maintenance::DefragmentCalls;
+use crate::watch::{ChangedKeys, Compaction};
 
 /// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
 /// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
@@ -61,6 +63,9 @@ pub(crate) struct Applier {
     compacting: Vec<CallId>,
     /// As of the last step of maintenance.
     compact_revision: i64,
+    /// The revision and the compact revision of the last published batch.
+    published_revision: i64,
+    published_compaction: i64,
     was_sweeping: bool,
     /// Its format is raised before the store gets a sorted base. A simulation has none.
     data_dir: Option<Arc<DataDir>>,
@@ -105,6 +110,8 @@ impl Applier {
             },
             response_arena: BytesMut::with_capacity(ARENA_CHUNK_BYTES),
             compact_revision: machine.store().compact_revision(),
+            published_revision: machine.store().revision(),
+            published_compaction: machine.store().compact_revision(),
             machine,
             batch: Batch::default(),
             finisher: Finisher::new(handles, changes),
@@ -307,6 +314,16 @@ impl Applier {
         }
     }
 
+    /// The keys of the published changes from `revision` on. The watchers meet an error again, and report it.
+    #[cold]
+    fn changed_keys(&self, revision: i64) -> ChangedKeys {
+        if !self.finisher.has_watchers() {
+            return ChangedKeys::default();
+        }
+        let step = || _ = self.inspector.apply_steps.fetch_add(1, Ordering::Relaxed);
+        ChangedKeys::read(self.machine.view().contents(), revision, step).unwrap_or_default()
+    }
+
     /// Without the membership the member can neither continue nor send a snapshot.
     fn conf_state_in(&self, contents: Contents<'_>) -> Vec<u8> {
         cluster::conf_state(contents).inspect_err(|error| self.fail(error)).unwrap_or_default()
@@ -435,11 +452,20 @@ impl Apply for Applier {
             self.handles.lessor.batch_ended();
         }
         self.stopwatch.end_batch(&mut self.batch.times);
+        let compact_revision = self.store().compact_revision();
+        let has_compacted =
+            mem::replace(&mut self.published_compaction, compact_revision) != compact_revision;
+        let before_compaction = has_compacted.then(|| self.machine.view());
         let published = self.machine.publish_batch();
         let Ok((published, changes)) = published.inspect_err(|error| self.fail(error)) else { return };
         self.batch.changes = changes;
+        let revision = self.store().revision();
+        let first_revision = mem::replace(&mut self.published_revision, revision) + 1;
         if self.machine.take_changes_in_history() {
-            self.batch.history_revision = Some(self.store().revision());
+            self.batch.in_history = Some((revision, self.changed_keys(first_revision)));
+        }
+        if let Some(before) = before_compaction {
+            self.batch.compaction = Some(Compaction::in_batch(before, self.machine.view()));
         }
         if published.executed.has_puts() {
             self.handles.quota.note_added();
@@ -502,6 +528,8 @@ impl Snapshots for Applier {
             return self.fail(&error);
         }
         self.header.raft_term = self.header.raft_term.max(self.machine.last_applied().term);
-        self.finisher.installed(self.store().revision());
+        self.published_revision = self.store().revision();
+        self.published_compaction = self.store().compact_revision();
+        self.finisher.installed(self.published_revision, self.published_compaction);
     }
 }

@@ -20,6 +20,8 @@ mod auth_tests;
 #[cfg(test)]
 mod checkpoint_tests;
 #[cfg(test)]
+mod compaction_tests;
+#[cfg(test)]
 mod determinism_tests;
 #[cfg(test)]
 mod etcd_entry_tests;

@@ -22,6 +22,7 @@ use super::{Applier, ChangeSink, Dependencies, Handles, Ticket, Waiter};
 use crate::auth::Authorizer;
 use crate::config::Auth;
 use crate::metrics::Metrics;
+use crate::watch::ChangedKeys;
 
 thread_local! {
     /// How often this thread has read the clock of a fixture.
@@ -36,7 +37,7 @@ impl ChangeSink for Events {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).append(changes);
     }
 
-    fn installed(&self, _: i64) {}
+    fn installed(&self, _: i64, _: ChangedKeys) {}
 }
 
 pub(crate) struct Fixture {

@@ -57,19 +57,21 @@ struct Receiver {
 /// wait for memory, it sends nothing and leaves its claim in `stream`.
 pub(super) fn slice(
     hub: &Hub,
+    newest: &View,
     number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     claim: Option<(Claim, usize)>,
     out: &mut StreamOut<'_>,
 ) -> Result<(), engine::Error> {
-    let view = hub.reader.view();
-    cancel_lost(hub, view.contents(), stream, index, out)?;
-    cancel_compacted(hub, view.contents().oldest_change(), stream, index, out);
+    cancel_lost(hub, newest.contents(), stream, index, out)?;
+    cancel_compacted(hub, newest.contents().oldest_change(), stream, index, out);
     if !out.ready() || stream.is_fetching() {
         return Ok(());
     }
-    let current = view.revision();
+    let from = stream.unsynced_watchers().map(|(_, watcher)| watcher.next).min().unwrap_or(i64::MAX);
+    // If apply has just taken the view back, the next slice cancels the watcher.
+    let Some(view) = stream.view_with(from, newest) else { return Ok(()) };
     // Selecting a large revision is expensive, so a stream that waits does not repeat it at each wake.
     let mut earlier = None;
     if let Some((mut claim, bytes)) = claim {
@@ -79,13 +81,12 @@ pub(super) fn slice(
         };
         earlier = result.ok().map(|granted| (granted, bytes.max(max_slice_bytes(&hub.budget))));
     }
-    let Some(selection) =
-        select_or_fetch(hub, view.contents(), stream, StreamIndex { index, stream: number })?
+    let Some(selection) = select_or_fetch(hub, &view, from, stream, StreamIndex { index, stream: number })?
     else {
         return Ok(());
     };
     if let Some(revision) = selection.large_revision {
-        stream.large_revision = Some(Box::new(LargeRevision::new(hub, stream, revision)));
+        stream.large_revision = Some(Box::new(LargeRevision::new(hub, &view, stream, revision, out)));
         return Ok(());
     }
     // The watchers may have changed during the wait.
@@ -94,22 +95,8 @@ pub(super) fn slice(
         let mut claim = hub.budget.claim();
         match claim.poll_with_overdraft(selection.bytes, &stream.waker.clone().into()) {
             Poll::Ready(Ok(granted)) => reservation = Some(granted),
-            Poll::Ready(Err(status)) => {
-                let next = stream.watchers[&selection.receivers[0].watch_id].next;
-                stream.client.log_canceled_for_memory(next, &status, out.now());
-                let (watch_id, cancel_reason) =
-                    (selection.receivers[0].watch_id, status.message.into_owned());
-                let header = Some((hub.header)(current));
-                stream.sent_revision = stream.sent_revision.max(current);
-                cancel(
-                    hub,
-                    stream,
-                    index,
-                    WatchResponse { header, watch_id, cancel_reason, ..Default::default() },
-                    out,
-                );
-                return Ok(());
-            }
+            // The budget has shrunk since the selection, which the next slice repeats.
+            Poll::Ready(Err(_)) => return Ok(()),
             Poll::Pending => {
                 stream.claim = Some((claim, selection.bytes));
                 return Ok(());
@@ -126,8 +113,9 @@ pub(super) fn slice(
     drop(reservation);
     stream.unsynced.retain(|watch_id| {
         let watcher = stream.watchers.get_mut(watch_id).expect("a removed watcher leaves the set");
-        if watcher.next > current {
+        if watcher.next > newest.revision() {
             watcher.synced = true;
+            watcher.was_synced = true;
             hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
         }
         !watcher.synced
@@ -142,22 +130,23 @@ fn max_slice_bytes(budget: &MemoryBudget) -> usize {
 /// `None` if the history is not cached. The stream is then woken when it is.
 fn select_or_fetch<'v>(
     hub: &Hub,
-    view: Contents<'v>,
+    view: &'v View,
+    from: i64,
     stream: &mut StreamState,
     index: StreamIndex<'_>,
 ) -> Result<Option<Selection<'v>>, engine::Error> {
-    let watchers = || stream.unsynced_watchers().map(|(_, watcher)| watcher);
-    let from = watchers().map(|watcher| watcher.next).min().unwrap_or(i64::MAX);
     let fetched = stream.fetch.as_ref().and_then(|fetch| Some(fetch.from.main..=fetch.until()?));
     let fetched = fetched.filter(|fetched| fetched.contains(&from));
     let until = fetched.as_ref().map_or(i64::MAX, |fetched| *fetched.end());
     let select = |view| select(view, stream, index, &hub.budget, until);
     // The first slice after a fetch always runs, so a stream advances even if its pages are evicted at once.
     let is_first = fetched.is_some_and(|fetched| *fetched.start() == from);
-    let selection = if is_first { Some(select(view)) } else { view.if_cached(select).ok() };
+    let selection =
+        if is_first { Some(select(view.contents())) } else { view.contents().if_cached(select).ok() };
     if selection.is_none() {
         let from = Revision::new(from, 0);
-        stream.fetch = Some(HistoryFetch::start(&hub.fetch, &hub.reader, &stream.waker, from, watchers()));
+        let watchers = stream.unsynced_watchers().map(|(_, watcher)| watcher);
+        stream.fetch = Some(HistoryFetch::start(&hub.fetch, view.clone(), &stream.waker, from, watchers));
     }
     selection.transpose()
 }
@@ -181,7 +170,7 @@ fn select<'v>(
     let mut selection =
         Selection { events: Vec::new(), receivers: Vec::new(), bytes: 0, reached, large_revision: None };
     let Some(from) = behind.first().map(|(_, watcher)| watcher.next) else { return Ok(selection) };
-    let max_bytes = max_slice_bytes(budget);
+    let (max_bytes, max_whole_bytes) = (max_slice_bytes(budget), large_revision::max_whole_bytes(budget));
     let mut candidates = Candidates::new(index, behind.iter().map(|(receiver, _)| receiver.watch_id));
     let (mut records, mut revisions, mut last, mut largest) = (0, 0, 0, 0);
     // The revision before `last`, and the first receiver's events and bytes up to it.
@@ -240,9 +229,8 @@ fn select<'v>(
             (receiver.bytes, selection.bytes, selection.reached) = (previous_bytes, previous_bytes, previous);
             break;
         }
-        if selection.bytes > budget.overdraft_limit() {
-            // Fragments need not be in memory together.
-            selection.large_revision = behind[0].1.fragment.then_some(last);
+        if selection.bytes > max_whole_bytes {
+            selection.large_revision = Some(last);
             break;
         }
     }
@@ -265,9 +253,9 @@ fn send(
     stream: &mut StreamState,
     out: &mut StreamOut<'_>,
 ) -> Result<(), engine::Error> {
-    let (current, mut buffers) = (view.revision(), Default::default());
+    let mut buffers = Default::default();
     let mut encode = |at: &usize| selection.events[*at].encode(view, &mut buffers);
-    let header = (hub.header)(current);
+    let header = (hub.header)(selection.reached);
     let mut encoded: Vec<Option<Bytes>> = vec![None; selection.events.len()];
     for Receiver { watch_id, events, bytes } in &selection.receivers {
         let watcher = stream.watchers.get_mut(watch_id).expect("no watcher was removed since the selection");
@@ -282,7 +270,7 @@ fn send(
                 };
                 events.iter().map(encode_once).collect::<Result<_, _>>()?
             };
-            stream.sent_revision = stream.sent_revision.max(current);
+            stream.sent_revision = stream.sent_revision.max(selection.reached);
             send_events(&header, *watch_id, &parts, limit, out);
             hub.count_events(stream.loop_id, events.len());
             watcher.active = true;
@@ -327,7 +315,9 @@ fn cancel_compacted(
         Mutant::CompactionNotTold,
         stream.watchers.values_mut().filter(|_| !out.ready()).for_each(|w| w.next = w.next.max(compacted))
     );
-    let lost = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < compacted);
+    let is_held = |watcher: &Watcher| watcher.was_synced && stream.held_view(watcher.next).is_some();
+    let lost =
+        stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < compacted && !is_held(watcher));
     let lost: Vec<i64> = lost.map(|(id, _)| id).collect();
     for watch_id in lost {
         cancel_as_compacted(hub, compacted, watch_id, stream, index, out);

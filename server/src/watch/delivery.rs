@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use engine::View;
 use net::front::grpc::{Frame, LARGE_RESPONSE_BYTES, StreamOut};
 
-use super::catch_up::COPIES;
+use super::catch_up::{COPIES, SLICE_BYTES};
 use super::events::LoopBatch;
 use super::hub::Hub;
 use super::response::{self, NO_WATCHER};
@@ -26,7 +26,7 @@ pub(super) fn deliver(
         return Ok(());
     }
     let (view, mut events, mut sent) = (OnceCell::new(), Vec::new(), 0);
-    let is_between_fragments = stream.is_between_fragments();
+    let is_between_parts = stream.is_between_parts();
     for delivery in stream.deliveries.drain(..) {
         let Delivery { watch_id, revision, .. } = delivery;
         let batch = &*stream.batches[delivery.batch];
@@ -35,11 +35,12 @@ pub(super) fn deliver(
             continue;
         }
         let small = delivery.only_event().and_then(|at| batch.small_change(at, watcher));
-        let can_send = !is_between_fragments
-            && out.ready()
+        let is_ready = !is_between_parts && out.ready();
+        let can_send = is_ready
             && (small.is_some()
                 || encode_events(hub, (batch, &delivery), watcher, &view, &mut events, out.buffer())?);
         if !can_send {
+            stream.is_delayed |= is_ready;
             watcher.synced = false;
             watcher.next = revision;
             stream.unsynced.insert(watch_id);
@@ -57,6 +58,7 @@ pub(super) fn deliver(
         } else {
             let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
             response::send_events(&header, watch_id, &events, limit, out);
+            stream.is_delayed |= events.iter().map(Bytes::len).sum::<usize>() >= SLICE_BYTES;
         }
         stream.sent_revision = stream.sent_revision.max(revision);
         watcher.active = true;
@@ -134,7 +136,7 @@ impl Progress {
         // A watcher that became unsynced after the request must catch up first.
         let requested_at = stream.progress_requested_at.filter(|at| stream.is_synced_at(*at));
         let ticks = self.next_tick.is_some_and(|at| at <= out.now());
-        if (requested_at.is_none() && !ticks) || stream.is_between_fragments() {
+        if (requested_at.is_none() && !ticks) || stream.is_between_parts() {
             return None;
         }
         *seen = hub.router.advance(stream.loop_id, *seen);

@@ -26,7 +26,7 @@ impl HistoryFetch {
     /// Wakes the stream at the end.
     pub(super) fn start<'w>(
         threads: &FetchThreads,
-        reader: &engine::Reader,
+        view: View,
         waker: &StreamWaker,
         from: Revision,
         watchers: impl Iterator<Item = &'w Watcher>,
@@ -34,12 +34,10 @@ impl HistoryFetch {
         let with_previous: Vec<_> =
             watchers.filter(|watcher| watcher.previous).map(|watcher| watcher.range.clone()).collect();
         let until = Arc::new(OnceLock::new());
-        let (result, reader, waker) = (Arc::clone(&until), reader.clone(), waker.clone());
+        let (result, waker) = (Arc::clone(&until), waker.clone());
         threads.run(Some(waker.call_id()), move || {
             // The slice meets the same error, and reports it.
-            result.get_or_init(|| {
-                load(&reader.view().for_random_reads(), from, &with_previous).unwrap_or(i64::MAX)
-            });
+            result.get_or_init(|| load(&view.for_random_reads(), from, &with_previous).unwrap_or(i64::MAX));
             waker.wake();
         });
         HistoryFetch { from, until }
@@ -54,8 +52,7 @@ impl HistoryFetch {
 fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
     let mut index = Index::default();
     with_previous.iter().for_each(|range| _ = index.register(range, ()));
-    let mut changes =
-        view.contents().changes_from(from.max(Revision::new(view.contents().oldest_change(), 0)));
+    let mut changes = view.contents().changes_from(from);
     let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from.main, Vec::new());
     while let Some(change) = changes.try_next()? {
         let is_full = records >= MAX_RECORDS || bytes >= MAX_BYTES || replacing.len() >= MAX_PREVIOUS_VALUES;

@@ -12,6 +12,8 @@ use net::front::grpc::{CallId, MemoryBudget, StreamWaker};
 use net::front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
 
+use super::changed_keys::ChangedKeys;
+use super::compaction::Compaction;
 use super::events::{EventBatch, LoopBatch};
 use super::router::{Post, Router};
 use super::stream::WatchStream;
@@ -123,8 +125,13 @@ impl Hub {
 
     /// A snapshot or a very large batch has advanced the store to `revision`, so watchers read their missing events from
     /// its history. The apply thread calls this in order with the batches.
-    pub(crate) fn installed(&self, revision: i64) {
-        self.routing(|router| router.installed(revision));
+    pub(crate) fn installed(&self, revision: i64, keys: ChangedKeys) {
+        self.routing(|router| router.installed(revision, &Arc::new(keys)));
+    }
+
+    /// The apply thread calls this for every change of the compact revision, after it has passed on the changes.
+    pub(crate) fn compacted(&self, compaction: &Arc<Compaction>) {
+        self.routing(|router| router.compacted(compaction));
     }
 
     /// Wakes every stream that has watchers, so that they are authorized again.
@@ -142,7 +149,12 @@ impl Hub {
         self.router.drain(id, |post| {
             match post {
                 Post::Events(batch) => self.on_batch(id, batch),
-                Post::SnapshotInstalled { routed, revision } => self.on_installed(id, routed, revision),
+                Post::SnapshotInstalled { routed, revision, keys } => {
+                    self.on_installed(id, routed, revision, &keys)
+                }
+                Post::Compacted(compaction) => {
+                    self.state(id).streams.values_mut().for_each(|stream| stream.compacted(&compaction));
+                }
                 Post::PermissionsChanged => {
                     let state = self.state(id);
                     let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
@@ -178,13 +190,14 @@ impl Hub {
         }
     }
 
-    /// Marks every watcher as unsynced that has not received all events up to this revision.
-    fn on_installed(&self, id: LoopId, routed: i64, revision: i64) {
+    /// Marks every watcher as unsynced that may miss events up to this revision.
+    fn on_installed(&self, id: LoopId, routed: i64, revision: i64, keys: &ChangedKeys) {
         let mut state = self.state(id);
         let LoopState { seen, streams, .. } = &mut *state;
         for stream in streams.values_mut() {
-            let lagging = stream.fall_behind((*seen).max(routed), revision);
+            let lagging = stream.fall_behind((*seen).max(routed), revision, keys);
             if lagging > 0 {
+                stream.is_delayed = true;
                 self.counters.lagging.fetch_add(lagging, Ordering::Relaxed);
                 stream.waker.wake();
             }

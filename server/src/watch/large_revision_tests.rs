@@ -1,12 +1,16 @@
 //! Tests of revisions that are read in slices.
 
+use std::time::Duration;
+
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::Event;
 use bytes::Bytes;
+use net::front::grpc::Code;
 
 use super::large_revision::MAX_RECORDS;
 use super::test_harness::Harness;
 use super::tests::{cancel, create, progress, request};
+use crate::limits::UNREAD_RESPONSE_TIMEOUT;
 
 const KEYS: usize = 5 * MAX_RECORDS as usize + 3;
 const FRAGMENT_BYTES: usize = 1000;
@@ -25,11 +29,19 @@ fn fragmented(watch_id: i64) -> WatchCreateRequest {
 
 /// Has all keys at revision 2, and one stream with these watchers.
 fn start(value_bytes: usize, watchers: &[WatchCreateRequest]) -> (Harness, usize) {
+    start_with(Harness::open, value_bytes, watchers)
+}
+
+fn start_with(
+    open: fn(&mut Harness) -> usize,
+    value_bytes: usize,
+    watchers: &[WatchCreateRequest],
+) -> (Harness, usize) {
     let mut harness = Harness::new(FRAGMENT_BYTES);
     let keys = keys();
     harness.put_all(&Vec::from_iter(keys.iter().map(|key| &key[..])), &vec![b'v'; value_bytes]);
     harness.publish();
-    let stream = harness.open();
+    let stream = open(&mut harness);
     for watcher in watchers {
         harness.request(stream, &request(watcher.clone()));
     }
@@ -39,6 +51,24 @@ fn start(value_bytes: usize, watchers: &[WatchCreateRequest]) -> (Harness, usize
 
 fn delete_all(harness: &mut Harness) {
     harness.delete(&Vec::from_iter(keys().iter().map(|key| &key[..])));
+}
+
+fn with_previous(watcher: WatchCreateRequest) -> WatchCreateRequest {
+    WatchCreateRequest { prev_kv: true, ..watcher }
+}
+
+/// Puts `other` twice, and compacts at the second put.
+fn put_and_compact(harness: &mut Harness) {
+    harness.put(b"other", b"1");
+    harness.put(b"other", b"2");
+    harness.compact(harness.store.revision());
+}
+
+/// The stream's client reads nothing for so long that its history is not kept.
+fn release_history(harness: &mut Harness) {
+    harness.turn();
+    harness.release_after(Duration::ZERO);
+    harness.release_after(UNREAD_RESPONSE_TIMEOUT);
 }
 
 fn events_of(responses: &[WatchResponse], watch_id: i64) -> Vec<Event> {
@@ -103,7 +133,7 @@ fn a_slow_client_has_one_fragment_in_memory_and_nothing_comes_between_them() {
     harness.put(b"other", b"meanwhile");
     harness.publish();
     harness.post();
-    harness.now += std::time::Duration::from_secs(3600);
+    harness.now += Duration::from_secs(3600);
     harness.stall(stream, false);
     harness.turn();
 
@@ -125,6 +155,7 @@ fn a_cancellation_or_a_compaction_ends_the_fragments() {
         if is_compacted {
             harness.compact(4);
             harness.publish();
+            release_history(&mut harness);
         } else {
             harness.request(stream, &cancel(1));
         }
@@ -141,10 +172,9 @@ fn a_cancellation_or_a_compaction_ends_the_fragments() {
 }
 
 #[test]
-fn only_a_watcher_without_fragments_is_canceled_for_a_revision_beyond_the_budget() {
+fn only_a_watcher_without_fragments_or_pieces_is_canceled_for_a_revision_beyond_the_budget() {
     // The budget is exceeded within the first slice of the revision, or after it.
     for value_bytes in [8 << 10, 1 << 10] {
-        let with_previous = |watcher| WatchCreateRequest { prev_kv: true, ..watcher };
         let watchers = [with_previous(fragmented(1)), with_previous(prefix(2)), prefix(3)];
         let (mut harness, stream) = start(value_bytes, &watchers);
         harness.hub.budget.set_limit(64 << 10);
@@ -155,9 +185,117 @@ fn only_a_watcher_without_fragments_is_canceled_for_a_revision_beyond_the_budget
         let responses = harness.responses(stream);
         assert_eq!([1, 2, 3].map(|watch_id| events_of(&responses, watch_id).len()), [KEYS, 0, KEYS]);
         let canceled = responses.iter().find(|response| response.canceled).unwrap();
-        assert_eq!(canceled.watch_id, 2);
+        assert_eq!((canceled.watch_id, canceled.compact_revision), (2, 4));
         assert!(canceled.cancel_reason.contains("--response-memory-bytes (262144)"), "{canceled:?}");
         assert_eq!(harness.hub.budget.used_bytes(), 0);
+    }
+}
+
+#[test]
+fn only_the_watchers_of_its_keys_read_a_large_batch() {
+    let range = |key, end: &'static str| WatchCreateRequest { range_end: end.into(), ..create(key) };
+    let last = format!("k{:04}", KEYS - 1);
+    let others = [create("a"), range("c", "k0000"), range("l", "z"), range("z0", "\0")];
+    let affected = [create("b"), range("c", "k00000"), create("k0100"), range(&last, "l"), range("l", "\0")];
+    for (watchers, lagging) in [(&others[..], 0), (&affected[..], 5)] {
+        let (mut harness, _) = start(3, watchers);
+        harness.put(b"k0002", b"");
+        delete_all(&mut harness);
+        harness.put_all(&[b"z", b"b"], b"");
+        harness.publish_in_history();
+        harness.post();
+        assert_eq!(harness.hub.counters().lagging.load(std::sync::atomic::Ordering::Relaxed), lagging);
+    }
+}
+
+#[test]
+fn a_compaction_cancels_no_watcher_that_was_up_to_date() {
+    // The revision is not posted, or its previous values do not fit the budget.
+    for publish in [Harness::publish_in_history, Harness::publish] {
+        let watchers = [with_previous(prefix(1)), WatchCreateRequest { watch_id: 2, ..create("other") }];
+        let (mut harness, stream) = start_with(Harness::open_with_pieces, 1 << 10, &watchers);
+        let other_stream = harness.open();
+        // This key is among the deleted ones, but does not exist.
+        harness.request(other_stream, &request(create("k0000/")));
+        harness.request(other_stream, &request(watchers[1].clone()));
+        harness.hub.budget.set_limit(64 << 10);
+        let taken = harness.hub.budget.charge(64 << 10);
+        delete_all(&mut harness);
+        publish(&mut harness);
+        harness.post();
+        harness.wake(stream);
+        put_and_compact(&mut harness);
+        drop(taken);
+        // The streams see the compaction before its post.
+        harness.turn();
+        harness.publish();
+        harness.post();
+        harness.request(stream, &request(WatchCreateRequest { start_revision: 3, ..prefix(3) }));
+        harness.turn();
+
+        let responses = harness.responses(stream);
+        let canceled = responses.iter().filter(|response| response.canceled);
+        assert_eq!(Vec::from_iter(canceled.map(|r| (r.watch_id, r.compact_revision))), [(3, 5)]);
+        assert_eq!([1, 2, 3].map(|watch_id| events_of(&responses, watch_id).len()), [KEYS, 2, 0]);
+        assert!(events_of(&responses, 1).iter().all(|event| event.prev_kv.is_some()));
+        let responses = harness.responses(other_stream);
+        assert!(responses.iter().all(|response| !response.canceled));
+        assert_eq!(events_of(&responses, 2).len(), 2);
+        assert!(!harness.holds_history());
+    }
+}
+
+/// The client has the first piece of the deletion, and does not read.
+fn between_pieces() -> (Harness, usize) {
+    let (mut harness, stream) = start_with(Harness::open_with_pieces, 1 << 10, &[with_previous(prefix(1))]);
+    harness.hub.budget.set_limit(16 << 10);
+    harness.stall(stream, true);
+    delete_all(&mut harness);
+    harness.put(b"k0001", b"later");
+    harness.publish_in_history();
+    harness.turn();
+    assert!((1..=65 << 10).contains(&harness.buffered(stream)));
+    assert_eq!(harness.responses(stream), []);
+    (harness, stream)
+}
+
+#[test]
+fn a_response_beyond_the_budget_comes_in_pieces_and_nothing_interrupts_it() {
+    type Interruption = fn(&mut Harness, usize);
+    let cases: [(Interruption, _); 5] = [
+        (|_, _| {}, (false, 0, 1)),
+        (|harness, stream| harness.request(stream, &cancel(1)), (true, 0, 0)),
+        (|harness, stream| harness.deny(stream), (true, 4, 0)),
+        (|harness, _| harness.compact(3), (false, 0, 1)),
+        (|harness, _| put_and_compact(harness), (false, 0, 1)),
+    ];
+    for (interrupt, expected) in cases {
+        let (mut harness, stream) = between_pieces();
+        interrupt(&mut harness, stream);
+        harness.publish();
+        harness.stall(stream, false);
+        harness.turn();
+
+        let [whole, next] = harness.responses(stream).try_into().unwrap();
+        assert_eq!((whole.header.unwrap().revision, whole.fragment), (3, false));
+        assert_eq!(Vec::from_iter(whole.events.into_iter().map(|event| event.prev_kv.unwrap().key)), keys());
+        assert_eq!((next.canceled, next.compact_revision, next.events.len()), expected);
+        assert_eq!(harness.hub.budget.used_bytes(), 0);
+    }
+}
+
+#[test]
+fn a_client_that_stops_reading_between_pieces_must_resume_after_a_compaction() {
+    // The first one removes only the previous values.
+    for revision in [3, 4] {
+        let (mut harness, stream) = between_pieces();
+        harness.compact(revision);
+        harness.publish();
+        release_history(&mut harness);
+        assert!(!harness.holds_history());
+        harness.stall(stream, false);
+        harness.turn();
+        assert_eq!(harness.ended(stream).unwrap().code, Code::Unavailable);
     }
 }
 

@@ -28,6 +28,8 @@
 //!
 //! A revision may have millions of events. Apply does not post those, and `large_revision` reads them in slices.
 //!
+//! In these three cases the client is not at fault, so a compaction leaves the watcher its history (`compaction`).
+//!
 //! Except for moves, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
 //! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so
 //! loops write nothing that they share for an event or a delivery.
@@ -42,7 +44,7 @@
 //!
 //! When a snapshot replaces the state, or a batch is too large to post, no batch contains the changes. The loops are
 //! notified in order with the batches. Every watcher whose cursor, or whose loop's last seen revision, is below the new
-//! revision becomes unsynced.
+//! revision becomes unsynced, unless the batch has none of its keys (`changed_keys`).
 //!
 //! # Why progress notifications are monotonic
 //!
@@ -50,8 +52,18 @@
 //! last post, or of a later batch that was not for this loop, and is sent after all posted events. It waits while an
 //! earlier response has a higher revision, which is possible because history is read from the store, ahead of the
 //! posts.
+//!
+//! # What etcd's gRPC proxy relies on
+//!
+//! It takes the revision in the header of events to mean that the watcher has everything up to it, and then merges the
+//! watcher with others. So a slice of history names the last revision that it covers, not that of the store.
+//!
+//! It passes a cancellation on only if that has a compact revision. So each cancellation that the client has not asked
+//! for has one, beside its reason: the lowest revision from which a new watcher can continue.
 
 mod catch_up;
+mod changed_keys;
+mod compaction;
 mod delivery;
 mod events;
 mod fetch;
@@ -76,6 +88,8 @@ mod tests;
 // For `router`, which `schedule_tests` compiles against other atomics.
 use std::sync::atomic;
 
+pub(crate) use changed_keys::ChangedKeys;
+pub(crate) use compaction::{Compaction, HeldCompactions};
 pub(crate) use events::EventBatch;
 pub(crate) use hub::{Hub, WatchOptions};
 pub(crate) use stream::WatchStream;

@@ -74,6 +74,10 @@ impl Client {
             assert!(kv.mod_revision <= revision, "the header is older than the event");
             watcher.seen.push((kv.mod_revision, kv.key.clone(), event.r#type() == EventType::Delete));
         }
+        if !response.events.is_empty() && !response.fragment {
+            let due = watcher.share(&self.history).take_while(|(at, ..)| *at <= revision);
+            assert!(due.eq(&watcher.seen), "the header {revision} is ahead of {:?}", watcher.seen);
+        }
     }
 
     /// A client that resumes after `revision` must miss no event and see none twice.
@@ -144,6 +148,7 @@ fn run(seed: u64) -> Client {
                 let at = rng.random_range(h.store.compact_revision().max(1) + 1..=h.store.revision());
                 h.compact(at);
             }
+            3 if rng.random_bool(0.2) => h.publish_in_history(),
             3 | 4 => h.publish(),
             5 | 6 => h.turn(),
             7 => h.delete(&some_keys(&mut rng, 0.5)),

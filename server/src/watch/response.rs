@@ -50,6 +50,16 @@ pub(super) fn fragment(
     encode_fragment(&head, has_more, &[events], buffer)
 }
 
+/// The beginning of a response whose events, of `event_bytes` together, follow in pieces.
+pub(super) fn before_pieces(
+    header: &ResponseHeader,
+    watch_id: i64,
+    event_bytes: usize,
+    buffer: &mut BytesMut,
+) -> Frame {
+    begin(header, watch_id, buffer).finish_before_pieces(event_bytes)
+}
+
 /// The usual response. A small event is cheaper to encode for each watcher than to share.
 pub(super) fn with_change(
     header: &ResponseHeader,

@@ -15,6 +15,8 @@ use engine::KeyRange;
 use net::front::loops::{LoopId, LoopInbox, PostQueue};
 
 use super::atomic::{AtomicI64, AtomicU64, Ordering, fence};
+use super::changed_keys::ChangedKeys;
+use super::compaction::Compaction;
 use super::events::EventBatch;
 use super::filter::{Filter, MAX_LOOPS};
 
@@ -25,7 +27,9 @@ pub(super) enum Post {
         /// The last revision before the snapshot that was in a batch.
         routed: i64,
         revision: i64,
+        keys: Arc<ChangedKeys>,
     },
+    Compacted(Arc<Compaction>),
     /// A permission may have been revoked.
     PermissionsChanged,
     /// The routed revision has advanced while the loop was waiting.
@@ -94,14 +98,20 @@ impl Router {
         self.routed.0.load(Ordering::Acquire)
     }
 
-    pub(super) fn installed(&self, revision: i64) {
+    pub(super) fn installed(&self, revision: i64, keys: &Arc<ChangedKeys>) {
         fence(Ordering::SeqCst);
         let routed = self.routed();
         for id in self.watching(|_, all| all) {
             self.routes[id.index()].posted.0.store(revision, Ordering::Relaxed);
-            self.queue.post(id, Post::SnapshotInstalled { routed, revision });
+            self.queue.post(id, Post::SnapshotInstalled { routed, revision, keys: Arc::clone(keys) });
         }
         self.routed.0.store(revision, Ordering::Release);
+    }
+
+    pub(super) fn compacted(&self, compaction: &Arc<Compaction>) {
+        fence(Ordering::SeqCst);
+        self.watching(|_, all| all)
+            .for_each(|id| self.queue.post(id, Post::Compacted(Arc::clone(compaction))));
     }
 
     pub(super) fn permissions_changed(&self) {

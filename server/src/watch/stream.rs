@@ -9,7 +9,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use base::mutants::fault;
 use base::threads::lock;
 use bytes::Bytes;
-use engine::KeyRange;
+use engine::{KeyRange, View};
 use net::front::grpc::{Code, Status, StreamOut};
 use net::front::loops::LoopId;
 use net::spans::{Span, text_value};
@@ -40,13 +40,24 @@ pub(crate) struct WatchStream {
     next_auto_id: i64,
     unread_responses: usize,
     progress: Progress,
+    /// The cancellation of the watcher whose response is being sent in pieces, with its reason.
+    deferred_cancel: Option<(i64, String)>,
     span: Option<Span>,
 }
 
 impl WatchStream {
     pub(super) fn new(hub: Arc<Hub>, id: LoopId, number: u64) -> WatchStream {
         let progress = Progress::new(hub.options.progress_interval, number);
-        WatchStream { hub, id, number, next_auto_id: 0, unread_responses: 0, progress, span: None }
+        WatchStream {
+            hub,
+            id,
+            number,
+            next_auto_id: 0,
+            unread_responses: 0,
+            progress,
+            deferred_cancel: None,
+            span: None,
+        }
     }
 
     /// Gives each watcher a child span of `span`.
@@ -81,7 +92,7 @@ impl WatchStream {
         self.run(MAX_UNSYNCED_IN_REQUEST, out);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(&create, out),
-            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, out),
+            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, String::new(), out),
             Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => tracing::warn!("watch request of unknown type"),
         }
@@ -117,12 +128,8 @@ impl WatchStream {
             stream.watchers.iter().filter_map(rejection).collect()
         };
         rejected.sort_unstable();
-        for (watch_id, cancel_reason) in rejected {
-            remove(&hub, self.id, self.number, watch_id);
-            let header = Some((hub.header)(hub.reader.view().revision()));
-            let canceled =
-                WatchResponse { header, watch_id, canceled: true, cancel_reason, ..WatchResponse::default() };
-            self.reply(canceled, out);
+        for (watch_id, reason) in rejected {
+            self.cancel(watch_id, reason, out);
         }
     }
 
@@ -137,7 +144,7 @@ impl WatchStream {
             // This loop had no watchers, so earlier batches were not posted and are not needed.
             state.seen = state.seen.max(current);
         }
-        let accepted = self.accept(request, &range, current, &mut state);
+        let accepted = self.accept(request, &range, &view, &mut state);
         drop(state);
         let mut reply = WatchResponse {
             header: Some((hub.header)(current)),
@@ -154,6 +161,12 @@ impl WatchStream {
             }
         }
         self.reply(reply, out);
+        // etcd's proxy would drop a rejection, and leave its client waiting.
+        if let Ok(watch_id) = accepted
+            && hub.counters.watchers.load(Ordering::Relaxed) > MAX_WATCHERS
+        {
+            self.cancel(watch_id, TOO_MANY.to_owned(), out);
+        }
         if request.progress_notify {
             self.progress.start_ticks(out.now());
         }
@@ -163,13 +176,9 @@ impl WatchStream {
         &mut self,
         request: &WatchCreateRequest,
         range: &KeyRange,
-        current: i64,
+        view: &View,
         state: &mut LoopState,
     ) -> Result<i64, &'static str> {
-        // The count already includes this watcher.
-        if self.hub.counters.watchers.load(Ordering::Relaxed) > MAX_WATCHERS {
-            return Err(TOO_MANY);
-        }
         if request.start_revision < 0 {
             return Err(COMPACTED);
         }
@@ -188,7 +197,11 @@ impl WatchStream {
             id if stream.knows(id) => return Err(DUPLICATE_ID),
             id => id,
         };
-        let mut watcher = Watcher::new(range.clone(), request, current);
+        if stream.watchers.is_empty() {
+            // The loop may have got no posts.
+            stream.known_compaction = view.contents().compact_revision();
+        }
+        let mut watcher = Watcher::new(range.clone(), request, view.revision());
         watcher.span = self.span.as_ref().map(|span| describe(span, request));
         if !watcher.synced {
             self.hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
@@ -198,14 +211,30 @@ impl WatchStream {
         Ok(watch_id)
     }
 
-    fn cancel(&mut self, watch_id: i64, out: &mut StreamOut<'_>) {
+    /// `cancel_reason` is empty if the client has asked for it.
+    fn cancel(&mut self, watch_id: i64, cancel_reason: String, out: &mut StreamOut<'_>) {
         let hub = self.hub.clone();
+        let state = hub.state(self.id);
+        let stream = &state.streams[&self.number];
+        if stream.large_revision.as_ref().is_some_and(|large| large.is_between_pieces_of(watch_id)) {
+            self.deferred_cancel.get_or_insert((watch_id, cancel_reason));
+            return;
+        }
+        let next =
+            stream.watchers.get(&watch_id).filter(|_| !cancel_reason.is_empty()).map(|watcher| watcher.next);
+        drop(state);
         if !remove(&hub, self.id, self.number, watch_id) {
             return;
         }
-        let current = hub.reader.view().revision();
-        let header = Some((hub.header)(current));
-        let reply = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
+        let view = hub.reader.view();
+        let reply = WatchResponse {
+            header: Some((hub.header)(view.revision())),
+            watch_id,
+            canceled: true,
+            compact_revision: next.map_or(0, |next| next.max(view.contents().oldest_change())),
+            cancel_reason,
+            ..WatchResponse::default()
+        };
         self.reply(reply, out);
     }
 
@@ -225,6 +254,24 @@ impl WatchStream {
 
     /// Like `advance`, but reads history only if at most `max_unsynced` watchers need it.
     fn run(&mut self, max_unsynced: usize, out: &mut StreamOut<'_>) {
+        if let Err(error) = self.send(max_unsynced, out) {
+            self.close_with_error(&error, out);
+        } else if let Some((watch_id, reason)) = self.deferred_cancel.take() {
+            self.cancel(watch_id, reason, out);
+        }
+    }
+
+    /// Closes the stream because storage is corrupt. The store has already recorded the error.
+    #[cold]
+    fn close_with_error(&mut self, error: &engine::Error, out: &mut StreamOut<'_>) {
+        tracing::error!(%error, "watch can not read history");
+        let reason = format!("etcdserver: {error}");
+        // etcd's proxy neither resumes after this status, nor passes it on.
+        self.cancel_unless(|_| Err(reason.clone()), out);
+        out.finish(Status::new(Code::DataLoss, reason));
+    }
+
+    fn send(&mut self, max_unsynced: usize, out: &mut StreamOut<'_>) -> Result<(), engine::Error> {
         let hub = &*self.hub;
         let mut state = hub.state(self.id);
         let LoopState { seen, streams, index, await_progress, .. } = &mut *state;
@@ -232,27 +279,30 @@ impl WatchStream {
         // Only a slice that still waits puts it back, because it blocks all later claims.
         let claim = stream.claim.take();
         fault!(Mutant::ProgressOvertakes, self.progress.send(hub, stream, seen, out));
-        if let Err(error) = deliver(hub, stream, out) {
-            return close_with_error(&error, out);
-        }
+        deliver(hub, stream, out)?;
         let mut pending_progress = self.progress.send(hub, stream, seen, out);
         let mut behind = false;
         if stream.unsynced.len() > max_unsynced {
             stream.claim = claim;
             behind = true;
-        } else if !stream.unsynced.is_empty() {
-            let sliced = if stream.large_revision.is_some() {
-                large_revision::slice(hub, self.number, stream, index, claim.map(|(claim, _)| claim), out)
+        } else if !stream.unsynced.is_empty()
+            && let newest = hub.reader.view()
+            && !stream.awaits_compaction(&newest)
+        {
+            if !stream.compactions.is_empty() && out.ready() {
+                stream.compactions.iter().for_each(|compaction| compaction.mark_used());
+            }
+            if stream.large_revision.is_some() {
+                let claim = claim.map(|(claim, _)| claim);
+                large_revision::slice(hub, &newest, self.number, stream, index, claim, out)?;
             } else {
-                catch_up::slice(hub, self.number, stream, index, claim, out)
-            };
-            if let Err(error) = sliced {
-                return close_with_error(&error, out);
+                catch_up::slice(hub, &newest, self.number, stream, index, claim, out)?;
             }
             stream.send_held_replies(out);
             behind = !stream.unsynced.is_empty() && stream.claim.is_none() && !stream.is_fetching();
             pending_progress = self.progress.send(hub, stream, seen, out);
         }
+        stream.update_delay(out);
         let is_building = stream.large_revision.as_ref().is_some_and(|large| large.is_building());
         match pending_progress {
             Some(from) => hub.await_revision(self.id, &mut state, self.number, from),
@@ -264,6 +314,7 @@ impl WatchStream {
         } else if let Some(at) = self.progress.next_tick().filter(|at| *at > out.now()) {
             out.wake_at(at);
         }
+        Ok(())
     }
 
     fn reply(&mut self, reply: WatchResponse, out: &mut StreamOut<'_>) {
@@ -271,7 +322,7 @@ impl WatchStream {
         let mut state = self.hub.state(self.id);
         let stream = state.streams.get_mut(&self.number).expect("the stream is registered while it lives");
         stream.sent_revision = stream.sent_revision.max(named);
-        let is_read = out.ready() && !stream.is_between_fragments();
+        let is_read = out.ready() && !stream.is_between_parts();
         self.unread_responses = if is_read { 0 } else { self.unread_responses + 1 };
         stream.held_replies.push(reply);
         stream.send_held_replies(out);
@@ -286,12 +337,6 @@ impl WatchStream {
 fn watched_range(request: &WatchCreateRequest) -> KeyRange {
     let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key.clone() };
     KeyRange::from_etcd(key, request.range_end.clone())
-}
-
-/// Closes the stream because storage is corrupt. The store has already recorded the error.
-fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
-    tracing::error!(%error, "watch can not read history");
-    out.finish(Status::new(Code::DataLoss, format!("etcdserver: {error}")));
 }
 
 /// A watcher's span, with etcd's attributes.

@@ -8,13 +8,15 @@ use std::time::Instant;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use base::mutants::fault;
-use engine::{ChangeKind, KeyRange};
+use engine::{ChangeKind, KeyRange, View};
 use net::front::LogRateLimiter;
 use net::front::grpc::{Claim, Frame, Status, StreamOut, StreamWaker};
 use net::front::loops::LoopId;
 use net::spans::Span;
 use state::watch_index::{FoldedMultiply, Registration};
 
+use super::changed_keys::ChangedKeys;
+use super::compaction::Compaction;
 use super::events::LoopBatch;
 use super::fetch::HistoryFetch;
 use super::large_revision::LargeRevision;
@@ -45,8 +47,14 @@ pub(super) struct StreamState {
     pub(super) fetch: Option<HistoryFetch>,
     /// While this is set, it takes the place of the slices of history.
     pub(super) large_revision: Option<Box<LargeRevision>>,
-    /// The responses to requests that arrived between two fragments.
+    /// The responses to requests that arrived between two parts of a large revision.
     pub(super) held_replies: Vec<WatchResponse>,
+    /// The member has made watchers fall behind, or has filled the stream with one revision. See `compaction`.
+    pub(super) is_delayed: bool,
+    /// The compact revision at the last post of one, or at the creation of the first watcher.
+    pub(super) known_compaction: i64,
+    /// The compactions during the delay, oldest first.
+    pub(super) compactions: Vec<Arc<Compaction>>,
 }
 
 /// The events of one revision for one watcher, queued until its stream runs.
@@ -90,6 +98,47 @@ impl StreamState {
             fetch: None,
             large_revision: None,
             held_replies: Vec::new(),
+            is_delayed: false,
+            known_compaction: 0,
+            compactions: Vec::new(),
+        }
+    }
+
+    /// Handles the post of a compaction. A queued delivery may yet delay the stream.
+    pub(super) fn compacted(&mut self, compaction: &Arc<Compaction>) {
+        self.known_compaction = self.known_compaction.max(compaction.revision);
+        if self.is_delayed || !self.deliveries.is_empty() {
+            self.compactions.push(Arc::clone(compaction));
+            self.waker.wake();
+        }
+    }
+
+    /// Whether the stream must not read history yet, because the post of a compaction in `newest` is still to come.
+    pub(super) fn awaits_compaction(&self, newest: &View) -> bool {
+        self.is_delayed && newest.contents().compact_revision() > self.known_compaction
+    }
+
+    /// A view from before the compaction of `revision`, if the stream holds one.
+    pub(super) fn held_view(&self, revision: i64) -> Option<View> {
+        self.compactions.iter().find_map(|compaction| compaction.view_with(revision))
+    }
+
+    /// The view from which to read `revision`. `None` if that is compacted.
+    pub(super) fn view_with(&self, revision: i64, newest: &View) -> Option<View> {
+        self.held_view(revision)
+            .or_else(|| (revision >= newest.contents().oldest_change()).then(|| newest.clone()))
+    }
+
+    /// Ends the delay once the client has caught up, and drops the compactions that no watcher needs any more.
+    #[inline]
+    pub(super) fn update_delay(&mut self, out: &mut StreamOut<'_>) {
+        if self.is_delayed && self.unsynced.is_empty() && out.ready() {
+            self.is_delayed = false;
+        }
+        if !self.compactions.is_empty() {
+            let next = self.unsynced_watchers().map(|(_, watcher)| watcher.next).min();
+            let next = next.filter(|_| self.is_delayed).unwrap_or(i64::MAX);
+            self.compactions.retain(|compaction| compaction.revision >= next);
         }
     }
 
@@ -97,15 +146,15 @@ impl StreamState {
         self.fetch.as_ref().is_some_and(|fetch| fetch.until().is_none())
     }
 
-    /// While this is true, the stream must send nothing but the next fragment.
+    /// While this is true, the stream must send nothing but the next fragment or piece.
     #[inline]
-    pub(super) fn is_between_fragments(&self) -> bool {
-        self.large_revision.as_ref().is_some_and(|large| large.is_between_fragments())
+    pub(super) fn is_between_parts(&self) -> bool {
+        self.large_revision.as_ref().is_some_and(|large| large.is_between_parts())
     }
 
-    /// Does nothing between two fragments.
+    /// Does nothing between two parts.
     pub(super) fn send_held_replies(&mut self, out: &mut StreamOut<'_>) {
-        if self.is_between_fragments() {
+        if self.is_between_parts() {
             return;
         }
         for reply in std::mem::take(&mut self.held_replies) {
@@ -149,9 +198,9 @@ impl StreamState {
         self.compacted.is_empty() && !self.watchers.is_empty() && self.unsynced.is_empty() && have_started
     }
 
-    /// Marks synced watchers as unsynced if they miss events between `seen` and `current`, and returns their count.
+    /// Marks synced watchers as unsynced if they may miss events between `seen` and `current`, and returns their count.
     /// Queued deliveries are dropped and read again from history.
-    pub(super) fn fall_behind(&mut self, seen: i64, current: i64) -> i64 {
+    pub(super) fn fall_behind(&mut self, seen: i64, current: i64, keys: &ChangedKeys) -> i64 {
         let StreamState { watchers, unsynced, deliveries, batches, .. } = self;
         batches.clear();
         let mut lagging = 0;
@@ -171,7 +220,7 @@ impl StreamState {
         for (watch_id, watcher) in watchers.iter_mut().filter(|(_, watcher)| watcher.synced) {
             let next = watcher.next.max(seen + 1);
             fault!(Mutant::HistoryRepeated, let next = watcher.start);
-            if next <= current {
+            if next <= current && keys.may_overlap(&watcher.range) {
                 lag_from(*watch_id, watcher, next);
             }
         }
@@ -213,7 +262,7 @@ pub(super) struct WatchClient {
 }
 
 impl WatchClient {
-    /// etcd's Go client drops the reason of such a cancellation, and only closes its channel. `error` names the flag.
+    /// etcd's Go client reports such a cancellation as a compaction, and etcd's proxy drops its reason.
     /// `next_revision` is the first one that the watcher has not received.
     pub(super) fn log_canceled_for_memory(&self, next_revision: i64, error: &Status, now: Instant) {
         static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
@@ -224,7 +273,7 @@ impl WatchClient {
             next_revision,
             error = %error.message,
             untold = suppressed,
-            "canceled a watcher, because the events of one revision exceed --response-memory-bytes"
+            "canceled a watcher, because the events of one revision are too large for one response"
         );
     }
 }
@@ -240,6 +289,8 @@ pub(super) struct Watcher {
     pub(super) next: i64,
     /// A synced watcher gets events as they are posted. An unsynced one reads history from `next`.
     pub(super) synced: bool,
+    /// Whether it has ever been synced. Only then may it read the history from before a compaction.
+    pub(super) was_synced: bool,
     /// The requested start revision, or 0 for "now". No progress is reported below it.
     pub(super) start: i64,
     pub(super) previous: bool,
@@ -266,6 +317,7 @@ impl Watcher {
             range,
             next,
             synced: next > current,
+            was_synced: next > current,
             start,
             previous: request.prev_kv,
             fragment: request.fragment,

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
+use bytes::Buf;
 use engine::{OsFile, Store};
 use net::front::grpc::Status;
 use net::front::loops::{LoopId, Loops};
 use net::front::testing::FakeStreamClient;
 use prost::Message as _;
+use server_base::grpc::framing::PREFIX_BYTES;
 
-use super::{EventBatch, Hub, WatchOptions, WatchStream};
+use super::{ChangedKeys, Compaction, EventBatch, HeldCompactions, Hub, WatchOptions, WatchStream};
 
 /// The bytes that a stream buffers before backpressure.
 const BOUND: usize = 256;
@@ -24,6 +26,9 @@ pub(super) struct Harness {
     /// Batches that readers see, and that the hub has not got yet.
     unrouted: VecDeque<EventBatch>,
     batch: Vec<engine::Change>,
+    /// A compaction that readers see, and that the hub has not got yet.
+    compaction: Option<Arc<Compaction>>,
+    held: HeldCompactions,
     /// Every event since the last `take_log`: revision, key, whether it is a deletion.
     log: Vec<(i64, bytes::Bytes, bool)>,
     streams: Vec<Client>,
@@ -35,6 +40,8 @@ struct Client {
     end: FakeStreamClient,
     /// The client reads nothing, so responses stay buffered.
     stalled: bool,
+    /// The beginning of a response whose pieces are incomplete.
+    received: Vec<u8>,
 }
 
 impl Harness {
@@ -58,6 +65,8 @@ impl Harness {
             loops,
             unrouted: VecDeque::new(),
             batch: Vec::new(),
+            compaction: None,
+            held: HeldCompactions::default(),
             log: Vec::new(),
             streams: Vec::new(),
             _dir: dir,
@@ -65,9 +74,19 @@ impl Harness {
     }
 
     pub(super) fn open(&mut self) -> usize {
-        let end = FakeStreamClient::new(BOUND);
+        self.open_with(FakeStreamClient::new(BOUND))
+    }
+
+    /// A stream of gRPC, and not of the gateway.
+    pub(super) fn open_with_pieces(&mut self) -> usize {
+        let mut end = FakeStreamClient::new(BOUND);
+        end.accept_pieces();
+        self.open_with(end)
+    }
+
+    fn open_with(&mut self, end: FakeStreamClient) -> usize {
         let stream = self.hub.open_on(LoopId((self.streams.len() % self.loops) as u16), end.waker());
-        self.streams.push(Client { stream, end, stalled: false });
+        self.streams.push(Client { stream, end, stalled: false, received: Vec::new() });
         self.streams.len() - 1
     }
 
@@ -120,11 +139,28 @@ impl Harness {
         self.note(changes);
     }
 
+    /// Ends the batch with a compaction, makes it visible, and removes the history. `publish` routes it.
     pub(super) fn compact(&mut self, revision: i64) {
+        while self.route() {}
+        let before = self.store.reader().view();
         self.store.compact(revision).expect("a compaction");
+        self.make_visible();
+        self.compaction = Some(Compaction::in_batch(before, self.store.reader().view()));
         while self.store.compaction_pending() {
             self.store.compact_slice(1000).expect("a slice");
         }
+    }
+
+    /// Runs maintenance after this time.
+    pub(super) fn release_after(&mut self, time: Duration) {
+        self.now += time;
+        self.held.release(|| self.now);
+    }
+
+    /// Whether a stream holds a view from before a compaction.
+    pub(super) fn holds_history(&mut self) -> bool {
+        self.release_after(Duration::ZERO);
+        !self.held.is_empty()
     }
 
     /// Ends the apply stage's batch.
@@ -135,9 +171,13 @@ impl Harness {
 
     /// Ends a batch that is too large to post.
     pub(super) fn publish_in_history(&mut self) {
+        while self.route() {}
+        let first = self.hub_revision() + 1;
         self.store.publish();
         self.batch.clear();
-        self.hub.installed(self.store.revision());
+        let keys =
+            ChangedKeys::read(self.store.reader().view().contents(), first, || {}).expect("the history");
+        self.hub.installed(self.store.revision(), keys);
     }
 
     /// The first half of `publish`: readers see the batch.
@@ -148,7 +188,14 @@ impl Harness {
 
     /// The second half of `publish`, for one batch. Returns whether there was one.
     pub(super) fn route(&mut self) -> bool {
-        self.unrouted.pop_front().map(|batch| self.hub.publish(batch)).is_some()
+        if let Some(batch) = self.unrouted.pop_front() {
+            self.hub.publish(batch);
+            return true;
+        }
+        let Some(compaction) = self.compaction.take() else { return false };
+        self.hub.compacted(&compaction);
+        self.held.add(&compaction);
+        true
     }
 
     /// Processes the loops' inboxes, and runs the streams that were woken.
@@ -179,7 +226,7 @@ impl Harness {
         let now = self.now;
         let client = &mut self.streams[at];
         for _ in 0..10_000 {
-            if !client.end.run(now, |out| client.stream.advance(out)) {
+            if client.end.ended().is_some() || !client.end.run(now, |out| client.stream.advance(out)) {
                 return;
             }
             client.drain();
@@ -194,6 +241,13 @@ impl Harness {
         client.drain();
     }
 
+    /// The stream's user loses all permissions.
+    pub(super) fn deny(&mut self, stream: usize) {
+        let client = &mut self.streams[stream];
+        client.end.enter(self.now, |out| client.stream.cancel_unless(|_| Err("denied".to_owned()), out));
+        client.drain();
+    }
+
     /// Makes the client stop or resume reading.
     pub(super) fn stall(&mut self, stream: usize, stalled: bool) {
         self.streams[stream].stalled = stalled;
@@ -202,8 +256,15 @@ impl Harness {
 
     /// Everything sent since the last call.
     pub(super) fn responses(&mut self, stream: usize) -> Vec<WatchResponse> {
-        let frames = self.streams[stream].end.take_sent();
-        frames.iter().map(|f| WatchResponse::decode(f.message()).expect("a watch response")).collect()
+        let Client { end, received, .. } = &mut self.streams[stream];
+        received.extend(end.take_bytes());
+        let next = || {
+            let end = PREFIX_BYTES + received.get(1..PREFIX_BYTES)?.get_u32() as usize;
+            let response = WatchResponse::decode(received.get(PREFIX_BYTES..end)?).expect("a watch response");
+            received.drain(..end);
+            Some(response)
+        };
+        std::iter::from_fn(next).collect()
     }
 
     pub(super) fn ended(&self, stream: usize) -> Option<&Status> {

@@ -413,7 +413,7 @@ fn a_snapshot_does_not_repeat_the_history_that_a_loop_has_skipped() {
     step(&mut h);
     h.put(b"a", b"1");
     h.make_visible();
-    h.hub.installed(5);
+    h.hub.installed(5, Default::default());
     h.turn();
     assert_eq!(lines(&h.responses(s)), ["#0 r1 created", "#0 r5 a=1@5v1"]);
 }
@@ -435,6 +435,34 @@ fn the_previous_value_is_that_before_the_transaction() {
 }
 
 #[test]
+fn a_slice_of_history_names_the_last_revision_that_it_covers() {
+    let mut h = Harness::new(usize::MAX);
+    (0..3).for_each(|_| h.put(b"a", &vec![b'v'; 300_000]));
+    h.put(b"b", b"");
+    h.publish();
+    let s = h.open();
+    h.request(s, &request(WatchCreateRequest { start_revision: 2, ..create("a") }));
+    h.turn();
+    let headers = h.responses(s).into_iter().map(|r| (r.header.unwrap().revision, r.events.len()));
+    assert_eq!(Vec::from_iter(headers), [(5, 0), (3, 2), (5, 1)]);
+}
+
+#[test]
+fn a_lost_permission_names_the_revision_from_which_the_watch_can_continue() {
+    let mut h = Harness::new(usize::MAX);
+    let s = h.open();
+    h.request(s, &request(create("a")));
+    h.put(b"a", b"1");
+    step(&mut h);
+    h.put(b"a", b"2");
+    h.publish();
+    h.post();
+    h.deny(s);
+    h.turn();
+    assert_eq!(lines(&h.responses(s))[1..], ["#0 r2 a=1@2v1", "#0 r3 canceled=denied compacted=3"]);
+}
+
+#[test]
 fn limits_the_number_of_watchers() {
     let mut harness = Harness::new(1 << 20);
     let streams = [harness.open(), harness.open()];
@@ -444,7 +472,10 @@ fn limits_the_number_of_watchers() {
     assert!(streams.iter().all(|stream| harness.responses(*stream).iter().all(|reply| !reply.canceled)));
     harness.request(streams[0], &request(create("k")));
     let rejected = harness.responses(streams[0]);
-    assert_eq!(lines(&rejected), ["#-1 r1 created canceled=etcdserver: too many watchers"]);
+    assert_eq!(
+        lines(&rejected),
+        ["#1000 r1 created", "#1000 r1 canceled=etcdserver: too many watchers compacted=2"]
+    );
     // Closing a stream frees its watchers.
     harness.close(streams[1]);
     harness.request(streams[0], &request(create("k")));

@@ -80,6 +80,7 @@ impl Applier {
         if !self.store().has_base() && self.handles.wants_base.swap(false, Relaxed) {
             self.add_base()?;
         }
+        self.finisher.held_compactions.release(&*self.handles.clock);
         self.defragment_calls.poll(self.machine.maintainer_mut());
         let store = self.machine.store();
         let has_compacted =
@@ -138,7 +139,7 @@ impl Maintain for Applier {
     }
 
     fn maintenance_delay(&self) -> Duration {
-        if self.compacting.is_empty() {
+        if self.compacting.is_empty() && self.finisher.held_compactions.is_empty() {
             self.machine.maintainer().maintenance_delay()
         } else {
             Duration::ZERO
