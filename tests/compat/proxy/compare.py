@@ -16,6 +16,7 @@ from contextlib import ExitStack, contextmanager
 from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports, wait_until
 
 OWN_FLAGS = {"gateway": {"discovery-srv-resolver"}, "grpc-proxy": {"discovery-srv-resolver", "cache-max-age"}}
+OWN_DEFAULTS = {"grpc-proxy": {"dial-keepalive-time": ["10s"]}}
 LOG_LINES = {
     "gateway": ["ready to proxy client requests"],
     "grpc-proxy": ["listening for gRPC proxy client requests", "started gRPC proxy"],
@@ -133,7 +134,7 @@ def compare_registrations(programs, member):
 etcd, graven, etcdctl, *members = sys.argv[1:]
 for kind, own in OWN_FLAGS.items():
     ours = {name: default for name, default in flags(graven, kind).items() if name not in own}
-    compare(f"the flags of {kind}", flags(etcd, kind), ours)
+    compare(f"the flags of {kind}", flags(etcd, kind) | OWN_DEFAULTS.get(kind, {}), ours)
 compare_namespaces([etcd, graven], members)
 compare_registrations([etcd, graven], members[0])
 with proxy(etcd, "gateway", members[0]) as theirs, proxy(graven, "gateway", members[0]) as ours:

@@ -100,6 +100,20 @@ mod timed {
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
+    async fn pings_are_on_by_default_while_a_call_is_open() -> Result<()> {
+        let setup = Setup::start(&["--dial-keepalive-timeout=100ms"]).await;
+        let mut watcher = Watcher::open(&setup.client, prefix("k")).await?;
+        setup.server.signal(harness::test_support::Signal::STOP)?;
+        until("the connection is closed", async || Ok(setup.proxy.log().contains("keepalive ping failed")))
+            .await?;
+        setup.server.signal(harness::test_support::Signal::CONT)?;
+        let revision = setup.direct.put("k", "").await?;
+        assert_eq!(watcher.revisions_until(revision).await?, [revision]);
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
     async fn pings_find_a_member_that_hangs() -> Result<()> {
         let pings =
             ["--dial-keepalive-time=10s", "--dial-keepalive-timeout=100ms", "--permit-without-stream"];

@@ -9,7 +9,7 @@ use api::etcdserverpb::{
 use cluster_tests::Client;
 use harness::test_support::Server;
 
-use super::{Setup, Watcher, prefix};
+use super::{Setup, Watcher, prefix, start};
 
 #[tokio::test]
 async fn the_member_serves_one_watcher_for_many_clients() -> Result<()> {
@@ -92,6 +92,26 @@ async fn a_large_revision_is_split_only_for_watchers_that_ask() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_revision_beyond_the_budget_of_the_member_arrives_whole() -> Result<()> {
+    let server = Server::start(&["--response-memory-bytes=16777216"])?;
+    let proxy = start("grpc-proxy", &server.endpoint(), &[]);
+    let direct = Client::at(server.endpoint().parse()?);
+    let value = "v".repeat(1_400_000);
+    for number in 0..13 {
+        direct.put(&format!("k{number}"), &value).await?;
+    }
+    let create = WatchCreateRequest { prev_kv: true, ..prefix("k") };
+    let mut watcher = Watcher::open(&Client::at(proxy.address()), create).await?;
+    let deletion = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    direct.kv().delete_range(deletion).await?;
+    let last = direct.put("k", "").await?;
+    let previous = watcher.next().await?.events.into_iter().filter_map(|event| event.prev_kv);
+    assert_eq!(previous.filter(|kv| kv.value == value).count(), 13);
+    assert_eq!(watcher.revisions_until(last).await?, [last]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn users_do_not_share_watchers() -> Result<()> {
     let setup = Setup::start(&[]).await;
     tests::enable_auth(&setup.server.endpoint()).await?;
@@ -117,6 +137,7 @@ async fn users_do_not_share_watchers() -> Result<()> {
             response.events.is_empty() && response.cancel_reason.contains("permission denied"),
             "{response:?}"
         );
+        assert!((1..=revision).contains(&response.compact_revision), "{response:?}");
     }
     Ok(())
 }

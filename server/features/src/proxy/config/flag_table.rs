@@ -1,4 +1,4 @@
-//! The flags of both proxies. Names and defaults are etcd's.
+//! The flags of both proxies. Names and defaults are etcd's, except that the gRPC proxy pings its members.
 
 use server_base::pflag::Flag;
 use server_base::pflag::Kind::{Bool, Duration, Int, List, Text, Uint};
@@ -57,7 +57,7 @@ const GRPC_FLAGS: &[Flag] = &[
     LISTEN_ADDR, ENDPOINTS, DISCOVERY_SRV, DISCOVERY_SRV_NAME, DISCOVERY_SRV_RESOLVER, INSECURE_DISCOVERY,
     Flag::new("metrics-addr", Text(""), "URL of one more listener, for health and metrics only"),
     Flag::new("endpoints-auto-sync-interval", Duration(0), "how often the member list replaces the endpoints; 0 for never"),
-    Flag::new("dial-keepalive-time", Duration(0), "time between pings to members, at least 10s; 0 for none"),
+    Flag::new("dial-keepalive-time", Duration(10 * SECOND), "time between pings to members, at least 10s; 0 for none"),
     Flag::new("dial-keepalive-timeout", Duration(20 * SECOND), "timeout for a member's response to a ping"),
     Flag::new("permit-without-stream", Bool(false), "ping members even while no call is open"),
     Flag::new("advertise-client-url", Text("127.0.0.1:23790"), "this proxy in the member list; empty to list the members"),

@@ -15,6 +15,7 @@ use net::front::grpc;
 use net::front::grpc::{Code, Method, Status};
 use prost::Message;
 use server_base::grpc::framing::PREFIX_BYTES;
+use tokio::sync::Notify;
 
 use super::connection::{Connection, Member, error_text};
 use super::{Credentials, Upstream};
@@ -26,6 +27,8 @@ const MAX_TIMEOUT_MILLIS: u128 = 99_999_999;
 pub(crate) struct Call {
     pub(super) member: Arc<Member>,
     connection: Connection,
+    /// Keeps the connection's pings going.
+    _open: Option<Arc<Notify>>,
     requests: SendStream<Bytes>,
     responses: Responses,
     /// Bytes of messages that are not returned yet.
@@ -61,6 +64,7 @@ impl Upstream {
                 Ok((response, requests)) => {
                     return Ok(Call {
                         member,
+                        _open: connection.calls.upgrade().inspect(|calls| calls.notify_waiters()),
                         connection,
                         requests,
                         responses: Responses::Awaited(response),

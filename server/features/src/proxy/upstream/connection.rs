@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
@@ -41,8 +41,8 @@ pub(super) struct Connection {
     pub(super) requests: SendRequest<Bytes>,
     /// Scheme and authority.
     pub(super) origin: Arc<str>,
-    /// Each open call holds a clone.
-    pub(super) calls: Arc<()>,
+    /// Each call notifies it when it opens, and holds it until it ends.
+    pub(super) calls: Weak<Notify>,
     /// Tells `keep_connected` that the connection takes no new calls, as after GOAWAY.
     pub(super) draining: Arc<Notify>,
 }
@@ -144,8 +144,8 @@ async fn open(upstream: &Arc<Upstream>, member: &Member) -> Result<(Connection, 
     };
     let scheme = if upstream.options.tls.is_used_for(&member.endpoint.address) { "https" } else { "http" };
     let origin = format!("{scheme}://{}", member.authority()).into();
-    let connection = Connection { requests, origin, calls: Arc::default(), draining: Arc::default() };
-    let (upstream, calls) = (Arc::clone(upstream), Arc::clone(&connection.calls));
+    let (upstream, calls) = (Arc::clone(upstream), Arc::default());
+    let connection = Connection { requests, origin, calls: Arc::downgrade(&calls), draining: Arc::default() };
     let running = tokio::spawn(async move {
         tokio::select! {
             // A ping also fails when the member ends the connection, whose reason comes first.
@@ -177,13 +177,16 @@ impl PingBackoff {
     }
 }
 
-async fn ping_until_silent(upstream: &Upstream, mut pings: PingPong, calls: &Arc<()>) {
+async fn ping_until_silent(upstream: &Upstream, mut pings: PingPong, calls: &Arc<Notify>) {
     let Some((interval, limit)) = upstream.options.pings else { return pending().await };
     loop {
         sleep(upstream.ping_backoff.interval(interval)).await;
-        // This function and the member's `Connection` hold one clone each.
-        let is_due = upstream.options.pings_without_calls || Arc::strong_count(calls) > 2;
-        if is_due && !matches!(timeout(limit, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
+        let next_call = calls.notified();
+        if !upstream.options.pings_without_calls && Arc::strong_count(calls) == 1 {
+            // Otherwise short calls could all fall between two checks.
+            next_call.await;
+        }
+        if !matches!(timeout(limit, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
             return;
         }
     }

@@ -78,21 +78,15 @@ impl Session {
         let create = client.creating.take().expect("the opener of a group has a create request");
         let response = WatchResponse { header: Some(header), created: true, ..WatchResponse::default() };
         let watch_id = match create.watch_id {
-            _ if self.metrics.watchers.get() >= MAX_WATCHERS => Err(TOO_MANY),
             0 => {
                 while client.watchers.contains_key(&client.next_auto_id) {
                     client.next_auto_id += 1;
                 }
                 client.next_auto_id += 1;
-                Ok(client.next_auto_id - 1)
+                client.next_auto_id - 1
             }
-            taken if client.watchers.contains_key(&taken) => Err(DUPLICATE_ID),
-            free => Ok(free),
-        };
-        let watch_id = match watch_id {
-            Ok(watch_id) => watch_id,
-            Err(reason) => {
-                let cancel_reason = reason.to_owned();
+            taken if client.watchers.contains_key(&taken) => {
+                let cancel_reason = DUPLICATE_ID.to_owned();
                 return client.send(&WatchResponse {
                     watch_id: NO_WATCHER,
                     canceled: true,
@@ -100,9 +94,22 @@ impl Session {
                     ..response
                 });
             }
+            free => free,
         };
         if group.cursor == 0 {
             group.cursor = header.revision.saturating_add(1);
+        }
+        client.sent_revision = client.sent_revision.max(header.revision);
+        client.send(&WatchResponse { watch_id, ..response });
+        if self.metrics.watchers.get() >= MAX_WATCHERS {
+            return client.send(&WatchResponse {
+                header: Some(header),
+                watch_id,
+                canceled: true,
+                compact_revision: group.cursor,
+                cancel_reason: TOO_MANY.to_owned(),
+                ..WatchResponse::default()
+            });
         }
         let WatchCreateRequest { start_revision, progress_notify, fragment, .. } = create;
         let (target, state, cursor) =
@@ -110,8 +117,6 @@ impl Session {
         client
             .watchers
             .insert(watch_id, Watcher { target, state, cursor, start_revision, progress_notify, fragment });
-        client.sent_revision = client.sent_revision.max(header.revision);
-        client.send(&WatchResponse { watch_id, ..response });
         group.watchers.insert((id, watch_id));
         self.metrics.watchers.add(1);
     }

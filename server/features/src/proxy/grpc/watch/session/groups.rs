@@ -135,7 +135,7 @@ impl Session {
         }
     }
 
-    /// The member has ended a group: its history is compacted, or its user has lost the permission.
+    /// The member has ended a group: its history is compacted, or the response has a reason.
     pub(super) fn canceled(&mut self, response: &WatchResponse) {
         let Some(group) = self.groups.get(&response.watch_id) else { return };
         if group.watchers.is_empty() {
@@ -152,15 +152,17 @@ impl Session {
             }
             self.leave_group(id);
             let watcher = watcher_of(&mut self.clients, id);
-            match response.compact_revision {
-                0 => self.remove_watcher(id),
-                compacted if watcher.cursor < compacted => watcher.state = WatcherState::Compacted,
-                _ => {
-                    self.restart_watcher(id);
-                    continue;
-                }
+            // As at a member, each cancellation has a compact revision.
+            let compact_revision = response.compact_revision.max(watcher.cursor);
+            if response.compact_revision == 0 || !response.cancel_reason.is_empty() {
+                self.remove_watcher(id);
+            } else if watcher.cursor < response.compact_revision {
+                watcher.state = WatcherState::Compacted;
+            } else {
+                self.restart_watcher(id);
+                continue;
             }
-            self.clients[&client].send(&WatchResponse { watch_id, ..response.clone() });
+            self.clients[&client].send(&WatchResponse { watch_id, compact_revision, ..response.clone() });
         }
     }
 
@@ -190,7 +192,8 @@ impl Session {
         slow.into_iter().for_each(|watcher| self.leave_group(watcher));
         let Some(group) = self.groups.get_mut(&id) else { return };
         group.cursor = group.cursor.max(events.last_revision().saturating_add(1));
-        if events.last_revision() >= header.revision {
+        // The header of a slice of history names only the end of that slice.
+        if events.last_revision() >= self.header.revision {
             self.caught_up(id);
         } else {
             self.join_live(id);

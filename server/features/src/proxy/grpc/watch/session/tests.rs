@@ -26,6 +26,8 @@ struct Member {
     /// Below the length of `history` while it lags.
     revision: i64,
     compacted: i64,
+    /// Graven's header of a slice of history names the end of the slice, and etcd's the store's revision.
+    is_graven: bool,
     /// The key and cursor of each watcher.
     watchers: BTreeMap<i64, (Bytes, i64)>,
     requests: VecDeque<WatchRequest>,
@@ -83,7 +85,11 @@ impl Member {
         };
         let events: Vec<_> = self.revisions(&key, cursor, to).into_iter().map(event).collect();
         if !events.is_empty() {
-            self.data.push_back(WatchResponse { events, ..self.response(id) });
+            let header = Some(ResponseHeader {
+                revision: if self.is_graven { to } else { self.revision },
+                ..ResponseHeader::default()
+            });
+            self.data.push_back(WatchResponse { header, events, ..self.response(id) });
         }
         self.watchers.insert(id, (key, to + 1));
     }
@@ -152,7 +158,13 @@ impl World {
             (120..122, _) => {
                 let Member { history, compacted, .. } = std::mem::take(&mut self.member);
                 let revision = (latest - self.rng.random_range(0..5)).max(compacted).max(1);
-                self.member = Member { history, revision, compacted, ..Member::default() };
+                self.member = Member {
+                    history,
+                    revision,
+                    compacted,
+                    is_graven: self.rng.random(),
+                    ..Member::default()
+                };
                 self.session.connected();
             }
             (122, _) => self.member.compacted = self.member.compacted.max(self.member.revision - 10),
@@ -278,13 +290,74 @@ fn every_watcher_gets_each_event_once_in_any_schedule() {
     }
 }
 
+fn create(session: &mut Session, client: ClientId, start_revision: i64) -> Arc<Outbox> {
+    let outbox = Arc::new(Outbox::new(Waker::noop().clone()));
+    let create = WatchCreateRequest { start_revision, ..WatchCreateRequest::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    session.command(Command::Open(client, Arc::clone(&outbox)), 0);
+    session.command(Command::Request(client, create, 0), 0);
+    outbox
+}
+
+fn responses(outbox: &Outbox) -> Vec<WatchResponse> {
+    let next = || match outbox.next() {
+        Next::Frame(frame) => Some(WatchResponse::decode(frame.message()).unwrap()),
+        _ => None,
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn a_current_watcher_does_not_wait_for_the_history_of_a_late_one() {
+    let mut session = Session::new(Namespace::new(""), Arc::default());
+    let member = |revision| Member { revision, ..Member::default() };
+    let event = |group, mod_revision| {
+        let kv = Some(KeyValue { mod_revision, ..KeyValue::default() });
+        WatchResponse {
+            events: vec![Event { kv, ..Event::default() }],
+            ..member(mod_revision).response(group)
+        }
+    };
+    let outboxes = [create(&mut session, 1, 0), create(&mut session, 2, 5)];
+    // Both probes, and the replay.
+    (1..=3)
+        .for_each(|group| session.response(WatchResponse { created: true, ..member(100).response(group) }));
+    session.response(event(3, 5));
+    session.response(event(1, 101));
+    let last = outboxes.map(|outbox| responses(&outbox).pop());
+    assert_eq!(last, [Some(event(0, 101)), Some(event(0, 5))]);
+}
+
+#[test]
+fn a_cancellation_keeps_its_reason_and_has_a_compact_revision() {
+    let member = Member { revision: 7, ..Member::default() };
+    let denied = WatchResponse {
+        canceled: true,
+        cancel_reason: front::grpc::PERMISSION_DENIED.to_string(),
+        ..member.response(1)
+    };
+    let by_member = WatchResponse { compact_revision: 3, ..denied.clone() };
+    let after_failover = WatchResponse { created: true, watch_id: NO_WATCHER, ..denied.clone() };
+    for response in [by_member, after_failover] {
+        let mut session = Session::new(Namespace::new(""), Arc::default());
+        let outbox = create(&mut session, 1, 0);
+        session.response(WatchResponse { created: true, ..member.response(1) });
+        if response.created {
+            session.connected();
+        }
+        session.response(response);
+        assert_eq!(
+            responses(&outbox)[1..],
+            [WatchResponse { watch_id: 0, compact_revision: 8, ..denied.clone() }]
+        );
+        assert!(session.groups.is_empty());
+    }
+}
+
 #[test]
 fn a_token_that_has_expired_before_a_failover_makes_the_client_reconnect() {
     let (mut session, member) = (Session::new(Namespace::new(""), Arc::default()), Member::default());
-    let outbox = Arc::new(Outbox::new(Waker::noop().clone()));
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(Default::default())) };
-    session.command(Command::Open(1, Arc::clone(&outbox)), 0);
-    session.command(Command::Request(1, create, 0), 0);
+    let outbox = create(&mut session, 1, 0);
     session.response(WatchResponse { created: true, ..member.response(1) });
     session.connected();
     let cancel_reason = front::grpc::INVALID_AUTH_TOKEN.to_string();
