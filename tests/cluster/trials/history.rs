@@ -198,7 +198,8 @@ impl WatchOptions {
 /// One watcher on one stream.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    pub(crate) member: usize,
+    /// `None` behind a proxy.
+    pub(crate) member: Option<usize>,
     pub(crate) options: WatchOptions,
     pub(crate) start: i64,
     pub(crate) notifications: Vec<(Timestamp, Notification)>,

@@ -16,6 +16,7 @@ mod limits;
 mod migration;
 mod mixed;
 mod program;
+mod proxy;
 mod replica;
 mod soak;
 mod takeover;
@@ -88,6 +89,8 @@ enum Trial {
     Limits(limits::Options),
     /// Members with little memory apply a write of millions of keys, beside watchers and probes
     LargeWrites(large_writes::Options),
+    /// Slow, late and canceled watchers behind a gRPC proxy, whose members have little memory, under checked traffic
+    Proxy(proxy::Options),
     /// A long mixed load with changes of leader, under which the heap in use must stay flat
     Soak(soak::Options),
 }
@@ -118,6 +121,7 @@ impl Trial {
             Self::Replica(options) => replica::run(options).await,
             Self::Limits(options) => limits::run(options, rng).await,
             Self::LargeWrites(options) => large_writes::run(options, rng).await,
+            Self::Proxy(options) => proxy::run(options, rng).await,
             Self::Soak(options) => soak::run(options, rng).await,
         }
     }

@@ -208,7 +208,7 @@ impl Simulator {
             };
             notifications.push((*at + 2 * SECOND, notification));
         }
-        self.history.watches.push(Watch { member: 0, options, start, notifications });
+        self.history.watches.push(Watch { member: Some(0), options, start, notifications });
     }
 
     /// Adds a compaction, a watch and a read of a compacted revision, and the members' final contents.
@@ -217,7 +217,7 @@ impl Simulator {
         self.history.compactions.push((self.now, 10));
         let options = self.history.watches[0].options.clone();
         self.history.watches.push(Watch {
-            member: 0,
+            member: Some(0),
             options,
             start: 9,
             notifications: vec![(self.now, Notification::Compacted(10))],

@@ -10,7 +10,8 @@ pub(super) fn check(history: &History, store: &Store<'_>) -> CheckResult {
     history.watches.iter().try_for_each(|watch| {
         check_responses(watch).and_then(|()| check_against_log(watch, history, store)).map_err(|violation| {
             let Watch { member, options, start, .. } = watch;
-            let detail = format!("{} (on m{member} from revision {start}, {options:?})", violation.detail);
+            let place = member.map_or("behind the proxy".to_owned(), |member| format!("on m{member}"));
+            let detail = format!("{} ({place} from revision {start}, {options:?})", violation.detail);
             Violation { detail, ..violation }
         })
     })

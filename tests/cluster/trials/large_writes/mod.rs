@@ -1,13 +1,12 @@
 //! Members with little memory apply one write that deletes very many keys.
 //!
 //! No member may exceed its memory, and the leader must stay. Meanwhile each member answers `/livez` and serializable
-//! reads. A watcher with fragments gets every event, and one without gets them or a cancellation that names its cause.
+//! reads. Watchers get every event, with fragments or in one response, unless that would exceed gRPC's limit.
 //! The members must then have the right keys and equal hashes. A snapshot and a compaction must fit too.
 
 mod observers;
 mod write;
 
-use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,7 +22,7 @@ use tokio::task::spawn_local;
 use tonic::transport::{Channel, Endpoint};
 use write::{LargeWrite, Shape};
 
-use crate::limits::memory::{Cgroup, Peak, program_with_shown_limit};
+use crate::limits::memory::{Cgroup, Peak, confine};
 use crate::program::{Members, close_checked};
 
 /// The limit for each step that takes time in proportion to the keys.
@@ -85,23 +84,6 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         result?;
     }
     close_checked(trial.cluster)
-}
-
-/// Makes the member's next start use the memory limit.
-fn confine(member: &mut Member, bytes: u64, cgroups: &mut Vec<Cgroup>) -> anyhow::Result<()> {
-    let dir = member.dir().join("launcher");
-    fs::create_dir(&dir)?;
-    match Cgroup::create(&format!("large-writes-{}", member.name()), bytes) {
-        Ok(cgroup) => {
-            member.program = cgroup.program(&dir, &member.program)?;
-            cgroups.push(cgroup);
-        }
-        Err(error) => {
-            println!("the memory limit of {} is only sampled: {error:#}", member.name());
-            member.program = program_with_shown_limit(&dir, &member.program, bytes)?;
-        }
-    }
-    Ok(())
 }
 
 /// A connection whose calls have no timeout.

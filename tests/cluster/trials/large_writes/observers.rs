@@ -50,7 +50,7 @@ impl Watcher {
             let response = self.responses.message().await?.with_context(|| format!("{name} has ended"))?;
             if response.canceled {
                 let reason = response.cancel_reason;
-                ensure!(!self.fragment && reason.contains("--response-memory-bytes"), "{name}: {reason:?}");
+                ensure!(!self.fragment && reason.contains("larger than max"), "{name}: {reason:?}");
                 return Ok(format!("{name} is canceled: {reason}"));
             }
             for event in &response.events {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context;
+use cluster_tests::Member;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -45,6 +46,23 @@ impl Drop for Cgroup {
             println!("cannot remove {}: {error}", self.0.display());
         }
     }
+}
+
+/// Makes the member's next start use the memory limit.
+pub(crate) fn confine(member: &mut Member, bytes: u64, cgroups: &mut Vec<Cgroup>) -> anyhow::Result<()> {
+    let dir = member.dir().join("launcher");
+    fs::create_dir(&dir)?;
+    match Cgroup::create(&format!("member-{}", member.name()), bytes) {
+        Ok(cgroup) => {
+            member.program = cgroup.program(&dir, &member.program)?;
+            cgroups.push(cgroup);
+        }
+        Err(error) => {
+            println!("the memory limit of {} is only sampled: {error:#}", member.name());
+            member.program = program_with_shown_limit(&dir, &member.program, bytes)?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes a script into `dir` that runs `program` in a mount namespace whose only cgroup file shows this limit.

@@ -3,6 +3,7 @@
 mod errors;
 mod keys;
 mod leases;
+mod proxied;
 mod session;
 mod watches;
 mod wire;

@@ -97,7 +97,7 @@ async fn watch(
         notifications.push((session.now(), notification));
     }
     session.history().watches.push(Watch {
-        member: session.member,
+        member: Some(session.member),
         options: options.clone(),
         start,
         notifications,
@@ -110,6 +110,15 @@ async fn open(
     options: &WatchOptions,
     start_revision: i64,
 ) -> Option<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>)> {
+    let (requests, queue) = mpsc::channel(2);
+    requests.send(create_request(options, start_revision)).await.ok()?;
+    session.switch_member();
+    let client = session.next_client().await;
+    let responses = session.with_timeout(client.watch().watch(ReceiverStream::new(queue))).await.ok()?;
+    Some((requests, responses.into_inner()))
+}
+
+pub(super) fn create_request(options: &WatchOptions, start_revision: i64) -> WatchRequest {
     let create = RequestUnion::CreateRequest(WatchCreateRequest {
         key: options.keys.start(),
         range_end: options.keys.end(),
@@ -118,15 +127,10 @@ async fn open(
         filters: Vec::from_iter(options.without_deletes.then_some(FilterType::Nodelete.into())),
         ..Default::default()
     });
-    let (requests, queue) = mpsc::channel(2);
-    requests.send(WatchRequest { request_union: Some(create) }).await.ok()?;
-    session.switch_member();
-    let client = session.next_client().await;
-    let responses = session.with_timeout(client.watch().watch(ReceiverStream::new(queue))).await.ok()?;
-    Some((requests, responses.into_inner()))
+    WatchRequest { request_union: Some(create) }
 }
 
-fn notification(response: WatchResponse) -> Option<Notification> {
+pub(super) fn notification(response: WatchResponse) -> Option<Notification> {
     if response.compact_revision != 0 {
         Some(Notification::Compacted(response.compact_revision))
     } else if response.created || response.canceled {
