@@ -268,7 +268,7 @@ impl Recorder<'_> {
     fn save_events(&mut self, message: &[u8]) -> Result<Option<String>> {
         let response =
             WatchResponse::decode(message).map_err(|_| self.ended_early("a response is malformed"))?;
-        if response.compact_revision > 0 {
+        if response.compact_revision > 0 && response.cancel_reason.is_empty() {
             let why = format!("the changes before revision {} are compacted", response.compact_revision);
             return Err(self.ended_early(&why));
         }

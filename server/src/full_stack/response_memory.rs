@@ -261,24 +261,22 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         assert_eq!(error_of(kv.txn(txn([own].into_iter().chain(reads))).await), expected);
         assert_eq!(kv.range(get("own", "")).await.unwrap().into_inner().count, 1);
 
-        // Sorts and watchers may use the whole budget, four times the limit.
+        // Sorts may use the whole budget, four times the limit.
         budget(&member, MIB / 4);
         let text = "etcdserver: request needs more memory than --response-memory-bytes (1048576) allows";
         let sorted = kv.range(RangeRequest { sort_order: 2, ..get("k", "l") }).await;
         assert_eq!(error_of(sorted), (Code::ResourceExhausted, text.to_owned()));
         kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
-        let canceled = events.message().await.unwrap().unwrap();
-        let advised = format!("{text}; a watcher with fragment has no such limit");
-        assert_eq!((canceled.canceled, canceled.cancel_reason, canceled.events.len()), (true, advised, 0));
+        // A watcher gets a larger response in pieces.
+        assert_eq!(events.message().await.unwrap().unwrap().events.len(), 3000);
 
-        // A revision with few records is read in one slice.
+        // The same for a revision with few records.
         budget(&member, 16 * MIB);
         fill(&mut kv, 40, 40_000).await;
         budget(&member, MIB / 4);
         let mut events = watch(&member, 1).await;
         kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
-        let canceled = events.message().await.unwrap().unwrap();
-        assert_eq!((canceled.canceled, &*canceled.cancel_reason, canceled.events.len()), (true, text, 0));
+        assert_eq!(events.message().await.unwrap().unwrap().events.len(), 40);
         member.stop();
     });
 }

@@ -153,12 +153,8 @@ pub(super) fn to_http(request: Request) -> HttpRequest {
         id: net::front::testing::call(0),
         method: method.to_string(),
         path,
-        query: String::new(),
-        headers: Vec::new(),
         body,
-        listener: 0,
-        secure: false,
-        common_name: None,
+        ..HttpRequest::default()
     }
 }
 

@@ -42,6 +42,7 @@ fn a_bad_flag_is_named_and_nothing_starts() {
         ("--cert-file=missing", "--cert-file: needs --key-file"),
         ("--cert-file=missing --key-file=missing", "--cert-file, --key-file: "),
         ("--trusted-ca-file=missing", "--trusted-ca-file: needs --cert-file"),
+        ("--auto-tls --client-crl-file=list", "--client-crl-file: has no effect"),
         ("--auto-tls --trusted-ca-file=missing", "--trusted-ca-file: "),
         ("--auto-tls --self-signed-cert-validity=0", "--self-signed-cert-validity: must be greater"),
         ("--tls-min-version=TLS1.1", "--tls-min-version: unexpected TLS version"),

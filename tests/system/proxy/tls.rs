@@ -17,13 +17,37 @@ fn can_put(proxy: &Proxy, timeout: &str, flags: &[&str]) -> bool {
 }
 
 #[test]
-fn a_revocation_list_without_a_ca_causes_a_warning() {
-    let server = Server::start(&[]).unwrap();
-    let dir = memory_dir();
-    let data_dir = format!("--data-dir={}", dir.path().display());
-    let proxy =
-        start("grpc-proxy", &server.endpoint(), &["--auto-tls", &data_dir, "--client-crl-file=unused.crl"]);
+fn a_revocation_list_without_a_ca_is_accepted_only_as_in_etcds_tests() {
+    let (server, dir) = (Server::start(&[]).unwrap(), memory_dir());
+    let link = dir.path().join("etcd");
+    std::os::unix::fs::symlink(server_binary(), &link).unwrap();
+    let flags = [&format!("--endpoints={}", server.endpoint()), "--client-crl-file=unused.crl"];
+    let proxy = Proxy::start(&link, "grpc-proxy", &flags).unwrap();
     wait_until("the warning", || proxy.log().contains("--client-crl-file has no effect"));
+}
+
+#[tokio::test]
+async fn a_revoked_client_loses_its_connection() {
+    let (server, dir, ca) = (Server::start(&[]).unwrap(), memory_dir(), TestCa::new());
+    ca.identity("proxy").write(dir.path(), "proxy");
+    fs::write(dir.path().join("ca.crt"), ca.pem()).unwrap();
+    fs::write(dir.path().join("list"), ca.crl(&[1])).unwrap();
+    let flags =
+        [("cert", "proxy.crt"), ("key", "proxy.key"), ("trusted-ca", "ca.crt"), ("client-crl", "list")];
+    let flags = flags.map(|(flag, file)| format!("--{flag}-file={}", dir.path().join(file).display()));
+    let proxy = start("grpc-proxy", &server.endpoint(), &flags.each_ref().map(String::as_str));
+    let client = ca.identity_with("client", |params| params.serial_number = Some(7.into()));
+    let config = net::tls::testing::client_config(&[&ca], Some(&client), rustls::DEFAULT_VERSIONS);
+    let socket = tokio::net::TcpStream::connect(proxy.address()).await.unwrap();
+    let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
+    let stream = connector.connect("127.0.0.1".try_into().unwrap(), socket).await.unwrap();
+    let (_requests, mut connection) = h2::client::handshake(stream).await.unwrap();
+    let mut pings = connection.ping_pong().unwrap();
+    let connection = tokio::spawn(connection);
+    pings.ping(h2::Ping::opaque()).await.unwrap();
+    fs::write(dir.path().join("list"), ca.crl(&[7])).unwrap();
+    let _ = tokio::time::timeout(harness::test_support::TIMEOUT, connection).await.unwrap();
+    wait_until("the warning", || proxy.log().contains("no longer trusted"));
 }
 
 #[test]

@@ -179,10 +179,10 @@ impl<'b> Response<'b> {
         let reason = String::from_utf8_lossy(self.cancel_reason);
         match (self.compact_revision, &reason[..]) {
             (0, "") => "a watch was canceled without a reason".to_owned(),
-            (0, reason) => format!("a watch was canceled: {reason}"),
-            (at, _) => {
+            (at, "") => {
                 format!("a watch was canceled: its remaining events were compacted at revision {at}")
             }
+            (_, reason) => format!("a watch was canceled: {reason}"),
         }
     }
 

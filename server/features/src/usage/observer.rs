@@ -207,7 +207,7 @@ fn failure_in(method: Method, message: &[u8]) -> Option<&'static str> {
     match method {
         Method::Txn if !has(2) && !message.is_empty() => Some("CompareFailed"),
         Method::LeaseKeepAlive if !has(3) => Some("LeaseNotFound"),
-        Method::Watch if has(4) => has(5).then_some("Compacted").or(has(6).then_some("Rejected")),
+        Method::Watch if has(4) => has(6).then_some("Rejected").or(has(5).then_some("Compacted")),
         _ => None,
     }
 }

@@ -59,6 +59,11 @@ impl FakeStreamClient {
         FakeStreamClient { waker: StreamWaker { target }, state }
     }
 
+    /// Makes the stream one of gRPC, whose messages may come in pieces.
+    pub fn accept_pieces(&mut self) {
+        self.state.accepts_pieces = true;
+    }
+
     /// The waker for the stream's handler.
     pub fn waker(&self) -> StreamWaker {
         self.waker.clone()
@@ -102,6 +107,12 @@ impl FakeStreamClient {
     /// Takes the responses that the handler has sent.
     pub fn take_sent(&mut self) -> Vec<Frame> {
         std::mem::take(&mut self.state.outbox)
+    }
+
+    /// Like `take_sent`, as the bytes on the wire.
+    pub fn take_bytes(&mut self) -> Vec<u8> {
+        let parts = self.take_sent().into_iter().flat_map(|frame| <[_; 2]>::from(frame.into_parts()));
+        parts.collect::<Vec<_>>().concat()
     }
 
     /// The final status, if the handler has finished the stream.

@@ -297,7 +297,7 @@ impl LocalClient {
             None => Poll::Pending,
         });
         let response: WatchResponse = decode(event.await).await?;
-        if response.compact_revision != 0 {
+        if response.compact_revision != 0 && response.cancel_reason.is_empty() {
             let text = "etcdserver: mvcc: required revision has been compacted";
             return Err(Status::fixed(Code::Unknown, text));
         }

@@ -232,16 +232,17 @@ impl<'c> WatchStream<'c> {
         };
         watcher.request.start_revision = watcher.request.start_revision.max(next);
         watcher.finished = response.canceled;
-        let end =
-            response.canceled.then(|| match (response.compact_revision, response.cancel_reason.as_str()) {
-                (1.., _) => "etcdserver: mvcc: required revision has been compacted".to_owned(),
-                (_, "") => "etcdserver: mvcc: required revision is a future revision".to_owned(),
-                (_, reason) => CallError::from(Status::failed_precondition(reason)).to_string(),
-            });
+        // Beside a reason, the revision does not stand for a compaction.
+        let compact_revision = if response.cancel_reason.is_empty() { response.compact_revision } else { 0 };
+        let end = response.canceled.then(|| match (compact_revision, response.cancel_reason.as_str()) {
+            (1.., _) => "etcdserver: mvcc: required revision has been compacted".to_owned(),
+            (_, "") => "etcdserver: mvcc: required revision is a future revision".to_owned(),
+            (_, reason) => CallError::from(Status::failed_precondition(reason)).to_string(),
+        });
         let report = WatchReport {
             header: Some(header),
             events: (!response.events.is_empty()).then(|| response.events.clone()),
-            compact_revision: response.compact_revision,
+            compact_revision,
             canceled: response.canceled,
             cancel_reason: response.cancel_reason.clone(),
         };

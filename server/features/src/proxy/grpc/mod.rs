@@ -69,7 +69,11 @@ impl GrpcProxy {
         let client_options = client_options(flags)?;
         let server_options = server_options(flags, client_options.max_send_bytes)?;
         let endpoints = config::endpoints(flags, runtime, || client_options.tls.config())?;
-        let security = config::server_tls(flags)?.map_or(Security::Plain, Security::Tls);
+        let tls = config::server_tls(flags)?;
+        if let Some(task) = tls.as_ref().and_then(|tls| tls.close_untrusted_connections()) {
+            runtime.spawn(task);
+        }
+        let security = tls.map_or(Security::Plain, Security::Tls);
         on_ready();
         let (socket, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
         config::reject_loop(address, &endpoints)?;

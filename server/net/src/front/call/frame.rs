@@ -80,6 +80,22 @@ impl Frame {
         Frame { pieces: Some(Box::new(Pieces::new(length, source))), ..Frame::with_prefix(head.freeze()) }
     }
 
+    /// The next bytes of a stream's message that [`FrameBuilder::finish_before_pieces`] has begun.
+    pub fn piece(bytes: Bytes) -> Frame {
+        Frame::of(Body::Encoded { head: Bytes::new(), tail: bytes })
+    }
+
+    /// The size of the message that the frame begins, without its prefix. `None` for a [`Frame::piece`].
+    #[inline]
+    pub(crate) fn message_len(&self) -> Option<usize> {
+        match &self.body {
+            Body::Encoded { head, .. } => head
+                .first_chunk::<PREFIX_BYTES>()
+                .map(|[_, length @ ..]| u32::from_be_bytes(*length) as usize),
+            Body::Header(_, bytes) => Some(bytes - PREFIX_BYTES),
+        }
+    }
+
     /// Gives a frame in pieces the fields of its message other than keys and nested responses.
     pub fn with_outline(mut self, outline: Bytes) -> Frame {
         self.pieces.as_mut().expect("the frame is in pieces").outline = outline;
@@ -221,6 +237,12 @@ impl FrameBuilder<'_> {
     #[inline]
     pub fn finish(self) -> Frame {
         self.finish_with(Bytes::new())
+    }
+
+    /// Completes a frame whose message has `bytes` more. The stream must send those next, with [`Frame::piece`], or end.
+    /// Only for a stream that [accepts pieces](super::service::StreamOut::accepts_pieces).
+    pub fn finish_before_pieces(self, bytes: usize) -> Frame {
+        Frame::with_prefix(framing::finish(self.buffer, bytes))
     }
 
     /// Completes the frame with `tail`, which is shared and not copied.

@@ -20,7 +20,6 @@ use http::HeaderMap;
 use server_base::grpc::header::Header;
 use server_base::grpc::{Code, Status};
 
-use super::PREFIX_BYTES;
 use super::connection_bytes::UnsentBytes;
 use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::event_loop::{EventLoop, Mailbox};
@@ -135,11 +134,11 @@ impl ActiveCall {
 
     #[inline]
     pub(crate) fn count_response(&self, event_loop: &EventLoop, frame: &Frame) {
+        let Some(bytes) = frame.message_len() else { return };
         if let Some(mut record) = self.record.take() {
             record.response(frame);
             self.record.set(Some(record));
         }
-        let bytes = frame.len() - PREFIX_BYTES;
         if self.has_metrics {
             event_loop.grpc_counters().sent(self.method, bytes);
         }

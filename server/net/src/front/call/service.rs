@@ -248,6 +248,7 @@ pub(crate) struct StreamState {
     pub(crate) buffer_limit: usize,
     /// `ready` returned false, so `wake` must be called when the client has read enough.
     pub(crate) backpressured: bool,
+    pub(crate) accepts_pieces: bool,
     pub(crate) finish: Option<Status>,
     pub(crate) wake_at: Option<Instant>,
 }
@@ -266,6 +267,11 @@ impl StreamOut<'_> {
     #[inline]
     pub fn unsent_bytes(&self) -> usize {
         self.state.buffered
+    }
+
+    /// Whether the transport passes on the bytes of frames as they are, so that a message may take several.
+    pub fn accepts_pieces(&self) -> bool {
+        self.state.accepts_pieces
     }
 
     /// Appends one response message.

@@ -105,7 +105,11 @@ impl Connection {
             deframer: body.map_or_else(|| Deframer::new(request.head.encoding), |body| *body),
             has_request: false,
             handler,
-            state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
+            state: StreamState {
+                buffer_limit: event_loop.options.stream_buffer,
+                accepts_pieces: true,
+                ..StreamState::default()
+            },
             deadline: request.deadline,
             head: request.head,
         };
