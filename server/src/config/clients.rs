@@ -205,9 +205,8 @@ fn normalize_origin(origin: &str) -> String {
 
 impl HttpOptions {
     pub(super) fn from_flags(flags: &Flags) -> Result<HttpOptions, ConfigError> {
-        // Only a `*` that the operator has written admits every page.
-        let cors = if flags.is_given("cors") { flags.text("cors") } else { "" };
-        let origins = Origins::parse(cors).or_else(|reason| reject(format!("--cors: {reason}")))?;
+        let origins =
+            Origins::parse(flags.text("cors")).or_else(|reason| reject(format!("--cors: {reason}")))?;
         let list = |name| flags.text(name).split(',').map(str::trim).filter(|item| !item.is_empty());
         let allows_all = list("host-whitelist").any(|host| host == "*");
         Ok(HttpOptions {

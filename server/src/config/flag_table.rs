@@ -201,7 +201,7 @@ pub const FLAGS: &[Flag] = &[
     flag("peer-skip-client-san-verification", Bool, "false", Used, "Skip the SAN check of peers."),
     flag("self-signed-cert-validity", Uint, "1", Used, "Years a generated certificate is valid."),
     flag("cipher-suites", Text, "", Used, "TLS cipher suites."),
-    flag("cors", Text, "*", Used, "Origins allowed by CORS."),
+    flag("cors", Text, "", Used, "Origins of the web pages that have access, or * for all."),
     flag("host-whitelist", Text, "*", Used, "Host names accepted in HTTP requests without TLS."),
     flag("tls-min-version", Text, "TLS1.2", Used, "Lowest TLS version."),
     flag("tls-max-version", Text, "", Used, "Highest TLS version."),

@@ -79,7 +79,7 @@ pub fn log_settings(flags: &Flags, config: &Config) {
         listen_client_urls = &client_urls[..],
         listen_metrics_urls = &listening(&clients.metrics_listeners)[..],
         local_address = cluster.local_address.map(|address| address.to_string()).unwrap_or_default(),
-        cors = &list(without_passwords("cors").split(','))[..],
+        cors = &list(without_passwords("cors").split_terminator(','))[..],
         host_whitelist = &list(flags.text("host-whitelist").split(','))[..],
         initial_cluster,
         initial_cluster_state = flags.text("initial-cluster-state"),

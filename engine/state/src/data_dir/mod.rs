@@ -46,7 +46,8 @@
 //! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
 //! version rejects the directory: the library to 6, and a server to 3 if it compresses, otherwise to 2. A server raises it to 6
 //! once all members have this release. Only 4, 5 and 7 are ever lowered. An import, a takeover and a restore without
-//! `--compression` write nothing compressed, and create format 2, or 6 from a library's snapshot.
+//! `--compression` write nothing compressed, and create format 2, or 6 from a library's snapshot or if an entry has yet to
+//! skip revisions.
 
 mod error;
 mod format;

@@ -25,6 +25,10 @@ export function card({ id, title, note, tools }, ...body) {
  */
 export function loaded({ data, loadedAt, error }, view) {
   const failure = `Error: ${error?.message}.`;
+  if (error?.isDenied) {
+    const remedy = error.remedy ?? html("button", { onclick: askForLogin }, "Log in as another user");
+    return html("p.empty", { role: "status" }, "Your user has no permission to see this. ", remedy);
+  }
   if (data !== undefined) {
     const age = `What follows is ${span((Date.now() - (loadedAt ?? 0)) / 1000)} old.`;
     return [
@@ -33,9 +37,7 @@ export function loaded({ data, loadedAt, error }, view) {
     ];
   }
   if (!error) return html("p.empty", { "aria-busy": "true" }, "Loading\u2026");
-  if (!error.isDenied) return html("p.error", { role: "status" }, failure);
-  const remedy = error.remedy ?? html("button", { onclick: askForLogin }, "Log in as another user");
-  return html("p.empty", { role: "status" }, "Your user has no permission to see this. ", remedy);
+  return html("p.error", { role: "status" }, failure);
 }
 
 /** @param {string} text */

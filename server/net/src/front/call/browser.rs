@@ -99,6 +99,9 @@ impl HttpRequest {
     }
 }
 
+/// They have nothing that a page must not read, and the client of a probe may have any headers.
+const PROBES: [&str; 4] = ["/health", "/livez", "/readyz", "/version"];
+
 fn is_from_browser(request: &HttpRequest) -> bool {
     let has = |name| request.header(name).is_some();
     match request.header("origin") {
@@ -111,7 +114,7 @@ fn is_from_browser(request: &HttpRequest) -> bool {
         }
         Some(_) => true,
         None if request.is_websocket_upgrade() || !matches!(request.method.as_str(), "GET" | "HEAD") => false,
-        None if is_from_node(request) => false,
+        None if is_from_node(request) || PROBES.contains(&request.path.as_str()) => false,
         // Without TLS, a page that reads from its own name sends none of the above, and Firefox lets it choose the
         // `User-Agent`. Few programs ask for both a language and `deflate`, which a browser omits only beside `Range`.
         None => {
