@@ -71,8 +71,7 @@ pub(crate) fn choose(
 
 /// The file is private, like the others in its directory.
 fn write_cache(cache_file: &Path, text: &str) -> io::Result<()> {
-    let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(cache_file)?;
+    let mut file = base::files::private().write(true).create(true).truncate(true).open(cache_file)?;
     file.write_all(text.as_bytes())
 }
 

@@ -11,8 +11,6 @@ use wal::Unavailable;
 
 use crate::{Error, Result};
 
-const ID_FILE_MODE: u32 = 0o600;
-
 /// The working directory may change while the store is open.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
     if path.as_os_str().is_empty() {
@@ -90,7 +88,7 @@ pub(crate) fn record_log_owner(dir: &Path, wal_dir: &Path) {
     let Ok(id) = read_or_create_id(&own_id_file(dir)) else { return };
     let log_id_file = wal_dir.join(ID_FILE);
     if !has_id(&log_id_file, &id) {
-        let _ = files::write_atomic(&log_id_file, ID_FILE_MODE, &id);
+        let _ = files::write_atomic(&log_id_file, &id);
     }
 }
 
@@ -125,6 +123,6 @@ fn read_or_create_id(file: &Path) -> io::Result<Vec<u8>> {
     }
     let random = RandomState::new().hash_one(SystemTime::now());
     let id = format!("{random:016x}\n").into_bytes();
-    files::write_atomic(file, ID_FILE_MODE, &id)?;
+    files::write_atomic(file, &id)?;
     Ok(id)
 }

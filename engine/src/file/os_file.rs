@@ -108,7 +108,7 @@ impl OsFile {
 
     /// Opens the file at `path`, creating it when it does not exist.
     pub fn open(path: &Path) -> io::Result<Self> {
-        OsFile::open_with(path, std::fs::File::options().create(true).truncate(false).mode(0o600))
+        OsFile::open_with(path, base::files::private().create(true).truncate(false))
     }
 
     /// Like [`OsFile::open`], but fails if the file does not exist.
@@ -440,8 +440,8 @@ impl File for OsFile {
 
     fn temporary_file(&self) -> Option<std::fs::File> {
         let directory = self.directory.as_ref()?;
-        let mut options = std::fs::File::options();
-        options.read(true).write(true).mode(0o600).custom_flags(system::UNNAMED?.bits().cast_signed());
+        let mut options = base::files::private();
+        options.read(true).write(true).custom_flags(system::UNNAMED?.bits().cast_signed());
         base::files::open_above_stdio(|| options.open(directory)).ok()
     }
 

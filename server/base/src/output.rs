@@ -17,7 +17,7 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base::files::{has_no_sync, sync_parent};
+use base::files::{has_no_sync, private, sync_parent};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -157,8 +157,9 @@ impl Destination {
         // An existing file of that name may be a link, or readable by others.
         let _ = fs::remove_file(part);
         let old = self.existing.as_ref().filter(|old| old.is_file());
-        let mode = if content == Content::Report && old.is_none() { 0o666 } else { 0o600 };
-        let file = File::options().write(true).create_new(true).mode(mode).open(part)?;
+        let mut options =
+            if content == Content::Report && old.is_none() { File::options() } else { private() };
+        let file = options.write(true).create_new(true).open(part)?;
         if let Some(old) = old {
             // Only root can give a file away. The rights of the old group must not go to another one.
             let has_group = fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()

@@ -39,7 +39,7 @@ impl RotatedFile {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
+        let file = base::files::private().create(true).append(true).open(path)?;
         RotatedFile::with_file(path, file, rotation)
     }
 

@@ -1,8 +1,6 @@
 //! The destinations of log lines.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
@@ -63,7 +61,7 @@ pub(crate) fn check_writable(path: &Path) -> io::Result<()> {
 }
 
 fn append(path: &Path) -> io::Result<std::fs::File> {
-    OpenOptions::new().create(true).append(true).mode(0o600).open(path)
+    base::files::private().create(true).append(true).open(path)
 }
 
 fn open_journal(path: &Path) -> Result<Sink, String> {

@@ -41,7 +41,6 @@ use crate::logging::error_chain;
 /// Forcing takes this much longer if a lost peer drops packets.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(15);
-pub(super) const MODE: u32 = 0o600;
 /// Begins the first line of the marker, which has the options. The other lines are for the operator.
 const OPTIONS_LINE: &str = "options ";
 
@@ -90,7 +89,7 @@ impl FlagFile {
 
     /// A full disk must not prevent a recovery.
     fn write(&self, text: &[u8]) {
-        if let Err(error) = files::write_atomic(&self.0, MODE, text) {
+        if let Err(error) = files::write_atomic(&self.0, text) {
             warn!(%error, "cannot write member/{FLAG_FILE}; remove --force-new-cluster before the next start");
         }
     }
@@ -125,7 +124,7 @@ impl ForceFiles {
 
     pub(super) fn write_marker(&self, options: &ForceOptions, loss: &str) -> io::Result<()> {
         let options = serde_json::to_string(options)?;
-        files::write_atomic(&self.marker, MODE, format!("{OPTIONS_LINE}{options}\n{loss}").as_bytes())
+        files::write_atomic(&self.marker, format!("{OPTIONS_LINE}{options}\n{loss}").as_bytes())
     }
 
     /// Returns the options, and the lines for the operator. The marker of an older release has no options.
@@ -147,7 +146,7 @@ impl ForceFiles {
     }
 
     pub(super) fn respond(&self, text: &str) {
-        if let Err(error) = files::write_atomic(&self.response, MODE, text.as_bytes()) {
+        if let Err(error) = files::write_atomic(&self.response, text.as_bytes()) {
             warn!(%error, "cannot respond to gravenutl force");
         }
     }

@@ -3,7 +3,6 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -16,7 +15,7 @@ use tracing::warn;
 
 use super::continuous_backup::{BackupLookup, BackupSetup};
 use super::diagnostic_record::{RecordedRun, is_program};
-use super::force::{ForceFiles, MODE, PEER_TIMEOUT};
+use super::force::{ForceFiles, PEER_TIMEOUT};
 use super::force_check::{ForceOptions, Refusal, decide, describe, find_peers, probe_peers};
 use super::hosting::Hosting;
 use super::{next_start, repair, sockets};
@@ -59,7 +58,7 @@ impl StatusFile {
     fn create(path: &Path) -> io::Result<StatusFile> {
         // An earlier forcing of this process may still hold the lock of an old file.
         let _ = fs::remove_file(path);
-        let file = File::options().write(true).create_new(true).mode(MODE).open(path)?;
+        let file = base::files::private().write(true).create_new(true).open(path)?;
         let status = StatusFile { path: path.to_owned(), file };
         status.file.try_lock()?;
         Ok(status)

@@ -52,7 +52,7 @@ impl QuotaDecision {
     /// Writes to the data directory, so call it only after the directory has been validated.
     pub(super) fn keep(&self) {
         if !self.is_stored
-            && let Err(error) = files::write_atomic(&self.path, 0o600, self.default.text().as_bytes())
+            && let Err(error) = files::write_atomic(&self.path, self.default.text().as_bytes())
         {
             // A full disk must not prevent the start.
             warn!(%error, path = %files::shown(&self.path), "can't remember whether the default quota holds");

@@ -61,7 +61,7 @@ impl ReplicaFile {
             self.contents = Contents { member_id: member.member_id(), is_diverged, complete };
             self.saved = Some((member.now(), has_leader));
             let bytes = serde_json::to_vec(&self.contents).expect("it is plain data");
-            if let Err(error) = base::files::write_atomic(&self.path, 0o600, &bytes) {
+            if let Err(error) = base::files::write_atomic(&self.path, &bytes) {
                 tracing::warn!(%error, "cannot write member/replica");
             }
         }

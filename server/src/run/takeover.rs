@@ -217,7 +217,7 @@ pub(super) fn keep_version(config: &Config, data_dir: &DataDir) {
         let kept = config::reported_version(String::from_utf8_lossy(&fs::read(&file)?).trim());
         match kept.as_ref() == Ok(version) {
             true => Ok(()),
-            false => base::files::write_atomic(&file, 0o600, format!("{version}\n").as_bytes()),
+            false => base::files::write_atomic(&file, format!("{version}\n").as_bytes()),
         }
     };
     if let Err(error) = keep()

@@ -74,7 +74,7 @@ impl WitnessHost for ServerWitnessHost {
     }
 
     fn save_seen(&self, seen: &Seen) -> io::Result<()> {
-        self.in_member_dir(|dir| base::files::write_atomic(&dir.join(SEEN_FILE), 0o600, &seen.encode()))
+        self.in_member_dir(|dir| base::files::write_atomic(&dir.join(SEEN_FILE), &seen.encode()))
     }
 
     fn had_format(&self) -> bool {

@@ -161,7 +161,7 @@ impl StagingDisk for OsDisk {
     fn create_spool(&self, path: &Path) -> io::Result<File> {
         let path = &self.directory.resolve(path)?;
         OsDisk::prepare(path)?;
-        File::create_new(path)
+        base::files::private().read(true).write(true).create_new(true).open(path)
     }
 
     /// [`wal::Io::remove`] would truncate the file first, and pause between its steps.

@@ -79,6 +79,24 @@ fn apply_has_no_clock_randomness_or_sleep_of_its_own() {
     }
 }
 
+/// `files::private` gives new files their mode. The listed ones are empty, or a request that another user reads.
+#[test]
+fn one_function_creates_the_files_of_a_member() {
+    let sources =
+        ["wal/base", "wal", "engine", "engine/state", "engine/library", "replication", "server/base"];
+    let sources =
+        sources.into_iter().chain(["server", "server/store", "server/net", "server/features", "tools"]);
+    let sources: Vec<_> = sources.flat_map(|dir| production_sources(&root().join(dir).join("src"))).collect();
+    let creates =
+        |line: &str| [" File::create", "(File::create", ".mode(0o6"].iter().any(|call| line.contains(call));
+    let expected = [
+        "wal/base/src/files/durable.rs",
+        "wal/base/src/files/temporary.rs",
+        "tools/src/utl/commands/force.rs",
+    ];
+    assert_eq!(files_with(&sources, creates), expected);
+}
+
 #[test]
 fn unsafe_code_is_in_the_listed_modules() {
     let sources: Vec<_> =

@@ -48,7 +48,6 @@ async fn s24_only_the_owner_can_read_stored_files() {
         let expected = match path.is_dir() {
             true => 0o700,
             // A certificate is public.
-            false if path.ends_with("cert.pem") => 0o644,
             false if path == old_log => 0o640,
             false => 0o600,
         };

@@ -4,7 +4,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,11 +17,11 @@ pub(super) fn create(target: &Path) -> io::Result<(PathBuf, File)> {
         let number = COUNTER.fetch_add(1, Ordering::Relaxed);
         let mut name = target.as_os_str().to_owned();
         name.push(format!(".{}-{number}.part", std::process::id()));
-        let file =
-            match open_above_stdio(|| File::options().write(true).create_new(true).mode(0o600).open(&name)) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-                file => file?,
-            };
+        let file = match open_above_stdio(|| base::files::private().write(true).create_new(true).open(&name))
+        {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
+            file => file?,
+        };
         // Until it is locked, another snapshot may take it for a dead one's. A file system without locks removes none.
         let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
         if !is_taken && is_at(&file, name.as_ref())? {

@@ -261,7 +261,7 @@ impl LearnerLimits {
         for (ChangeIds { request, member }, limit) in &self.used {
             writeln!(text, "{request:x} {member:x} {limit}").expect("a string grows");
         }
-        base::files::write_atomic(file, 0o600, text.as_bytes())
+        base::files::write_atomic(file, text.as_bytes())
     }
 }
 

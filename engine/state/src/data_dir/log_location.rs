@@ -103,7 +103,7 @@ fn write_path(file: &Path, path: &Path) -> io::Result<()> {
     if read_path(file)?.as_deref() == Some(path) {
         return Ok(());
     }
-    let opened = OsDisk.open(file, without_links().write(true).create(true).mode(0o600))?;
+    let opened = OsDisk.open(file, without_links().write(true).create(true))?;
     // Root may be working in the directory of another user.
     if opened.metadata()?.nlink() > 1 {
         return Err(io::Error::other(format!("{} has a second name", file.display())));
@@ -139,7 +139,7 @@ fn read_path(file: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Opening a pipe would block.
 fn without_links() -> OpenOptions {
-    let mut options = OpenOptions::new();
+    let mut options = files::private();
     options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed());
     options
 }

@@ -20,7 +20,7 @@ fn an_atomic_write_survives_a_power_cut_at_any_point() {
     {
         let before = directory::tree(before);
         let write = |disk: Arc<dyn Disk>, root: &Path| {
-            Ok(base::files::write_atomic_on(&*disk, &root.join("file"), 0o600, new.as_bytes())?)
+            Ok(base::files::write_atomic_on(&*disk, &root.join("file"), new.as_bytes())?)
         };
         directory::at_every_operation(&before, write, |disk, root, is_complete| {
             let found = directory::read(root).remove("file");
@@ -41,7 +41,7 @@ fn an_existing_directory_behind_a_link_is_synced_or_the_failure_is_reported() {
             disk.create_dir(&target)?;
             std::os::unix::fs::symlink(&target, &link)?;
         }
-        base::files::write_atomic_on(&*disk, &target.join("file"), 0o600, b"data")?;
+        base::files::write_atomic_on(&*disk, &target.join("file"), b"data")?;
         let created = base::files::create_dirs_on(&*disk, &link);
         results.borrow_mut().push(created.is_ok());
         Ok(created?)

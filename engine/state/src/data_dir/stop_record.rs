@@ -15,7 +15,7 @@ impl DataDir {
         if store.durable_applied() == store.applied()
             && let Ok(file) = self.locked(&path(&self.path))
         {
-            let _ = files::write_synced(&file, 0o600, text(store.applied().index).as_bytes());
+            let _ = files::write_synced(&file, text(store.applied().index).as_bytes());
         }
     }
 

@@ -269,7 +269,7 @@ fn a_locked_path_follows_its_directory_and_is_shown_as_a_real_one() {
     assert_eq!(Path::new(&files::shown(&quota)), data_dir.quota_file());
     fs::rename(&path, &moved).unwrap();
     fs::create_dir_all(files::member(&path)).unwrap();
-    files::write_atomic(&quota, 0o600, b"").unwrap();
+    files::write_atomic(&quota, b"").unwrap();
     assert!(moved.join("member/quota").exists() && !data_dir.quota_file().exists());
 }
 

@@ -52,7 +52,7 @@ impl NewDirectory {
         // This file is durable before any state is written, so that no member starts on a part of it after a crash.
         let unfinished = new.unfinished();
         new.created.push(unfinished.clone());
-        files::write_synced(&unfinished, 0o600, b"").map_err(|error| at(&unfinished, error))?;
+        files::write_synced(&unfinished, b"").map_err(|error| at(&unfinished, error))?;
         files::sync_parent(&unfinished).map_err(|error| at(&unfinished, error))?;
         new.owns_state = true;
         Ok(new)
@@ -62,7 +62,7 @@ impl NewDirectory {
     pub(crate) fn claim_wal_dir(&self) -> Result<&Path, Error> {
         let unfinished = self.unfinished();
         let path = claim_of(&self.wal_dir).unwrap_or_default();
-        files::write_synced(&unfinished, 0o600, &path).map_err(|error| at(&unfinished, error))?;
+        files::write_synced(&unfinished, &path).map_err(|error| at(&unfinished, error))?;
         Ok(&self.wal_dir)
     }
 
@@ -80,7 +80,7 @@ impl NewDirectory {
     pub(crate) fn complete(mut self, revision: i64) -> Result<(), Error> {
         let restored = self.wal_dir.join(RESTORED);
         let unfinished = self.unfinished();
-        files::create_synced(&restored, 0o666, format!("{revision}\n").as_bytes())
+        files::create_synced(&restored, format!("{revision}\n").as_bytes())
             .map_err(|error| at(&restored, error))?;
         // The list includes `unfinished`, so this also syncs the name of the database.
         for path in self.created.iter().chain([&restored]) {

@@ -210,7 +210,7 @@ impl HistoryFile {
         }
         (self.history, self.anchor) = (Some(history.to_owned()), anchor);
         let json = serde_json::to_string(&anchor).expect("numbers have a JSON form");
-        let written = files::write_atomic(&self.path, 0o600, format!("{history}\n{json}\n").as_bytes());
+        let written = files::write_atomic(&self.path, format!("{history}\n{json}\n").as_bytes());
         if let (Err(error), false) = (&written, self.has_failed) {
             tracing::warn!(path = %files::shown(&self.path), %error, "cannot store the name of the backup's history");
         }

@@ -384,7 +384,7 @@ fn write_private(path: &std::path::Path, contents: &[u8]) -> std::io::Result<()>
     }
     // Listings leave out such names. Another member may write the same object at the same time.
     let temporary = PathBuf::from(format!("{}#{}", path.display(), RandomState::new().hash_one(path)));
-    files::create_synced(&temporary, 0o600, contents)
+    files::create_synced(&temporary, contents)
         .and_then(|()| files::rename_synced(&temporary, path))
         .inspect_err(|_| _ = std::fs::remove_file(&temporary))
 }

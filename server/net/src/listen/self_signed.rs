@@ -55,13 +55,13 @@ pub fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
     let text = params.self_signed(&pair)?.pem();
     let dir = certificate.parent().context("the path has no parent directory")?;
     base::files::create_dirs_on(&base::files::OsDisk, dir)?;
-    let write = |path: &Path, mode, text: &str| {
-        base::files::write_atomic(path, mode, text.as_bytes())
+    let write = |path: &Path, text: &str| {
+        base::files::write_atomic(path, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))
     };
-    write(certificate, 0o644, &text)?;
+    write(certificate, &text)?;
     info!(path = %certificate.display(), "created cert file");
-    write(key, 0o600, &pair.serialize_pem())?;
+    write(key, &pair.serialize_pem())?;
     info!(path = %key.display(), "created key file");
     Ok(())
 }

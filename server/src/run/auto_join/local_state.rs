@@ -51,7 +51,7 @@ impl LocalState {
     }
 
     fn write_id(&self, path: &Path, id: u64) -> Result<()> {
-        self.change(path, |path| files::write_atomic(path, 0o600, format!("{id:x}\n").as_bytes()))
+        self.change(path, |path| files::write_atomic(path, format!("{id:x}\n").as_bytes()))
             .with_context(|| format!("cannot write {}", path.display()))
     }
 

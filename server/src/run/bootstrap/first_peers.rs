@@ -68,7 +68,7 @@ impl InitialPeers {
         if self.members.len() <= 1 {
             return InitialPeers::forget(path);
         }
-        files::write_atomic_on(disk, path, 0o600, self.encode()?.as_bytes())
+        files::write_atomic_on(disk, path, self.encode()?.as_bytes())
             .with_context(|| format!("cannot write {}", files::shown(path)))
     }
 

@@ -152,7 +152,7 @@ pub(in crate::run) fn check_upgrade(
 /// Records that this release has run in the directory `member`. If that fails, the next start only asks again.
 pub(in crate::run) fn record_release(member: &Path) {
     if !has_run_in(member) {
-        _ = files::write_atomic_on(&files::OsDisk, &member.join(FILE), 0o600, RELEASE.as_bytes());
+        _ = files::write_atomic_on(&files::OsDisk, &member.join(FILE), RELEASE.as_bytes());
     }
 }
 

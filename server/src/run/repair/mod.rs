@@ -109,8 +109,7 @@ fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     peers::release_reserve(dir);
     History::read(dir).add(now, reason)?;
     let decided = dir.join(REPAIR_MARKER);
-    files::write_atomic(&decided, 0o600, b"")
-        .with_context(|| format!("cannot write {}", decided.display()))?;
+    files::write_atomic(&decided, b"").with_context(|| format!("cannot write {}", decided.display()))?;
     // Of this and `set_two_copies`, at least one sees the other's marker.
     if !is_dispensable() {
         fs::remove_file(&decided).and_then(|()| files::sync_dir(dir))?;
@@ -131,7 +130,7 @@ fn has_quorum_without(known: &InitialPeers, has_two_copies: bool) -> bool {
 pub(super) fn set_two_copies(dir: &Path, has_two_copies: bool) -> io::Result<()> {
     let marker = dir.join(TWO_COPIES_MARKER);
     if has_two_copies {
-        return files::write_synced(&marker, 0o600, b"").and_then(|()| files::sync_dir(dir));
+        return files::write_synced(&marker, b"").and_then(|()| files::sync_dir(dir));
     }
     if marker.try_exists()? {
         fs::remove_file(marker)?;
@@ -318,7 +317,7 @@ impl History {
         );
         let line = format!("{} {}\n", now.max(self.latest().saturating_add(1)), reason.replace('\n', " "));
         let lines: Vec<_> = self.text.lines().chain([line.as_str()]).collect();
-        base::files::write_atomic(&self.path, 0o600, lines.join("\n").as_bytes())
+        base::files::write_atomic(&self.path, lines.join("\n").as_bytes())
             .with_context(|| format!("cannot write {path}"))
     }
 
@@ -440,7 +439,7 @@ mod tests {
             let repair = |disk: Arc<dyn Disk>, root: &Path| {
                 let decided = files::member(root).join(REPAIR_MARKER);
                 if files::database(root).exists() && !decided.exists() {
-                    files::write_atomic_on(&*disk, &decided, 0o600, b"")?;
+                    files::write_atomic_on(&*disk, &decided, b"")?;
                 }
                 start(disk, root)
             };

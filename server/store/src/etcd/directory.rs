@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::ops::Bound;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -160,7 +159,7 @@ impl Directory {
         let path = self.database.path.with_file_name("db");
         let create = || {
             path.parent().map(fs::create_dir_all).transpose()?;
-            File::options().append(true).create(true).mode(0o600).open(&path)
+            base::files::private().append(true).create(true).open(&path)
         };
         create().map_err(Error::io("create", &path))?;
         self.lock = Some(lock(&path)?);

@@ -17,7 +17,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read as _;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -120,15 +119,12 @@ pub(crate) fn write(
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));
-    base::files::create_synced(&path, MODE, &file.encode_to_vec()).map_err(Error::io("write", &path))
+    base::files::create_synced(&path, &file.encode_to_vec()).map_err(Error::io("write", &path))
 }
-
-/// Only the owner can access the files.
-const MODE: u32 = 0o600;
 
 /// Fails if the file exists.
 pub(crate) fn create_new(path: &Path) -> Result<File, Error> {
-    File::options().write(true).create_new(true).mode(MODE).open(path).map_err(Error::io("create", path))
+    base::files::private().write(true).create_new(true).open(path).map_err(Error::io("create", path))
 }
 
 /// What a snapshot's v2 store records.

@@ -10,6 +10,14 @@ use rustix::io::Errno;
 
 use crate::files::{Disk, OsDisk};
 
+/// The options with which every file is created that may hold users' data: only its owner can read it. An existing file
+/// keeps its mode.
+pub fn private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.mode(0o600);
+    options
+}
+
 /// Syncs a directory, so that the files created, renamed or removed in it survive a power cut.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     OsDisk.sync_dir(dir)
@@ -36,14 +44,14 @@ pub(crate) fn rename_synced_on(disk: &dyn Disk, from: &Path, to: &Path) -> io::R
     disk.sync_parent(to)
 }
 
-/// Creates or overwrites a file and syncs its contents, but not its name. `mode` applies to a new file.
-pub fn write_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    write_and_sync(&OsDisk, path, OpenOptions::new().create(true).truncate(true).mode(mode), contents)
+/// Creates or overwrites a [private] file and syncs its contents, but not its name.
+pub fn write_synced(path: &Path, contents: &[u8]) -> io::Result<()> {
+    write_and_sync(&OsDisk, path, private().create(true).truncate(true), contents)
 }
 
 /// Like [`write_synced`], but fails if the file exists.
-pub fn create_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    write_and_sync(&OsDisk, path, OpenOptions::new().create_new(true).mode(mode), contents)
+pub fn create_synced(path: &Path, contents: &[u8]) -> io::Result<()> {
+    write_and_sync(&OsDisk, path, private().create_new(true), contents)
 }
 
 fn write_and_sync(
@@ -58,14 +66,14 @@ fn write_and_sync(
 }
 
 /// Replaces a file: a crash leaves either the old or the new contents. The temporary file has the extension `new`.
-pub fn write_atomic(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    write_atomic_on(&OsDisk, path, mode, contents)
+pub fn write_atomic(path: &Path, contents: &[u8]) -> io::Result<()> {
+    write_atomic_on(&OsDisk, path, contents)
 }
 
 /// Like [`write_atomic`], on any disk.
-pub fn write_atomic_on(disk: &dyn Disk, path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
+pub fn write_atomic_on(disk: &dyn Disk, path: &Path, contents: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    write_and_sync(disk, &temporary, OpenOptions::new().create(true).truncate(true).mode(mode), contents)?;
+    write_and_sync(disk, &temporary, private().create(true).truncate(true), contents)?;
     rename_synced_on(disk, &temporary, path)
 }
 

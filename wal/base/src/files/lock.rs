@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::files::contents::{NEW_MARKER, exists};
@@ -57,7 +57,7 @@ pub fn lock_existing(path: &Path) -> Result<File, LockError> {
 
 /// Like [`lock_existing`], but creates a missing file.
 pub fn lock_or_create(path: &Path) -> Result<File, LockError> {
-    open_locked(&OsDisk, path, OpenOptions::new().create(true).mode(0o600))
+    open_locked(&OsDisk, path, super::private().create(true))
 }
 
 fn open_locked(disk: &dyn Disk, path: &Path, options: &mut OpenOptions) -> Result<File, LockError> {
@@ -115,7 +115,7 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 pub fn create_marker(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<File, LockError> {
     let marker = crate::files::marker(data_dir);
     let temporary = marker.with_file_name(NEW_MARKER);
-    let file = open_locked(disk, &temporary, OpenOptions::new().create(true).mode(0o600))?;
+    let file = open_locked(disk, &temporary, super::private().create(true))?;
     let write = || {
         disk.truncate(&file)?;
         disk.write_at(&file, 0, crate::files::marker_text(format).as_bytes())?;

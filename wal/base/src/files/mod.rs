@@ -19,7 +19,7 @@ pub use contents::{Contents, Unusable, log_files};
 pub use direct_access::DirectAccess;
 pub use disk::{Disk, OsDisk, occupy_stdio, open_above_stdio, open_to_read};
 pub use durable::{
-    create_dirs_on, create_synced, has_no_sync, rename_synced, sync_dir, sync_parent, write_atomic,
+    create_dirs_on, create_synced, has_no_sync, private, rename_synced, sync_dir, sync_parent, write_atomic,
     write_atomic_on, write_synced,
 };
 pub use lock::{

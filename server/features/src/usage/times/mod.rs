@@ -147,7 +147,6 @@ impl RevisionTimes {
 
 const RECORD_BYTES: usize = 20;
 const MAX_FILE_BYTES: usize = (1 + MAX_MARKS) * RECORD_BYTES;
-const MODE: u32 = 0o600;
 /// After a failed write, this many saves are skipped.
 const SAVES_PER_RETRY: u32 = 30;
 
@@ -200,7 +199,7 @@ impl TimesFile {
         let bytes: Vec<u8> =
             is_whole.then_some(self.ids).into_iter().chain(numbers).flat_map(encode).collect();
         let written = match is_whole {
-            true => files::write_atomic(&self.path, MODE, &bytes),
+            true => files::write_atomic(&self.path, &bytes),
             false if bytes.is_empty() => Ok(()),
             false => {
                 OpenOptions::new().append(true).open(&self.path).and_then(|mut file| file.write_all(&bytes))

@@ -8,9 +8,8 @@ mod quota;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::BufWriter;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -271,7 +270,7 @@ fn write_database(
     on_progress: fn(ProgressReport),
 ) -> Result<(), Error> {
     let path = snap_dir.join("db");
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+    let file = files::private().write(true).create_new(true).open(&path);
     let file: File = file.map_err(Error::io("create", &path))?;
     let mut progress = Progress::new(writer.file_bytes(), Instant::now());
     let counted =

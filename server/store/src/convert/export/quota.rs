@@ -41,7 +41,7 @@ pub fn record_quota(member_dir: &Path, flag: Option<i64>) -> io::Result<()> {
     let path = member_dir.join(QUOTA_FILE);
     match flag {
         _ if flag == recorded_quota(member_dir) => Ok(()),
-        Some(bytes) => files::write_atomic(&path, 0o600, format!("{bytes}\n").as_bytes()),
+        Some(bytes) => files::write_atomic(&path, format!("{bytes}\n").as_bytes()),
         None => fs::remove_file(&path),
     }
 }

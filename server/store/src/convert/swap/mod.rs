@@ -21,9 +21,9 @@ mod directories;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -170,7 +170,7 @@ impl Swap {
     fn write_file(&self, path: &Path, text: &str) -> Result<(), Error> {
         self.check_directory()?;
         let write = || {
-            let file = self.disk.open(path, OpenOptions::new().write(true).create_new(true).mode(0o600))?;
+            let file = self.disk.open(path, base::files::private().write(true).create_new(true))?;
             self.disk.write_at(&file, 0, text.as_bytes())?;
             self.disk.sync(&file)
         };
@@ -291,7 +291,7 @@ impl Journal {
     /// Readable for the directory's owner, also if root has written it.
     fn write(&self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         let (path, json) = (Journal::path(dirs), serde_json::to_vec(self).expect("text has a JSON form"));
-        base::files::write_atomic_on(disk, &path, 0o644, &json).map_err(Error::io("write", &path))
+        base::files::write_atomic_on(disk, &path, &json).map_err(Error::io("write", &path))
     }
 
     fn remove(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
