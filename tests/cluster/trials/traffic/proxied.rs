@@ -70,6 +70,23 @@ impl Traffic {
             let (member, client) = members.iter().nth(rng.below(members.len())).context("no member is up")?;
             (*member, client.clone())
         };
+        let lease = client.lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 3600 }).await?.into_inner().id;
+        let result = self.watch_blobs(proxy, (member, &client), round, lease, rng).await;
+        if result.is_err() {
+            // The history is checked only once all leases have ended.
+            _ = client.lease().lease_revoke(LeaseRevokeRequest { id: lease }).await;
+        }
+        result
+    }
+
+    async fn watch_blobs(
+        &self,
+        proxy: SocketAddr,
+        (member, client): (usize, &Client),
+        round: u32,
+        lease: i64,
+        rng: &mut SeededRng,
+    ) -> anyhow::Result<()> {
         let put = async |name: &str, value: Vec<u8>, lease| {
             let key = Bytes::from(format!("{BLOBS}{round}/{name}"));
             let put = Op::Put { key, value: value.into(), lease };
@@ -83,7 +100,6 @@ impl Traffic {
         let key = |name: &str| KeyRange::Key(format!("{BLOBS}{round}/{name}").into());
         let blobs = || KeyRange::Prefix(BLOBS);
 
-        let lease = client.lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 3600 }).await?.into_inner().id;
         let start = put("first", Vec::new(), 0).await?;
         let mut current = open("current", blobs(), start, true).await?;
         let mut slow = open("slow", blobs(), start, false).await?;
