@@ -20,7 +20,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
 
 fn throttled(facts: &MemberFacts, throttling: &Throttling) -> Option<Problem> {
     let window_ms = recent(facts).window_ms;
-    // The kernel counts a large write when it is submitted, so the time can exceed the window.
+    // The kernel counts whole periods, so the time can exceed the window.
     let throttled_ms = throttling.throttled_ms.min(window_ms);
     if throttled_ms < MIN_THROTTLED_MS.max(window_ms / 100 * THROTTLED_PERCENT) {
         return None;
