@@ -3,9 +3,7 @@
 //! A measurement takes a quarter of a second, which is long for a restart. So the result is cached for the device and
 //! kernel, in a file that may be deleted.
 
-use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Instant;
 
@@ -77,6 +75,8 @@ fn write_cache(cache_file: &Path, text: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use std::sync::LazyLock;
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;

@@ -129,7 +129,7 @@ fn stalls_count_although_the_percentiles_hide_them() {
 fn the_writes_before_the_syncs_count() {
     let direct = TEXT.replace("clat (usec): min=3, max=2757", "clat (msec): min=3, max=60");
     let direct = direct.replace("clat percentiles (usec)", "clat percentiles (msec)");
-    assert!(summary(&direct).contains("a sync and its write is 62.1 ms"), "{}", summary(&direct));
+    assert!(summary(&direct).contains("p50 4.42 ms, p99 14.1 ms"), "{}", summary(&direct));
     for slow in [direct, TEXT.replace("max=2757", "max=4000.1k"), JSON.replace("112791", "4000000000")] {
         assert_eq!(outcomes(&slow), [Unfit; 2]);
     }

@@ -266,7 +266,7 @@ fn a_takeover_reports_no_newer_version_than_etcd_can_have() {
 
 #[test]
 fn rejects_a_store_with_writes_outside_its_log() {
-    let member = Stopped::new(1, &[1], |_| (), &[]);
+    let member = Stopped::new(5, &[OWN], |_| (), &[]);
     fs::write(files::member(member.dirs().data_dir()).join("unsynced"), "a write").unwrap();
     assert!(member.rejection(&member.export()).contains("that the log lacks"));
 }
