@@ -88,13 +88,13 @@ fn a_site_needs_only_its_witness_key_and_logs_in_once_for_each_token() {
 }
 
 #[test]
-fn a_witness_login_skips_broken_and_frozen_hosts_and_the_spaces_around_a_password() {
+fn a_witness_login_skips_broken_and_frozen_hosts_and_the_blank_lines_of_a_password_file() {
     run(|dir| async move {
         let hub = Running::start(dir.path());
         let mut users = Users::begin(&hub).await;
         users.with("site", READ_WRITE, "/k", "").await;
         let file = dir.path().join("password");
-        std::fs::write(&file, "site \t\r\n").unwrap();
+        std::fs::write(&file, "site\r\n\r\n").unwrap();
         let mut credentials = Credentials::default();
         (credentials.user, credentials.password_file) = (Some("site".to_owned()), Some(file));
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

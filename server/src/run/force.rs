@@ -18,7 +18,7 @@
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
@@ -34,7 +34,6 @@ use tracing::{error, info, warn};
 use super::force_check::{
     Cause, ForceOptions, ProbedPeer, Verdict, decide_start, describe, members_after, probe_peers,
 };
-use super::hosting::Hosting;
 use crate::config::Config;
 use crate::logging::error_chain;
 
@@ -44,17 +43,15 @@ const RETIRE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Begins the first line of the marker, which has the options. The other lines are for the operator.
 const OPTIONS_LINE: &str = "options ";
 
-/// The name in `member/`. All contents but those of [`used`] mean [`Cause::InheritedFlag`].
 const FLAG_FILE: &str = "force-flag";
-const INHERITED: &[u8] = b"inherited\n";
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether this start may make the member a cluster of its own.
 pub(super) fn is_requested(config: &Config) -> bool {
     config.cluster.force_new || files::force::marker(&config.storage.data_dir).exists()
 }
 
-/// What the earlier starts have done with `--force-new-cluster`.
+/// Exists while `--force-new-cluster` has stayed since the member was forced or created. Such a flag forces no member:
+/// the peers may only be late, as after a power cut, and have later writes.
 pub(crate) struct FlagFile(PathBuf);
 
 impl FlagFile {
@@ -67,38 +64,24 @@ impl FlagFile {
     }
 
     /// What the flag means at this start, if it has one.
-    pub(crate) fn cause(&self, has_flag: bool, is_restart: bool, waited: Duration) -> Option<Cause> {
+    pub(crate) fn cause(&self, has_flag: bool, is_restart: bool) -> Option<Cause> {
         if !has_flag {
             // The file rarely exists. One that stays only makes the next flag more careful.
             let _ = fs::remove_file(&self.0).and_then(|()| files::sync_parent(&self.0));
             return None;
         }
         if !is_restart {
-            self.write(INHERITED);
+            self.set_used();
         }
-        Some(match fs::read(&self.0) {
-            Ok(text) if text == used().as_bytes() => Cause::UsedFlag { waited },
-            Err(_) if is_restart => Cause::Flag,
-            _ => Cause::InheritedFlag,
-        })
-    }
-
-    pub(crate) fn set_used(&self) {
-        self.write(used().as_bytes());
+        Some(if is_restart && !self.0.exists() { Cause::Flag } else { Cause::LeftFlag })
     }
 
     /// A full disk must not prevent a recovery.
-    fn write(&self, text: &[u8]) {
-        if let Err(error) = files::write_atomic(&self.0, text) {
+    pub(crate) fn set_used(&self) {
+        if let Err(error) = files::write_atomic(&self.0, b"") {
             warn!(%error, "cannot write member/{FLAG_FILE}; remove --force-new-cluster before the next start");
         }
     }
-}
-
-/// After a power cut the peers may take long to start, and no operator has asked for this start. So a used flag never
-/// forces the member again once its machine has restarted.
-fn used() -> String {
-    format!("used {:x}\n", *state::lease::BOOT_ID)
 }
 
 /// The paths of the files, valid while the directory is locked.
@@ -174,60 +157,50 @@ pub(crate) fn next_revision(
 /// Step 2, before anything else is changed. Returns whether the member is forced, and sets that in `replication`. If it is
 /// refused, a start with the flag fails, and one with the marker removes that.
 pub(super) fn begin(
-    (config, hosting): (&Config, &Hosting),
+    config: &Config,
     (data_dir, is_restart): (&DataDir, bool),
     (store, opener): (&engine::Store, &LogOpener),
     client: &peers::Client,
     replication: &mut replication::Config,
 ) -> Result<bool> {
     let (force, flag) = (ForceFiles::of(config, data_dir)?, FlagFile::of(data_dir)?);
-    let (started, has_marker) = (Instant::now(), is_restart && force.marker.exists());
-    let cause = || {
-        let of_flag = flag.cause(config.cluster.force_new, is_restart, started.elapsed());
-        if has_marker { Some(Cause::Command) } else { of_flag }
-    };
-    let Some(mut current) = cause() else { return Ok(false) };
+    let of_flag = flag.cause(config.cluster.force_new, is_restart);
+    let cause = if is_restart && force.marker.exists() { Some(Cause::Command) } else { of_flag };
+    let Some(cause) = cause else { return Ok(false) };
     let changes = opener.read_membership_changes().map_err(|error| StorageError::of_log(error, data_dir))?;
     let (membership, id) = (members(store, changes)?, opener.identity().member_id);
     let is_learner = membership.member(id).is_some_and(|own| own.is_learner);
-    let mut last_found = None;
-    loop {
-        let peers = match current {
-            Cause::InheritedFlag => Vec::new(),
-            _ => probe_peers(client, opener.identity(), &membership, PEER_TIMEOUT)?,
-        };
-        // Without its options the check is only stricter about lost peers. Step 4 reports a marker that cannot be read.
-        let options = match current {
-            Cause::Command => force.read_marker().map(|(options, _)| options).unwrap_or_default(),
-            _ => options_of_flag(&peers),
-        };
-        let (found, verdict) =
-            (describe(&peers, &options), decide_start(current, !is_learner, &peers, &options));
-        if last_found.replace(found.clone()).as_ref() != Some(&found) {
-            info!(peers = found, ?verdict, "probed the peers before forcing");
+    let peers = match cause {
+        Cause::LeftFlag => Vec::new(),
+        _ => probe_peers(client, opener.identity(), &membership, PEER_TIMEOUT)?,
+    };
+    // Without its options the check is only stricter about lost peers. Step 4 reports a marker that cannot be read.
+    let options = match cause {
+        Cause::Command => force.read_marker().map(|(options, _)| options).unwrap_or_default(),
+        _ => options_of_flag(&peers),
+    };
+    let found = describe(&peers, &options);
+    if !peers.is_empty() {
+        info!(peers = found, "probed the peers before forcing");
+    }
+    match decide_start(cause, !is_learner, &peers, &options) {
+        Ok(Verdict::Force) => {}
+        Ok(Verdict::Ignore) => {
+            warn!(
+                "ignoring --force-new-cluster, which has been set since the member was forced or created. Remove it from \
+                 the settings. To force the member again, run `gravenutl force`, or first delete member/{FLAG_FILE}"
+            );
+            return Ok(false);
         }
-        match verdict {
-            Ok(Verdict::Force) => break,
-            Ok(Verdict::Wait) => std::thread::sleep(PROBE_INTERVAL),
-            Ok(Verdict::Ignore) => {
-                warn!(
-                    "ignoring --force-new-cluster, which has been set since the member was forced or created. Remove it \
-                     from the settings. To force the member, first delete member/{FLAG_FILE}"
-                );
-                return Ok(false);
-            }
-            Err(reason) if has_marker => {
-                force.remove_marker().context("cannot remove member/force")?;
-                force.refuse(&format!("{reason}\n{found}"));
-                return Ok(false);
-            }
-            Err(reason) => {
-                return Err(reason)
-                    .context("cannot use --force-new-cluster on this member; start it without the flag");
-            }
+        Err(reason) if cause == Cause::Command => {
+            force.remove_marker().context("cannot remove member/force")?;
+            force.refuse(&format!("{reason}\n{found}"));
+            return Ok(false);
         }
-        hosting.check()?;
-        current = cause().unwrap_or(current);
+        Err(reason) => {
+            return Err(reason)
+                .context("cannot use --force-new-cluster on this member; start it without the flag");
+        }
     }
     let is_marked = |marker: MarkerFile| data_dir.wal_dir().join(marker.name()).exists();
     let has_lost_data = is_marked(MarkerFile::Recovering) || is_marked(MarkerFile::Diverged);

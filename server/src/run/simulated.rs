@@ -14,7 +14,7 @@ pub(crate) use super::auto_join::{AdmissionStep, LocalState};
 use super::bootstrap::{InitialPeers, Origin};
 pub(crate) use super::duplicate::ListedPeer;
 pub(crate) use super::force::{FlagFile, members, next_revision};
-pub(crate) use super::force_check::{Cause, PEER_GRACE, Verdict};
+pub(crate) use super::force_check::{Cause, Verdict};
 use super::force_check::{ForceOptions, ProbedPeer, decide_start};
 use super::{duplicate, repair};
 

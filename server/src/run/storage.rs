@@ -92,13 +92,8 @@ pub(super) fn open(
         opener = reject_foreign_database(&store, opener, &data_dir)?;
     }
     first.adopt(opener.identity());
-    let is_forced = force::begin(
-        (config, hosting),
-        (&data_dir, is_restart),
-        (&store, &opener),
-        client,
-        &mut replication,
-    )?;
+    let is_forced =
+        force::begin(config, (&data_dir, is_restart), (&store, &opener), client, &mut replication)?;
     if !is_forced && marker.exists() {
         return Err(replication::Error::MarkedDiverged { marker }.into());
     }

@@ -173,16 +173,22 @@ async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisio
 }
 
 #[tokio::test]
-async fn a_flag_that_was_left_forces_no_member_after_a_reboot() -> Result<()> {
-    let mut cluster = Plan::of(2).start().await?;
+async fn a_flag_that_was_left_waits_for_late_peers() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    cluster[0].kill()?;
+    cluster[0].set_flag(FLAG);
+    cluster[0].start()?;
+    cluster[0].ready().await?;
+    let new = cluster.join(server_binary(), Role::Learner).await?;
+    cluster.promote(new).await?;
+    cluster.converged().await?;
     cluster.iter_mut().try_for_each(Member::kill)?;
-    std::fs::write(cluster[0].data_dir().join("member/force-flag"), "used 1\n")?;
-    cluster[0].set_flag("--force-new-cluster");
     cluster[0].start()?;
     cluster[0].logs("ignoring --force-new-cluster").await?;
-    cluster[1].start()?;
-    cluster.put("key", "value").await?;
-    cluster.converged().await.map(drop)
+    cluster[new].start()?;
+    cluster.converged().await?;
+    assert_eq!(cluster[0].client().members().await?.len(), 2);
+    Ok(())
 }
 
 mod long {
@@ -190,7 +196,7 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long: run by .ci/run long"]
-    async fn the_command_forces_a_voter_and_a_flag_that_was_left_forces_it_after_a_wait() -> Result<()> {
+    async fn the_command_forces_a_voter_and_a_second_recovery_skips_further() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let (left, kept) = lose_the_quorum(&mut cluster).await?;
         cluster[left].start()?;
@@ -211,8 +217,8 @@ mod long {
         cluster.put("key", "again").await?;
         let seen = cluster.converged().await?;
         cluster.iter_mut().try_for_each(Member::kill)?;
+        std::fs::remove_file(dir.join("member/force-flag"))?;
         cluster[left].start()?;
-        cluster[left].logs("Ok(Wait)").await?;
         cluster[left].ready().await?;
         check_lost_revisions(&cluster[left].client(), seen).await
     }

@@ -71,7 +71,7 @@ impl SourceLog {
         } else if self.wal_dir.is_some() {
             let flag = self.wal_dir_flag;
             return Err(failed(&format_args!(
-                "--{flag} needs the file member/db of a data directory, and no --skip-log"
+                "--{flag} is for the file db in a member's directory, whose log is not skipped"
             )));
         }
 
@@ -96,7 +96,9 @@ impl SourceLog {
 
     /// Changes that outgrow the memory go to a copy of the database.
     fn apply(&self, database: &Path, data_dir: &Path, scratch: &Path) -> Result<View, String> {
-        let wal_dir = find_wal_dir(data_dir, self.wal_dir.as_deref())?;
+        let wal_dir = find_wal_dir(data_dir, self.wal_dir.as_deref());
+        let wal_dir =
+            wal_dir.map_err(|error| error.replace("--wal-dir", &format!("--{}", self.wal_dir_flag)))?;
         let wal_dir = wal_dir.as_deref();
         let copy = || {
             let mut copy = tempfile::tempfile_in(scratch)?;

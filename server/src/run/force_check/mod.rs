@@ -75,9 +75,6 @@ pub(super) struct ForceOptions {
     pub(super) assumed_lost: Vec<u64>,
 }
 
-/// A member that the flag has forced before waits this long for its peers, which may be starting too.
-pub(crate) const PEER_GRACE: Duration = Duration::from_secs(15);
-
 /// Why a member asks whether it may be forced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -85,18 +82,14 @@ pub(crate) enum Cause {
     Command,
     /// `--force-new-cluster`, which the last start did not have.
     Flag,
-    /// The flag has stayed since it forced this member.
-    UsedFlag { waited: Duration },
-    /// The flag has stayed since the member was created, or since an earlier boot. It forces no member.
-    InheritedFlag,
+    /// The flag has stayed since the member was forced or created.
+    LeftFlag,
 }
 
 /// What a member does that is not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Force,
-    /// It probes again.
-    Wait,
     /// It starts as an ordinary member.
     Ignore,
 }
@@ -171,10 +164,7 @@ pub(super) fn decide_start(
             }
         }
         Cause::Flag | Cause::Command => strictly,
-        Cause::UsedFlag { waited } if is_voter && !has_leader && 2 * (may_run.len() + 1) <= all => {
-            Ok(if waited < PEER_GRACE { Verdict::Wait } else { Verdict::Force })
-        }
-        Cause::UsedFlag { .. } | Cause::InheritedFlag => Ok(Verdict::Ignore),
+        Cause::LeftFlag => Ok(Verdict::Ignore),
     }
 }
 

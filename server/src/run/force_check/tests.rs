@@ -430,17 +430,9 @@ fn the_flag_forces_a_voter_only_beside_a_minority_without_a_leader() {
     };
     for peers in ["", "s", "ss", "rs", "us", "oo", "rrss", "RU", "rsRR"] {
         assert_eq!(decide(Cause::Flag, peers), Some(Verdict::Force), "{peers}");
-        assert_eq!(decide(Cause::InheritedFlag, peers), Some(Verdict::Ignore), "{peers}");
+        assert_eq!(decide(Cause::LeftFlag, peers), Some(Verdict::Ignore), "{peers}");
     }
     for peers in ["r", "u", "rr", "ru", "uu", "ls", "ssL", "rrs", "rrrs", "lsss"] {
         assert_eq!(decide(Cause::Flag, peers), None, "{peers}");
-    }
-    for (waited, without_quorum) in [(Duration::ZERO, Verdict::Wait), (PEER_GRACE, Verdict::Force)] {
-        for peers in ["", "S", "r", "rs", "us", "ll", "rrss", "ssL"] {
-            assert_eq!(decide(Cause::UsedFlag { waited }, peers), Some(Verdict::Ignore), "{peers}");
-        }
-        for peers in ["s", "ss", "rsss", "ssR"] {
-            assert_eq!(decide(Cause::UsedFlag { waited }, peers), Some(without_quorum), "{peers}");
-        }
     }
 }

@@ -105,7 +105,6 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
         "Import: done",
         "Export: done",
         "flags ignored",
-        "waits for peers",
         "forced with a skip",
         "forced as the sole voter",
     ];

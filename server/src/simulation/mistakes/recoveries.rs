@@ -33,7 +33,7 @@ use state::snapshot::{self, Compacted, InitialLog, SnapshotWriter};
 use super::clients::{key_of, write_in};
 use super::directories::{Volume, clear, volume_in};
 use super::machines::{MACHINES, Site, peer_url};
-use crate::run::simulated::{self, Cause, FlagFile, PEER_GRACE, Verdict};
+use crate::run::simulated::{self, Cause, FlagFile, Verdict};
 use crate::simulation::database::{self, DATABASE};
 use crate::simulation::disk_faults::Disk;
 use crate::simulation::plan::{ELECTION, Millis, TICK};
@@ -66,8 +66,6 @@ pub(super) struct Recoveries {
     has_flag: [bool; MACHINES],
     /// The machine that the operator is forcing, with the command if it is true.
     forcing: Option<(usize, bool)>,
-    /// When a machine's start began to wait for its peers.
-    waiting_since: [Option<Millis>; MACHINES],
     snapshots: Vec<Vec<u8>>,
     /// The acknowledged writes, by revision.
     writes: BTreeMap<i64, u64>,
@@ -170,10 +168,11 @@ impl Site {
         let forced_before = self.world.counts.get("forced starts").copied();
         self.recoveries().forcing = Some((machine, is_command));
         self.recoveries().has_flag[machine] |= !is_command;
-        self.start(machine);
-        while self.recoveries().waiting_since[machine].is_some() {
-            self.tick();
+        // Sometimes the operator follows the warning about a flag that was left.
+        if self.world.rng.random() {
+            self.flag_file(machine).cause(false, true);
         }
+        self.start(machine);
         self.recoveries().forcing = None;
         self.world.counts.get("forced starts").copied() != forced_before
     }
@@ -270,7 +269,6 @@ impl Site {
         self.kill(machine, 0);
         clear(&self.machines[machine].data_dir);
         self.machines[machine].candidate = None;
-        self.recoveries().waiting_since[machine] = None;
     }
 
     /// Waits for an acknowledged write, and checks all earlier ones at the member that has acknowledged it.
@@ -320,18 +318,17 @@ impl Site {
     /// For a new member.
     pub(super) fn inherit_flag(&self, machine: usize) {
         if let Some(recoveries) = &self.recoveries {
-            self.flag_file(machine).cause(recoveries.has_flag[machine], false, Duration::ZERO);
+            self.flag_file(machine).cause(recoveries.has_flag[machine], false);
         }
     }
 
     /// Returns whether the start goes on.
     pub(super) fn follow_forcing(&mut self, machine: usize) -> Result<bool> {
-        let (now, flag) = (self.world.now, self.flag_file(machine));
+        let flag = self.flag_file(machine);
         let Some(recoveries) = &mut self.recoveries else { return Ok(true) };
         self.machines[machine].host.revision_after_forcing = None;
-        let since = recoveries.waiting_since[machine].take().unwrap_or(now);
         let (has_flag, forcing) = (recoveries.has_flag[machine], recoveries.forcing);
-        let of_flag = flag.cause(has_flag, true, Duration::from_millis(now - since));
+        let of_flag = flag.cause(has_flag, true);
         let Some(cause) = (forcing == Some((machine, true))).then_some(Cause::Command).or(of_flag) else {
             return Ok(true);
         };
@@ -339,15 +336,6 @@ impl Site {
             (self.machines[machine].host.id, self.read_stopped(machine));
         match simulated::decide_forcing(cause, (id, &membership), |peer| self.probe(machine, peer)) {
             Ok(Verdict::Ignore) => self.count("flags ignored"),
-            Ok(Verdict::Wait) => {
-                // Only a deliberate forcing finds nobody in the end, so it need not probe in between.
-                let is_deliberate = forcing.is_some_and(|(forced, _)| forced == machine);
-                let pause = if is_deliberate { PEER_GRACE.as_millis() as Millis } else { 5 * TICK };
-                self.machines[machine].host.busy_until = now + pause;
-                self.recoveries().waiting_since[machine] = Some(since);
-                self.count("waits for peers");
-                return Ok(false);
-            }
             Ok(Verdict::Force) if membership.member(id).is_some() => {
                 assert_eq!(
                     forcing.map(|(forced, _)| forced),

@@ -83,7 +83,7 @@ impl<'a> Commands<'a> {
         let has_names = self.sections.iter().any(|section| !section.is_echo);
         let options = Options::new(|option| {
             let lists = own.iter().map(|section| &section.values);
-            let lists = lists.chain(Some(&self.global).filter(|_| !has_names));
+            let lists = lists.chain((!has_names).then_some(&self.global));
             let values = BTreeSet::from_iter(lists.filter_map(|values| values.get(option)));
             values.first().filter(|_| values.len() == 1).map(|value| (**value).to_owned())
         });

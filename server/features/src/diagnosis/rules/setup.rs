@@ -211,8 +211,7 @@ pub(super) fn apply_to_flags(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, |facts| {
         cluster.details(facts.member_id)?.forces_new_cluster.then(|| {
             let severity = if cluster.members().len() > 1 { Critical } else { Warning };
-            let cause =
-                "the member runs with --force-new-cluster, which removes all other members if it starts without a quorum";
+            let cause = "the member runs with --force-new-cluster, which is meant for one start";
             let remedy =
                 "Take it out of the member's flags, variables or file, and only then restart the member.";
             Problem::new(severity, "force-new-cluster", cause, remedy)
