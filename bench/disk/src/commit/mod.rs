@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use crate::phase::{Context, Cost, Settings};
-use crate::verdict::rules::P99_US;
 use series::{CpuWait, Series};
 
 pub(crate) use load::{Load, LoadResult};
@@ -101,7 +100,8 @@ pub(crate) fn cost(settings: &Settings) -> Cost {
     load_cost(point(settings) * points as u32)
 }
 
-pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
+/// `max_p99_us` is the fixed bound by which disks are compared.
+pub(crate) fn run(context: &Context, log: &mut TestLog, max_p99_us: f64) -> Result<Commit> {
     let time = point(&context.settings);
 
     let mut progress = Progress::new(WRITERS.len() + MAX_POINTS);
@@ -131,7 +131,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     let mut search = KneeSearch::new(peak);
     run(&mut search)?;
     let knee = search.knee();
-    run(&mut search.within(P99_US))?;
+    run(&mut search.within(max_p99_us))?;
     open.sort_by(|one, other| one.offered.unwrap_or(0.0).total_cmp(&other.offered.unwrap_or(0.0)));
     Ok(Commit { method: log.method(), record_bytes: RECORD_BYTES, closed, open, knee })
 }
@@ -378,6 +378,7 @@ mod tests {
 
     #[test]
     fn a_fixed_bound_favors_the_disk_with_faster_syncs() {
+        const P99_US: f64 = 50_000.0;
         let [fast, slow] = [2_000.0, 9_000.0].map(|base_us| {
             let mut search = KneeSearch::new(100_000.0);
             search_in_model(&mut search, 100_000.0, base_us);

@@ -8,6 +8,7 @@ use crate::commit::{Knee, TestLog};
 use crate::document::Document;
 use crate::phase::{Context, Cost, Settings};
 use crate::stall_monitor::StallMonitor;
+use crate::verdict::rules::P99_US;
 use crate::{check, commit, disturb, environment, matrix, overtime, predict, recipes};
 
 pub(super) struct Phase {
@@ -53,7 +54,8 @@ pub(super) const PHASES: &[Phase] = &[
         about: "Graven's own log: closed loop to 1,024 writers, open loop up to the knee",
         cost: commit::cost,
         run: |session| {
-            session.document.commit = Some(session.with_log(|context, log, _| commit::run(context, log))?);
+            session.document.commit =
+                Some(session.with_log(|context, log, _| commit::run(context, log, P99_US))?);
             Ok(())
         },
     },
