@@ -187,6 +187,8 @@ pub(super) struct Settings {
     pub(super) shares_text: bool,
     /// Leaders serve followers from the log on disk, and send half of their snapshots in the stored form.
     pub(super) catches_up_from_disk: bool,
+    /// The members erase compacted values without a request.
+    pub(super) erases: bool,
     /// Selects the scenarios after convergence.
     pub(super) scenario: u64,
     /// One bit for each member id, which is set if that member has spare cores.
@@ -238,6 +240,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
             && case.seed.is_multiple_of(2),
         catches_up_from_disk: (FIRST_DISK_CATCH_UP_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
             && !case.seed.is_multiple_of(4),
+        erases: case.seed % 7 >= 4,
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
         // The periods share no factor with those of the other settings.

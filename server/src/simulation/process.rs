@@ -158,6 +158,8 @@ impl Process {
         let start_raft = |mut applier: Applier, handles: &Handles| {
             let maintainer = applier.maintainer_mut();
             maintainer.run_inline(settings.checkpoint_turns);
+            let unix_time = host.first_unix_time + Duration::from_millis(now);
+            maintainer.simulate_erasures(settings.erases.then_some(unix_time));
             maintainer.full_bytes = settings.memory_bytes.unwrap_or(maintainer.full_bytes);
             let mut state =
                 Observed::new(applier, Arc::clone(&handles.authorizer), port.clone(), host.disk.clone());

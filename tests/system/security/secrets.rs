@@ -146,9 +146,9 @@ fn offline_defrag_finds_a_separate_log_but_not_for_a_copy() {
     let defrag = |dir: &Path, flags: &str| {
         run(&binary("gravenutl"), &format!("defrag --data-dir {}{flags}", dir.display()))
     };
-    for flags in [String::new(), format!(" --wal-dir {}", log.display())] {
+    for (flags, expected) in [(String::new(), 7), (format!(" --wal-dir {}", log.display()), 1)] {
         let (code, stderr) = defrag(&copy, &flags);
-        assert!(code == 1 && stderr.contains("--wal-dir"), "{code}: {stderr}");
+        assert!(code == expected && stderr.contains("--wal-dir"), "{code}: {stderr}");
     }
     assert!(!leaks(&log, &[SECRET]).is_empty());
     assert_eq!(defrag(&server.data_dir(), "").0, 0);

@@ -9,7 +9,11 @@ use crate::simulation::scenario_clients::put_request;
 const MARK: &str = "gonegonegone";
 
 fn cluster() -> Scenario {
-    cluster_with(3, |settings| (settings.catches_up_from_disk, settings.segment_bytes) = (true, 64 << 10))
+    cluster_with(3, |settings| {
+        settings.catches_up_from_disk = true;
+        settings.segment_bytes = 64 << 10;
+        settings.erases = true;
+    })
 }
 
 /// The values are too short to be compressed, so the marks are stored as they are.

@@ -151,6 +151,13 @@ fn seconds(time: Duration) -> u32 {
 }
 
 impl Maintainer {
+    /// Replaces the wall clock by the time since the Unix epoch at this moment, for a simulation. `None` turns automatic
+    /// erasures off.
+    pub fn simulate_erasures(&mut self, unix_time: Option<Duration>) {
+        let now = (self.clock)();
+        self.auto_erasure = unix_time.map(|opened_at| AutoErasure { opened_at, ..AutoErasure::new(now) });
+    }
+
     /// Records an erasure that has ended, and begins one that is due.
     pub(super) fn schedule_erasure(&mut self, store: &mut Store, now: Instant) {
         let is_busy = self.has_unfinished_erasure();
