@@ -284,7 +284,7 @@ mod tests {
         adjusted.storage.wal_method.clone_from(&plain.storage.wal_method);
         adjusted.clients.listeners.clone_from(&plain.clients.listeners);
         adjusted.clients.advertise_urls.clone_from(&plain.clients.advertise_urls);
-        adjusted.clients.own_names.clone_from(&plain.clients.own_names);
+        adjusted.clients.http.own_names.clone_from(&plain.clients.http.own_names);
         adjusted.cluster.listeners.clone_from(&plain.cluster.listeners);
         adjusted.warnings.clone_from(&plain.warnings);
         assert_eq!(adjusted, plain);
