@@ -21,12 +21,12 @@ const MUTANT_SEEDS: u64 = 60;
 fn known_seed(mutant: Mutant) -> u64 {
     use Mutant::*;
     match mutant {
-        FormerLeaderRevokes | ForcedKeepsLearners | UpdatePromotes => 0,
+        ForcedKeepsLearners | UpdatePromotes => 0,
         AuthRevisionDrifts | AnsweredBeforeDurable | TimeToLiveReset => 1,
         TruncatedWriteBelieved | CheckpointAheadOfLog | OtherMembersMessages => 3,
         UpkeepOutlivesSnapshot => 3,
-        FormerLeaderKeepsLeases => 7,
-        RevokedLeaseRenewed => 10,
+        FormerLeaderKeepsLeases | ReadContextReused => 7,
+        RevokedLeaseRenewed => 6,
         _ => 2,
     }
 }
