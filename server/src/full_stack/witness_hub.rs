@@ -105,11 +105,6 @@ fn a_witness_login_skips_broken_and_frozen_hosts_and_the_blank_lines_of_a_passwo
         assert!(open(&url, &credentials).write(b"a", None).await.unwrap().is_some());
         assert_eq!(logins(&hub), before + 1.0);
 
-        // The spaces may also be part of the password.
-        let (name, password) = ("site".to_owned(), "site \t".to_owned());
-        let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-        users.auth.user_change_password(by(&users.root, change)).await.unwrap();
-        assert!(open(&url, &credentials).read().await.unwrap().is_some());
         let nowhere = open(&format!("http://{second},{second}/k"), &credentials);
         assert!(matches!(nowhere.write(b"a", None).await, Err(Problem::UnreachableWithoutTls(_))));
         hub.stop();

@@ -162,15 +162,7 @@ impl KeyStore {
         {
             return Err(Failure::Other(problem));
         }
-        // `etcdctl user add` drops the spaces around a password from its input, but not from its arguments.
-        let mut trimmed = login.clone();
-        if let Some(login) = trimmed.as_mut().filter(|_| self.credentials.password_file.is_some()) {
-            login.password = login.password.trim().to_owned();
-        }
-        let mut result = Session::open(channel.clone(), trimmed.clone()).await;
-        if trimmed != login && result.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
-            result = Session::open(channel, login.clone()).await;
-        }
+        let result = Session::open(channel, login.clone()).await;
         let result = result.map_err(|status| self.failed(failures, &status));
         let mut state = self.state();
         match (&result, login) {
