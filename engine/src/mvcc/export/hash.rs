@@ -275,6 +275,8 @@ impl Contents<'_> {
 
         let has_ended = !is_full && visited.is_ok();
         if has_ended {
+            // A skip of lost revisions keeps the earlier history, whose hashes must not change.
+            walk.bump = walk.bump.filter(|bump| bump.main <= walk.end());
             walk.push_bump(&mut input);
         }
         // `walk.next` is past the collected records, so they are hashed even after an error.
