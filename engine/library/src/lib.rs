@@ -15,6 +15,7 @@
 //! | follow changes, from a thread or an async task | [`Watcher`] |
 //! | follow changes across restarts | [`Feed`] |
 //! | see what takes the space | [`Store::stats`] |
+//! | see what limits the writes | [`Store::stages`] |
 //! | let keys expire | [`Store::grant_lease`] |
 //! | choose how much history is kept | [`Retention`], [`Store::compact`] |
 //! | list keys without their values | [`Store::keys`], [`Store::contains`] |
@@ -72,7 +73,7 @@ pub use store::{
     BatchKeyspace, Keyspace, Loader, ReaderProcess, Store, Transaction, TransactionEntry, TransactionIter,
     TransactionKeys, TransactionKeyspace, ViewKeyspace,
 };
-pub use store::{DataStats, Feed, Stats};
+pub use store::{DataStats, Feed, StageTime, Stages, Stats};
 pub use view::View;
 pub use view::iter::Iter;
 pub use view::owned_iter::{Keys, OwnedEntry, OwnedIter};

@@ -4,7 +4,9 @@
 //! waiting for the disk. A failed write, sync or change of length poisons the tree before the lock is released, unless
 //! it is a lack of space. So the writer does not grow the file after such a failure.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
+
+use base::threads::{Stage, lock};
 
 use crate::error::Error;
 use crate::file::File;
@@ -26,8 +28,12 @@ pub(super) struct LockedFile<'a> {
 
 impl<'a> LockedFile<'a> {
     pub(super) fn new(file: &'a dyn File, pager: &'a Pager) -> LockedFile<'a> {
-        let _guard = pager.growth.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        LockedFile { file, pager, _guard }
+        // The thread that has the lock waits for the device.
+        LockedFile::try_new(file, pager).unwrap_or_else(|| LockedFile {
+            file,
+            pager,
+            _guard: Stage::call_device(|| lock(&pager.growth.file_lock)),
+        })
     }
 
     /// `None` if another thread is using the file.
@@ -38,29 +44,33 @@ impl<'a> LockedFile<'a> {
 
     /// A copy-on-write file system, or one without preallocation, may report a full disk only now.
     pub(super) fn write_at(&self, offset: u64, bytes: &[u8], bypasses_cache: bool) -> Result<(), Error> {
-        let written = if bypasses_cache {
-            self.file.write_directly_at(offset, bytes)
-        } else {
-            self.file.write_at(offset, bytes)
-        };
+        let written = Stage::call_device(|| {
+            if bypasses_cache {
+                self.file.write_directly_at(offset, bytes)
+            } else {
+                self.file.write_at(offset, bytes)
+            }
+        });
         let to_error = |e| Error::writing(self.pager.name(), offset, bytes.len() as u64, e);
         written.map_err(|e| self.pager.on_write_error(to_error(e)))
     }
 
     /// Syncs the whole file. An error names `offset`.
     pub(super) fn sync(&self, offset: u64) -> Result<(), Error> {
-        self.file.sync().map_err(|e| self.pager.on_write_error(Error::io("sync", offset, e)))
+        Stage::call_device(|| self.file.sync())
+            .map_err(|e| self.pager.on_write_error(Error::io("sync", offset, e)))
     }
 
     /// See [`File::start_write_back`].
     pub(super) fn start_write_back(&self, range: PageRange) -> Result<(), Error> {
-        let started = self.file.start_write_back(range.offset(), range.bytes() as u64);
+        let started = Stage::call_device(|| self.file.start_write_back(range.offset(), range.bytes() as u64));
         started.map_err(|e| self.pager.on_write_error(Error::io("write", range.offset(), e)))
     }
 
     /// See [`File::finish_write_back`]. Even a lack of space poisons the tree, as it does in a sync.
     pub(super) fn finish_write_back(&self, range: PageRange) -> Result<(), Error> {
-        let finished = self.file.finish_write_back(range.offset(), range.bytes() as u64);
+        let finished =
+            Stage::call_device(|| self.file.finish_write_back(range.offset(), range.bytes() as u64));
         finished.map_err(|e| self.pager.on_write_error(Error::io("write", range.offset(), e)))
     }
 
@@ -95,7 +105,8 @@ impl<'a> LockedFile<'a> {
         // The map and the file grow before other threads learn the new length, because they read up to it.
         grow_map(self.file, &self.pager.map, bytes, self.pager.max_pages() * PAGE_BYTES as u64)?;
         let to_error = |e| Error::growing(self.pager.name(), bytes, added_bytes, e);
-        self.file.set_len(bytes).map_err(|e| self.pager.on_write_error(to_error(e)))?;
+        Stage::call_device(|| self.file.set_len(bytes))
+            .map_err(|e| self.pager.on_write_error(to_error(e)))?;
         self.pager.set_file_pages(end);
         Ok(end)
     }
@@ -105,6 +116,7 @@ impl<'a> LockedFile<'a> {
         // Other threads learn the new length first, because reading a mapped page beyond the end raises SIGBUS.
         self.pager.set_file_pages(end);
         let bytes = end * PAGE_BYTES as u64;
-        self.file.set_len(bytes).map_err(|e| self.pager.on_write_error(Error::io("set length", bytes, e)))
+        Stage::call_device(|| self.file.set_len(bytes))
+            .map_err(|e| self.pager.on_write_error(Error::io("set length", bytes, e)))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use base::threads::{Kind, Pool};
+use base::threads::{Kind, Pool, StageClocks, Stall};
 
 use crate::mvcc::{SweepStep, Swept};
 
@@ -70,7 +70,9 @@ impl Sweepers {
     pub fn begin(&self, step: SweepStep) {
         let results = Arc::clone(&self.results);
         let running = RunningStep::new(&results);
+        let clocks = StageClocks::current();
         self.threads.run(move || {
+            let _store = StageClocks::enter(clocks);
             let swept = step.run();
             results.finished().push_back(swept);
             drop(running);
@@ -87,6 +89,7 @@ impl Sweepers {
 
     /// Waits until each step that has begun has its result, and has dropped its view.
     pub fn wait(&self) {
+        let _stall = Stall::begin();
         let running = self.results.running();
         drop(self.results.has_ended.wait_while(running, |running| *running > 0));
     }

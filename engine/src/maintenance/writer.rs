@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use base::threads::{Kind, Pool};
+use base::threads::{Kind, Pool, Stage, StageClocks, Stall};
 
 use super::pacer::{CHECKPOINT_RATE, DeviceShare, Pacer};
 use crate::error::Error;
@@ -147,7 +147,11 @@ impl BackgroundWriter {
             return;
         }
         let state = Arc::clone(&self.state);
-        self.thread.run(move || state.run(&state.rate));
+        let clocks = StageClocks::current();
+        self.thread.run(move || {
+            let _store = StageClocks::enter(clocks);
+            state.run(&state.rate);
+        });
         let kept_threads = if self.is_kept { 1 } else { 0 };
         self.thread.keep_at_most(kept_threads);
     }
@@ -165,8 +169,10 @@ impl BackgroundWriter {
     /// Removes the rate limit and waits for the result of the write in progress, if there is one.
     pub fn wait(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
         self.state.rate.store(u64::MAX, Ordering::Relaxed);
+        let done = self.done.take()?;
+        let _stall = Stall::begin();
         self.state.run_if_no_thread();
-        let done = self.done.take()?.recv().expect(PANICKED);
+        let done = done.recv().expect(PANICKED);
         Some(self.receive(done))
     }
 
@@ -221,6 +227,7 @@ fn write(
             pause = pause.max(for_log);
         }
         if !pause.is_zero() {
+            let _paused = Stage::pause();
             sleep(pause);
             let slept = clock() - now;
             share.overslept(slept.saturating_sub(pause));

@@ -97,6 +97,7 @@ impl ExtentWrite {
     /// Writes the extents and reads them back. The next checkpoint makes them durable. Errors are as in
     /// [`Checkpoint::run`].
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<ExtentWriteDone, Error> {
+        let _stage = base::threads::Stage::Checkpoint.enter();
         let mut done = ExtentWriteDone { early: None, compression: None };
         // Compression is first, because its view should be short-lived, and its failure must return the free pages.
         if let Some(job) = self.compression {

@@ -31,7 +31,7 @@ use entries::{MIN_EARLY_APPLY_BYTES, SpaceEffect};
 use state::lease::KEY_LEASE_IDS;
 
 use super::failures::io_error;
-use super::log::Log;
+use super::log::{self, Log};
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::queue::Queued;
@@ -243,6 +243,7 @@ impl Committer {
             self.machine.publish()?;
             self.last_request = now;
             base::threads::record_request();
+            base::threads::Stage::Apply.count();
         }
         Ok(())
     }
@@ -331,9 +332,9 @@ impl Committer {
         self.log.durable_index()
     }
 
-    /// Calls the log, and converts its error.
+    /// Runs a call of the log that may wait for the device, and converts its error.
     fn with_log<T>(&mut self, call: impl FnOnce(&mut Log) -> Result<T, wal::Error>) -> Result<T, Error> {
-        call(&mut self.log).map_err(|error| self.shared.paths.of_wal(error))
+        log::call_device(|| call(&mut self.log)).map_err(|error| self.shared.paths.of_wal(error))
     }
 }
 

@@ -211,6 +211,11 @@ impl Member {
         self.shared.status().sizes
     }
 
+    /// `None` in the child of a `fork`, where their locks may be held forever.
+    pub(crate) fn stage_clocks(&self) -> Option<&base::threads::StageClocks> {
+        self.shared.check_process().is_ok().then_some(&*self.shared.stages)
+    }
+
     /// The length of the log's files. An error does not poison the member.
     pub(crate) fn log_bytes(&self) -> Result<u64, Error> {
         let log = &self.shared.paths.log;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use base::mutants::fault;
+use base::threads::Stage;
 use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
 use state::storage::unsynced::UnsyncedFile;
@@ -23,6 +24,8 @@ const ENTRY_OVERHEAD_BYTES: u64 = 32;
 /// A segment has at most this fraction of the data, or else the short length.
 const SEGMENT_DIVISOR: u64 = 16;
 const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
+/// The syncs of smaller groups take about the same CPU time.
+const SMALL_GROUP_BYTES: u64 = 64 << 10;
 /// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -117,11 +120,13 @@ impl Log {
         };
         let append_bytes = self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES;
         let needed = wal::append_cost(append_bytes) + reserve;
-        let mut reserved = self.wal.reserve(needed);
+        let is_at_hand = self.wal.tail_headroom() >= needed;
+        let mut reserved =
+            if is_at_hand { self.wal.reserve(needed) } else { call_device(|| self.wal.reserve(needed)) };
         // Deletions rely on two files, which take turns on a full disk.
         let may_lack_file = self.is_small || self.wal.is_out_of_space();
         if effect == SpaceEffect::Needs && may_lack_file && self.wal.has_one_file() {
-            reserved = reserved.and_then(|()| self.wal.await_segment());
+            reserved = reserved.and_then(|()| call_device(|| self.wal.await_segment()));
         }
         self.has_found_segment(reserved)
     }
@@ -175,6 +180,7 @@ impl Log {
     /// Gives the unwritten entries to the kernel, without a sync. After an error they must be appended.
     pub(super) fn copy_to_unsynced_file(&mut self) -> std::io::Result<()> {
         let file = self.unsynced.as_mut().expect("a member with unsynced writes has their file");
+        let _stage = Stage::Log.enter();
         file.write(&self.wal, &self.unwritten, self.member_id)
     }
 
@@ -193,25 +199,32 @@ impl Log {
         let hard_state = Some(wal::HardState { term: self.term, vote: self.member_id, commit: last.index });
         let batch = wal::Batch { entries: &self.unwritten, hard_state };
 
+        let _stage = Stage::Log.enter();
         let mut written = match meanwhile {
-            Some(meanwhile) => self.wal.begin(&batch).and_then(|()| {
+            Some(meanwhile) => Stage::call_device(|| self.wal.begin(&batch)).and_then(|()| {
+                let applying = Stage::Apply.enter();
                 meanwhile();
-                self.wal.finish()
+                drop(applying);
+                Stage::call_device(|| self.wal.finish())
             }),
-            None => self.wal.append(&batch),
+            None if self.unwritten_bytes < SMALL_GROUP_BYTES => {
+                Stage::call_device_again(|| self.wal.append(&batch))
+            }
+            None => Stage::call_device(|| self.wal.append(&batch)),
         };
         let failed = |error| shared.paths.of_wal(error);
         while let Err(error) = written {
             fault!(CommitFault::IgnoresFailedAppend, break);
             let wal::Error::NoSegment { source, .. } = error else { return Err(failed(error)) };
             free_space(&mut self.wal).map_err(failed)?;
-            if shared.sleep(RETRY_INTERVAL).is_err() {
+            if Stage::call_device(|| shared.sleep(RETRY_INTERVAL)).is_err() {
                 let is_full = wal::Unavailable::of(&source).is_none();
                 let cause = if is_full { std::io::ErrorKind::StorageFull.into() } else { source };
                 return Err(io_error(&shared.paths.log)(cause));
             }
-            written = self.wal.append(&batch);
+            written = Stage::call_device(|| self.wal.append(&batch));
         }
+        Stage::Log.count();
 
         // The copies may go only now that the log has the entries.
         if let Some(file) = &mut self.unsynced {
@@ -303,6 +316,12 @@ impl Log {
         }
         unless_full(self.wal.close()).map(drop)
     }
+}
+
+/// Counts the time of `call` for the log.
+pub(super) fn call_device<T>(call: impl FnOnce() -> T) -> T {
+    let _stage = Stage::Log.enter();
+    Stage::call_device(call)
 }
 
 /// Records the pending releases, lets the next segment reuse one of them, and removes the other spares.

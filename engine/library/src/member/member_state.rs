@@ -5,7 +5,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::Rejection;
-use base::threads::lock;
+use base::threads::{Entered, Stage, StageClocks, Stall, lock};
 use engine::{ForkDetector, VERIFICATION_LIFETIME};
 use entries::SpaceEffect;
 use rustix::time::{ClockId, clock_gettime};
@@ -101,6 +101,7 @@ pub(crate) struct MemberState {
     changed: Condvar,
     pub(super) holds: Holds,
     pub(super) data_dir: Arc<DataDir>,
+    pub(super) stages: Arc<StageClocks>,
 }
 
 impl MemberState {
@@ -134,7 +135,27 @@ impl MemberState {
             changed: Condvar::new(),
             holds: Holds::default(),
             data_dir: Arc::clone(data_dir),
+            stages: Arc::default(),
         }
+    }
+
+    /// Runs the work of the thread that has the committer. That includes handing work to other threads.
+    pub(super) fn applying<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _store = self.enter_stages();
+        let _stage = Stage::Apply.enter();
+        work()
+    }
+
+    /// Runs a caller's wait for a checkpoint or the sweep.
+    #[cold]
+    pub(super) fn stalling<T>(&self, wait: impl FnOnce() -> T) -> T {
+        let _store = self.enter_stages();
+        let _stall = Stall::begin();
+        wait()
+    }
+
+    fn enter_stages(&self) -> Entered {
+        StageClocks::enter(Some(Arc::clone(&self.stages)))
     }
 
     /// Every new view has all acknowledged writes.
@@ -311,7 +332,10 @@ impl MemberState {
     pub(super) fn sleep_for_write_pause(&self) -> Result<(), Error> {
         match self.pause_end_micros.load(Ordering::Relaxed) {
             0 => Ok(()),
-            end => self.sleep(Duration::from_micros(end).saturating_sub(self.opened.elapsed())),
+            end => match Duration::from_micros(end).checked_sub(self.opened.elapsed()) {
+                Some(pause) => self.stalling(|| self.sleep(pause)),
+                None => self.check(),
+            },
         }
     }
 
@@ -325,12 +349,15 @@ impl MemberState {
 
     /// Whether a request with this effect may be queued now.
     pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {
+        self.has_memory_for_changes(effect) && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
+    }
+
+    pub(super) fn has_memory_for_changes(&self, effect: SpaceEffect) -> bool {
         let limit = match effect {
             SpaceEffect::Needs => Memory::Full,
             SpaceEffect::Frees => Memory::Exhausted,
         };
         self.memory.load(Ordering::Relaxed) < limit as u8
-            && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
     }
 }
 

@@ -96,7 +96,11 @@ impl Proposals {
         if self.shared.has_memory(effect) {
             return Ok(());
         }
-        match self.shared.wait_until(|_| self.shared.has_memory(effect)) {
+        let wait = || self.shared.wait_until(|_| self.shared.has_memory(effect));
+        // A full queue waits only for the commits.
+        let waited =
+            if self.shared.has_memory_for_changes(effect) { wait() } else { self.shared.stalling(wait) };
+        match waited {
             // No checkpoint fits, so only deletions and a compaction can free the memory. Their room limits them.
             Err(Error::NoSpace { .. }) if effect == SpaceEffect::Frees => Ok(()),
             waited => waited,

@@ -187,7 +187,9 @@ impl Queue {
         drop(state);
 
         // After a panic the committer must still return to the queue, or all other callers would wait forever.
-        let run = AssertUnwindSafe(|| with_enough_stack(|| committer.run_round(&mut requests)));
+        let run = AssertUnwindSafe(|| {
+            with_enough_stack(|| self.shared.applying(|| committer.run_round(&mut requests)))
+        });
         let round = panic::catch_unwind(run);
         match round {
             Ok(Some(delay)) => self.shared.timer.set_within(delay.max(min_delay)),

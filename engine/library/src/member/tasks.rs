@@ -88,7 +88,7 @@ impl Tasks {
         self.compact_by_period(Origin::Close);
         let Some(queue) = &self.proposals.queue else { return };
         let committer = queue.close();
-        if let Err(error) = committer.close() {
+        if let Err(error) = self.proposals.shared.applying(|| committer.close()) {
             self.proposals.shared.poison(error);
         }
     }

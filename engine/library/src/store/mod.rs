@@ -8,6 +8,7 @@ mod leases;
 mod loader;
 mod maintenance;
 mod partial_file;
+mod stages;
 mod stats;
 pub(crate) mod table;
 mod transaction;
@@ -36,6 +37,7 @@ use transaction::{Phase, Sequencer};
 pub use feed::Feed;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
+pub use stages::{StageTime, Stages};
 pub use stats::{DataStats, Stats};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 

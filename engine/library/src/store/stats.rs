@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::{Contents, End, KeyRange};
 
-use super::Store;
+use super::{Stages, Store};
 use crate::key_range::successor;
 use crate::member::oldest_revision;
 use crate::{Result, Revision, reserved};
@@ -31,6 +31,8 @@ pub struct Stats {
     pub log_bytes: u64,
     /// For each [`Feed`](crate::Feed) by its name, the revision after which it continues. `None` if it has ended.
     pub feeds: BTreeMap<String, Option<Revision>>,
+    /// See [`Store::stages`].
+    pub stages: Stages,
 }
 
 /// The sizes of some keys. They count the lengths of keys and values, without compression. A key includes the name of
@@ -77,6 +79,7 @@ impl Store {
             free_bytes: sizes.file_bytes.saturating_sub(sizes.live_bytes),
             unswept_bytes: sizes.unswept_bytes,
             log_bytes: self.member.log_bytes()?,
+            stages: self.stages(),
             ..Stats::default()
         };
         stats.count(&view).map_err(|error| self.member.read_failed(error))?;

@@ -61,6 +61,7 @@ mod zeros;
 use std::sync::Arc;
 
 use base::mutants::fault;
+use base::threads::Stage;
 
 use self::meta::Meta;
 use self::page_writer::{PaceFn, PageWriter, WriteContext, WrittenPages};
@@ -117,7 +118,8 @@ impl Checkpoint {
     /// Makes the state durable. Any error other than a lack of space poisons the tree.
     pub(crate) fn run(self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let pager = Arc::clone(&self.txn.view.pager);
-        pager.run_write(|| self.write(pace))
+        let _stage = Stage::Checkpoint.enter();
+        pager.run_write(|| self.write(pace)).inspect(|_| Stage::Checkpoint.count())
     }
 
     fn write(mut self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use base::threads;
+use base::threads::{self, Stage};
 
 use super::meta::Meta;
 use super::page_writer::PageWriter;
@@ -102,8 +102,10 @@ impl PageWriter<'_> {
         }
         let Some((range, written)) = self.in_flight.pop_up_to(usize::MAX) else { return Ok(()) };
         if self.read_back == ReadBack::ThroughCache {
+            let _stage = Stage::ReadBack.enter();
             self.pager.populate(range);
             compare(self.pager, range, self.pager.mapped(range)?, written)?;
+            Stage::ReadBack.count();
             // Reads are paced like writes, because commits wait behind them too. At four times that rate, they stall.
             (self.pace)(range.bytes() as u64);
         } else if !self.file.writes_directly() {
@@ -116,6 +118,7 @@ impl PageWriter<'_> {
     /// Completes as many of the oldest chunks as the buffer holds.
     fn read_directly(&mut self) -> Result<(), Error> {
         assert!(self.buffer.filled().is_empty(), "a direct read overwrites the buffer");
+        let _stage = Stage::ReadBack.enter();
         let capacity = self.buffer.capacity();
         let mut rest = self.buffer.fill(capacity);
         let mut reads = Vec::new();
@@ -130,17 +133,20 @@ impl PageWriter<'_> {
         let result = read_together(self.pager, reads);
         self.buffer.clear();
         result?;
+        Stage::ReadBack.count();
         (self.pace)(bytes as u64);
         Ok(())
     }
 
     /// Verifies the meta page on the device.
     pub(super) fn read_back_meta(&self, meta: &Meta) -> Result<(), Error> {
+        let _stage = Stage::ReadBack.enter();
         let mut found = new_buffer(PAGE_BYTES)?;
         self.pager.read_device(meta.page(), found.fill(PAGE_BYTES))?;
         if found.filled() != meta.encode() {
             return Err(self.pager.corrupt(meta.page(), "meta page read back is not the one written"));
         }
+        Stage::ReadBack.count();
         Ok(())
     }
 }
@@ -169,7 +175,7 @@ fn read_together(pager: &Pager, reads: Vec<DirectRead<'_>>) -> Result<(), Error>
         let started: Vec<_> = (0..further_threads).map_while(start).collect();
         let own = read();
         let results = started.into_iter().map(|thread| thread.join().expect("a read does not panic"));
-        results.fold(own, Result::and)
+        Stage::call_device(|| results.fold(own, Result::and))
     })
 }
 

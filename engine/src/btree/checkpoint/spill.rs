@@ -97,6 +97,7 @@ impl Tree {
         needed: NeededPages,
         pace: PaceFn<'_>,
     ) -> Result<Spilled, Error> {
+        let _stage = base::threads::Stage::Checkpoint.enter();
         let mut writer = context.page_writer(&self.pager, pace)?;
         needed.provide(&mut writer, &self.pager.growth)?;
         let roots =

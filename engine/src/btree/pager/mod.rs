@@ -168,7 +168,7 @@ impl Pager {
             return Err(self.outside_of_file(range));
         }
         if let Some(file) = self.file() {
-            match file.read_device_at(range.offset(), into) {
+            match base::threads::Stage::call_device(|| file.read_device_at(range.offset(), into)) {
                 Ok(()) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
                 Err(error) => return Err(Error::io("read", range.offset(), error).with_file_name(&self.name)),
@@ -324,7 +324,7 @@ impl Pager {
 
     /// Loads pages into memory, in one call if the OS supports it.
     pub(in crate::btree) fn populate(&self, range: PageRange) {
-        self.map.populate(range.offset(), range.bytes());
+        base::threads::Stage::call_device(|| self.map.populate(range.offset(), range.bytes()));
     }
 
     /// Reads and verifies a run, so that the next access does not wait for the device.

@@ -12,6 +12,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base::threads::Stage;
+
 use crate::btree::cache::page_cache::merge;
 use crate::btree::locked_file::LockedFile;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
@@ -170,24 +172,31 @@ impl ValueWriter {
         // The verifications of the old contents must not count for the new ones.
         range.iter().for_each(|page| pager.verified.forget(page));
 
-        let written = if self.bypasses_cache {
-            file.write_directly_at(range.offset(), bytes)
-        } else {
-            file.write_at(range.offset(), bytes)
-        };
+        let written = Stage::call_device(|| {
+            if self.bypasses_cache {
+                file.write_directly_at(range.offset(), bytes)
+            } else {
+                file.write_at(range.offset(), bytes)
+            }
+        });
         written.map_err(|error| Error::writing(pager.name(), range.offset(), bytes.len() as u64, error))?;
 
         // As in `checkpoint::read_back`, the pages end up in the page cache unless they bypass it.
-        if file.writes_directly() && !self.bypasses_cache {
-            pager.populate(range);
-            pager.verify_run(pager.mapped(range)?, run)
-        } else if self.reads_back {
-            pager.read_device(range.first, bytes)?;
-            pager.verify_run(bytes, run)
-        } else {
-            let started = file.start_write_back(range.offset(), range.bytes() as u64);
-            started.map_err(|error| Error::io("write", range.offset(), error))
+        let loads_cache = file.writes_directly() && !self.bypasses_cache;
+        if !loads_cache && !self.reads_back {
+            let started = Stage::call_device(|| file.start_write_back(range.offset(), range.bytes() as u64));
+            return started.map_err(|error| Error::io("write", range.offset(), error));
         }
+        let _stage = Stage::ReadBack.enter();
+        if loads_cache {
+            pager.populate(range);
+            pager.verify_run(pager.mapped(range)?, run)?;
+        } else {
+            pager.read_device(range.first, bytes)?;
+            pager.verify_run(bytes, run)?;
+        }
+        Stage::ReadBack.count();
+        Ok(())
     }
 
     /// Copies a value to `pages`, which must be [`pages_of`] it, and returns the verified copy.

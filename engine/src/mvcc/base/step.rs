@@ -7,6 +7,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base::threads::Stage;
+
 use super::entry::{Entry, Older};
 use super::run::{KeyHash, decode_part};
 use super::run_writer::{NewRun, RunBuffers, separator, write_run};
@@ -124,10 +126,12 @@ impl SweepStep {
     /// Reads and writes, and so waits for the device.
     pub fn run(self) -> Swept {
         let SweepStep { mut plan, view, spare_buffers } = self;
+        let _stage = Stage::Sweep.enter();
         let mut buffers = spare_buffers.take();
         plan.writer.evict_unwanted();
         let result = plan.sweep(&view.contents().verifying(), &mut buffers);
         spare_buffers.keep(buffers);
+        Stage::Sweep.count();
         Swept { plan, result }
     }
 }

@@ -16,6 +16,7 @@ mod kind;
 mod pace_calls;
 mod pacing;
 mod pool;
+mod stages;
 mod start;
 mod starter;
 mod sync;
@@ -33,6 +34,7 @@ pub use kind::Kind;
 pub use pace_calls::PaceCalls;
 pub use pacing::{has_new_requests, pace, pace_item, record_request, set_paced, take_yield_time};
 pub use pool::{Hold, Pool};
+pub use stages::{Entered, Stage, StageClocks, StageTotals, Stall};
 pub use start::{
     Reserve, before_each_ends, failed_starts, lower_priorities_if, retry_starts, spawn, spawn_numbered,
     spawn_scoped, when_each_starts,

@@ -84,6 +84,7 @@ fn yield_if_due() {
         let Some(pacing) = pacing else { return };
         let now = Instant::now();
         if pacing.is_due(&REQUESTS, now) {
+            let _paused = super::Stage::pause();
             std::thread::yield_now();
             pacing.yielded(now, Instant::now());
         }

@@ -1,5 +1,6 @@
 //! The properties that a new thread inherits from the thread that starts it: the signal mask and the scheduling. Also
-//! the boot clock. The only file of this crate with `unsafe`, because the standard library lacks these calls.
+//! the boot clock, and a thread's counters. The only file of this crate with `unsafe`, because the standard
+//! library lacks these calls.
 
 use std::time::Duration;
 use std::{mem, ptr};
@@ -139,12 +140,48 @@ pub fn time_since_boot() -> Duration {
     #[cfg(not(target_os = "linux"))]
     const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
+    read_clock(CLOCK)
+}
+
+fn read_clock(clock: libc::clockid_t) -> Duration {
     // SAFETY: a `timespec` consists of integers, so zeros are a valid value. The call writes only that local variable,
     // and fails only for an invalid constant.
     let time = unsafe {
         let mut time: libc::timespec = mem::zeroed();
-        libc::clock_gettime(CLOCK, &mut time);
+        libc::clock_gettime(clock, &mut time);
         time
     };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// The kernel's counters of the calling thread.
+pub(crate) struct ThreadUsage {
+    cpu_time: Duration,
+    sleeps: Option<libc::c_long>,
+}
+
+impl ThreadUsage {
+    pub(crate) fn now() -> ThreadUsage {
+        ThreadUsage { sleeps: count_sleeps(), cpu_time: read_clock(libc::CLOCK_THREAD_CPUTIME_ID) }
+    }
+
+    /// The CPU time since then. `None` if the thread is known to have been running or ready all the time.
+    pub(crate) fn cpu_time_if_slept(&self) -> Option<Duration> {
+        let may_have_slept = self.sleeps.is_none() || count_sleeps() != self.sleeps;
+        may_have_slept.then(|| read_clock(libc::CLOCK_THREAD_CPUTIME_ID).saturating_sub(self.cpu_time))
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn count_sleeps() -> Option<libc::c_long> {
+    // SAFETY: an `rusage` consists of integers, so zeros are a valid value. The call writes only that local variable.
+    unsafe {
+        let mut usage: libc::rusage = mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_THREAD, &mut usage) == 0).then_some(usage.ru_nvcsw)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn count_sleeps() -> Option<libc::c_long> {
+    None
 }

@@ -200,7 +200,7 @@ impl Committer {
     }
 
     pub(super) fn log_has_space(&mut self, bytes: usize, effect: SpaceEffect) -> Result<bool, Error> {
-        self.with_log(|log| log.has_space(bytes, effect))
+        self.log.has_space(bytes, effect).map_err(|error| self.shared.paths.of_wal(error))
     }
 
     /// Commits the group so far and writes a checkpoint, so that the log can reuse its older segments.

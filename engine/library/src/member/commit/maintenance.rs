@@ -130,6 +130,7 @@ impl Committer {
     pub(super) fn checkpoint_now(&mut self) -> Result<(), Error> {
         self.log.append_and_sync(&self.shared, None)?;
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
+        let _stall = base::threads::Stall::begin();
         let written = self.machine.state_mut().checkpoint_before_stop();
         written.map_err(|error| self.shared.paths.of_engine(error))
     }

@@ -69,7 +69,7 @@ impl Queue {
         let committer = Some(self.wait_for_committer()?);
         let mut borrowed = BorrowedCommitter { queue: self, committer, has_returned: false };
         let committer = borrowed.committer.as_mut().expect("only dropping takes the committer");
-        let result = with_enough_stack(|| call(committer));
+        let result = with_enough_stack(|| self.shared.applying(|| call(committer)));
         borrowed.has_returned = true;
         result.map_err(|error| if error.is_storage_failure() { self.shared.poison(error) } else { error })
     }

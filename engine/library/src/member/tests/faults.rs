@@ -13,7 +13,7 @@ use super::*;
 const VALUE_BYTES: usize = 1 << 20;
 
 /// A member whose memory is full at 32 MiB, and its database file.
-fn with_failing_database(dir: &Path, mut options: Settings) -> (Member, Arc<FailingFile>) {
+pub(super) fn with_failing_database(dir: &Path, mut options: Settings) -> (Member, Arc<FailingFile>) {
     let file = Arc::new(FailingFile::open(&dir.join("db")));
     options.database = Some(file.clone());
     options.checkpoints.dirty_bytes = 1 << 20;

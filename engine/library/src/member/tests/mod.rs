@@ -9,6 +9,7 @@ mod full_disk;
 mod leases;
 mod maintenance;
 mod reserve;
+mod stages;
 mod stored_options;
 mod writes;
 
