@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use base::mutants::fault;
+use base::threads::Stage;
 
 use crate::encoding::{DeferredFrame, Encoded};
 use crate::io::{AlignedBuffer, AsyncWrite, File};
@@ -147,11 +148,11 @@ impl Write {
             unreachable!("the frame was encoded")
         };
         let written = match mem::replace(&mut self.state, State::Prepared) {
-            State::Prepared => {
+            State::Prepared => Stage::call_device_again(|| {
                 write_blocking(&mut *self.file, encoded.offset, &buffer.as_ref()[..encoded.bytes])
-            }
+            }),
             State::Started(started) => {
-                let (returned, written) = started.finish();
+                let (returned, written) = Stage::call_device_again(|| started.finish());
                 *buffer = returned;
                 written
             }

@@ -24,8 +24,6 @@ const ENTRY_OVERHEAD_BYTES: u64 = 32;
 /// A segment has at most this fraction of the data, or else the short length.
 const SEGMENT_DIVISOR: u64 = 16;
 const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
-/// The syncs of smaller groups take about the same CPU time.
-const SMALL_GROUP_BYTES: u64 = 64 << 10;
 /// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -201,16 +199,13 @@ impl Log {
 
         let _stage = Stage::Log.enter();
         let mut written = match meanwhile {
-            Some(meanwhile) => Stage::call_device(|| self.wal.begin(&batch)).and_then(|()| {
+            Some(meanwhile) => self.wal.begin(&batch).and_then(|()| {
                 let applying = Stage::Apply.enter();
                 meanwhile();
                 drop(applying);
-                Stage::call_device(|| self.wal.finish())
+                self.wal.finish()
             }),
-            None if self.unwritten_bytes < SMALL_GROUP_BYTES => {
-                Stage::call_device_again(|| self.wal.append(&batch))
-            }
-            None => Stage::call_device(|| self.wal.append(&batch)),
+            None => self.wal.append(&batch),
         };
         let failed = |error| shared.paths.of_wal(error);
         while let Err(error) = written {
@@ -222,7 +217,7 @@ impl Log {
                 let cause = if is_full { std::io::ErrorKind::StorageFull.into() } else { source };
                 return Err(io_error(&shared.paths.log)(cause));
             }
-            written = Stage::call_device(|| self.wal.append(&batch));
+            written = self.wal.append(&batch);
         }
         Stage::Log.count();
 

@@ -34,7 +34,7 @@ pub struct Stages {
 pub struct StageTime {
     /// One of its threads was on a CPU, was ready for one, or was in a page fault.
     pub busy: Duration,
-    /// It had work, but all its threads were waiting for the device.
+    /// It had work, but all its threads were in system calls that slept for the device.
     pub waiting: Duration,
     /// The finished pieces of work.
     pub count: u64,

@@ -3,8 +3,8 @@
 //! A thread works for at most one [`Stage`] at a time, so no time counts twice. It knows its store's [`StageClocks`]
 //! from [`StageClocks::enter`], and on any other thread the functions here only do their work.
 //!
-//! A stage is *busy* while one of its threads runs or is ready to, and else *waiting* while one sleeps in a call to the
-//! device. Such a call may also copy or compute, so the kernel's counters of the thread divide its time when it returns.
+//! A stage is *busy* while one of its threads runs or is ready to, and else *waiting* while one is in a call to the
+//! device. A call in which the thread has never slept has only copied or computed, so it is busy.
 
 use std::cell::Cell;
 use std::mem::{self, ManuallyDrop};
@@ -12,12 +12,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::lock;
-use super::system::ThreadUsage;
+use super::system::count_sleeps;
 
 /// A call that has lasted this long counts as waiting before it returns.
 const LONG_CALL: Duration = Duration::from_millis(10);
-/// Reading the kernel's counters takes about a microsecond, so frequent calls do it only this often.
-const USAGE_INTERVAL: Duration = Duration::from_micros(500);
+/// Counting a thread's sleeps takes two system calls, so frequent calls do it only this often.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// It is `None` when a thread ends, so the threads of a program need no destructor for it.
@@ -128,9 +128,9 @@ impl Stage {
     }
 
     /// Like [`Stage::call_device`], for a call that resembles the previous ones of its stage, and may take only
-    /// microseconds. Its time may be divided like theirs.
+    /// microseconds. It may count as they did.
     pub fn call_device_again<T>(call: impl FnOnce() -> T) -> T {
-        let _call = DeviceCall::begin(USAGE_INTERVAL);
+        let _call = DeviceCall::begin(SAMPLE_INTERVAL);
         call()
     }
 }
@@ -190,23 +190,24 @@ fn switch(new: Option<Current>) -> Option<Current> {
 /// It takes the thread's state, so whatever the call does belongs to the same stage.
 struct DeviceCall {
     current: Option<Current>,
-    usage: Option<ThreadUsage>,
+    /// `None` if the call is not in the sample. The inner value is `None` if the system does not count them.
+    sleeps: Option<Option<libc::c_long>>,
 }
 
 impl DeviceCall {
-    fn begin(usage_interval: Duration) -> DeviceCall {
+    fn begin(sample_interval: Duration) -> DeviceCall {
         let current = replace_current(None);
-        let reads_usage =
-            current.as_ref().and_then(Current::clock).is_some_and(|it| lock(it).begin_call(usage_interval));
-        DeviceCall { current, usage: reads_usage.then(ThreadUsage::now) }
+        let is_sampled =
+            current.as_ref().and_then(Current::clock).is_some_and(|it| lock(it).begin_call(sample_interval));
+        DeviceCall { current, sleeps: is_sampled.then(count_sleeps) }
     }
 }
 
 impl Drop for DeviceCall {
     fn drop(&mut self) {
         if let Some(clock) = self.current.as_ref().and_then(Current::clock) {
-            let cpu_time = self.usage.take().map(|usage| usage.cpu_time_if_slept());
-            lock(clock).end_call(cpu_time);
+            let has_slept = self.sleeps.map(|before| before.is_none() || before != count_sleeps());
+            lock(clock).end_call(has_slept);
         }
         replace_current(self.current.take());
     }
@@ -219,11 +220,11 @@ struct Clock {
     /// The threads outside and inside of calls to the device.
     working: u32,
     calling: u32,
-    /// The time of calls that is not divided yet.
+    /// The time of calls that have not returned yet.
     in_calls: Duration,
-    /// When a call has last read the kernel's counters, and its CPU time if it has slept.
-    measured_at: Instant,
-    cpu_time: Option<Duration>,
+    /// When the last call in the sample has begun, and whether it has slept.
+    sampled_at: Instant,
+    has_slept: bool,
 }
 
 impl Default for Clock {
@@ -235,8 +236,8 @@ impl Default for Clock {
             working: 0,
             calling: 0,
             in_calls: Duration::ZERO,
-            measured_at: now,
-            cpu_time: Some(Duration::ZERO),
+            sampled_at: now,
+            has_slept: true,
         }
     }
 }
@@ -260,34 +261,32 @@ impl Clock {
         self.totals
     }
 
-    /// Returns whether the call should read the kernel's counters.
-    fn begin_call(&mut self, usage_interval: Duration) -> bool {
+    /// Returns whether the call is in the sample.
+    fn begin_call(&mut self, sample_interval: Duration) -> bool {
         self.advance().working -= 1;
         self.calling += 1;
-        let is_due = self.reached >= self.measured_at + usage_interval;
+        let is_due = self.reached >= self.sampled_at + sample_interval;
         if is_due {
-            self.measured_at = self.reached;
+            self.sampled_at = self.reached;
         }
         is_due
     }
 
-    /// `measured` is the result of [`ThreadUsage::cpu_time_if_slept`], if the call has one.
-    fn end_call(&mut self, measured: Option<Option<Duration>>) {
+    fn end_call(&mut self, has_slept: Option<bool>) {
         self.advance().calling -= 1;
         self.working += 1;
-        self.cpu_time = measured.unwrap_or(self.cpu_time);
-        let without_sleep = if measured.is_some() { Duration::MAX } else { LONG_CALL };
-        let in_calls = mem::take(&mut self.in_calls);
-        let busy = in_calls.min(self.cpu_time.unwrap_or(without_sleep));
-        self.totals.busy += busy;
-        self.totals.waiting += in_calls - busy;
+        let time = mem::take(&mut self.in_calls);
+        self.has_slept = has_slept.unwrap_or(self.has_slept);
+        if has_slept.unwrap_or(self.has_slept || time >= LONG_CALL) {
+            self.totals.waiting += time;
+        } else {
+            self.totals.busy += time;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rustix::time::ClockId;
-
     use super::*;
 
     /// Keeps the thread running or ready.
@@ -325,22 +324,19 @@ mod tests {
     }
 
     #[test]
-    fn a_call_to_the_device_is_busy_while_it_computes_and_waiting_while_it_sleeps() {
-        const TIME: Duration = Duration::from_millis(20);
+    #[cfg(target_os = "linux")]
+    fn a_call_to_the_device_is_waiting_only_if_it_sleeps() {
+        const TIME: Duration = Duration::from_millis(2);
         let clocks = Arc::new(StageClocks::default());
         let _store = StageClocks::enter(Some(Arc::clone(&clocks)));
         let _log = Stage::Log.enter();
-        let cpu_time = || Duration::try_from(rustix::time::clock_gettime(ClockId::ThreadCPUTime)).unwrap();
-
-        Stage::call_device(|| {
-            let began = cpu_time();
-            while cpu_time() < began + TIME {}
-        });
-        let computed = clocks.totals(Stage::Log);
-        assert!(computed.busy >= TIME - TIME / 10, "{computed:?}");
-
-        Stage::call_device(|| std::thread::sleep(TIME));
-        let slept = clocks.totals(Stage::Log);
-        assert!(slept.waiting - computed.waiting >= TIME / 2, "{slept:?}");
+        let waiting_in = |call: fn(Duration)| {
+            let before = clocks.totals(Stage::Log).waiting;
+            Stage::call_device(|| call(TIME));
+            clocks.totals(Stage::Log).waiting - before
+        };
+        // A page fault may sleep, and a thread that is preempted for its whole pause does not.
+        assert!((0..100).any(|_| waiting_in(work).is_zero()));
+        assert!((0..100).any(|_| waiting_in(std::thread::sleep) >= TIME));
     }
 }

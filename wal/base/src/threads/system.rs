@@ -1,5 +1,5 @@
 //! The properties that a new thread inherits from the thread that starts it: the signal mask and the scheduling. Also
-//! the boot clock, and a thread's counters. The only file of this crate with `unsafe`, because the standard
+//! the boot clock, and a thread's sleeps. The only file of this crate with `unsafe`, because the standard
 //! library lacks these calls.
 
 use std::time::Duration;
@@ -140,40 +140,20 @@ pub fn time_since_boot() -> Duration {
     #[cfg(not(target_os = "linux"))]
     const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
-    read_clock(CLOCK)
-}
-
-fn read_clock(clock: libc::clockid_t) -> Duration {
     // SAFETY: a `timespec` consists of integers, so zeros are a valid value. The call writes only that local variable,
     // and fails only for an invalid constant.
     let time = unsafe {
         let mut time: libc::timespec = mem::zeroed();
-        libc::clock_gettime(clock, &mut time);
+        libc::clock_gettime(CLOCK, &mut time);
         time
     };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The kernel's counters of the calling thread.
-pub(crate) struct ThreadUsage {
-    cpu_time: Duration,
-    sleeps: Option<libc::c_long>,
-}
-
-impl ThreadUsage {
-    pub(crate) fn now() -> ThreadUsage {
-        ThreadUsage { sleeps: count_sleeps(), cpu_time: read_clock(libc::CLOCK_THREAD_CPUTIME_ID) }
-    }
-
-    /// The CPU time since then. `None` if the thread is known to have been running or ready all the time.
-    pub(crate) fn cpu_time_if_slept(&self) -> Option<Duration> {
-        let may_have_slept = self.sleeps.is_none() || count_sleeps() != self.sleeps;
-        may_have_slept.then(|| read_clock(libc::CLOCK_THREAD_CPUTIME_ID).saturating_sub(self.cpu_time))
-    }
-}
-
+/// How often the calling thread has slept. Its CPU clock would tell more, but reading that often makes Linux preempt the
+/// thread.
 #[cfg(target_os = "linux")]
-fn count_sleeps() -> Option<libc::c_long> {
+pub(crate) fn count_sleeps() -> Option<libc::c_long> {
     // SAFETY: an `rusage` consists of integers, so zeros are a valid value. The call writes only that local variable.
     unsafe {
         let mut usage: libc::rusage = mem::zeroed();
@@ -182,6 +162,6 @@ fn count_sleeps() -> Option<libc::c_long> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn count_sleeps() -> Option<libc::c_long> {
+pub(crate) fn count_sleeps() -> Option<libc::c_long> {
     None
 }
