@@ -97,7 +97,7 @@ impl Appender {
         tail.last = revision;
         self.appended.records += 1;
         self.appended.bytes += bytes as u64;
-        Ok(Location { offset, len })
+        Ok(Location { offset, len, checksum: None })
     }
 
     fn close(&mut self, tree: &mut Tree) -> Result<(), Error> {
@@ -129,12 +129,12 @@ impl Store {
 
         let location = self.appender.append(&mut self.tree, revision, record, bytes)?;
         self.count_appended_record(bytes);
-        Ok(location)
+        Ok(Location { checksum: self.checksum_of_appended(location), ..location })
     }
 
     /// The checksum of the record that was just appended, if the sweep will copy it.
     #[inline]
-    pub(super) fn checksum_for_sweep(&self, location: Location) -> Option<u32> {
+    fn checksum_of_appended(&self, location: Location) -> Option<u32> {
         if !self.has_base() || location.len as usize >= KEPT_RECORD_BYTES {
             return None;
         }

@@ -344,7 +344,7 @@ impl<'s> Write<'s> {
             }
         }
 
-        next.link = BaseLink { checksum: store.checksum_for_sweep(next.location), ..previous.link };
+        next.link = previous.link;
         store.writes.scratch.clear();
         next.encode(&mut store.writes.scratch);
         store.tree.put_at(descent, &store.writes.scratch, next.weight())?;
@@ -469,7 +469,7 @@ impl Store {
             }
         };
         previous.head = head;
-        previous.link = BaseLink { is_blind: false, is_in_base, checksum: None };
+        previous.link = BaseLink { is_blind: false, is_in_base };
         Ok(())
     }
 

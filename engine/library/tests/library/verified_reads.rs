@@ -114,11 +114,36 @@ fn every_read_of_a_transaction_fails_on_a_corrupt_page() {
 fn a_transaction_verifies_a_page_once_until_that_expires() {
     let (_dir, store) = verified_store();
     let txn = store.begin().unwrap();
-    let pages = || count_pages(|| drop(txn.get(ACCOUNT).unwrap()));
-    assert!(pages().values > 0);
+    let pages = || count_pages(|| drop(txn.contains(ACCOUNT).unwrap()));
+    assert!(pages().index > 0);
     assert_eq!(pages(), PageCounts::default());
     store.member().reader().expire_verifications();
-    assert!(pages().values > 0);
+    assert!(pages().index > 0);
+}
+
+#[test]
+fn a_get_reads_only_the_pages_of_its_value() {
+    for len in [100, 4096, 10_000] {
+        let options = Options::new().compression(false);
+        let (dir, store) = crate::setup::new_store(&options);
+        let mut batch = Batch::new();
+        (0..(2 << 20) / len).for_each(|number| _ = batch.put(key(number as u32), vec![1; len]));
+        store.write(&batch).and(store.close()).unwrap();
+
+        // A busy thread would verify the extent for its later reads, unless that has to be read from the device.
+        for is_busy in [false, true] {
+            let options = if is_busy { options.clone().total_memory_bytes(1 << 20) } else { options.clone() };
+            let store = options.read_only(true).open(&dir).unwrap();
+            let pages = on_other_thread(|| {
+                is_busy.then(spend_allowance);
+                count_pages(|| assert_eq!(store.get(key(100)).unwrap().unwrap().len(), len))
+            });
+            assert!(
+                (1..=len.div_ceil(4096) as u64 + 1).contains(&pages.values),
+                "{len}, {is_busy}: {pages:?}"
+            );
+        }
+    }
 }
 
 type Read = fn(&Store) -> Result<()>;

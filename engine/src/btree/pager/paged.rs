@@ -36,7 +36,7 @@ fn checksum_of_page(value: &[u8], page: usize) -> PageChecksum {
 }
 
 /// The pages of a value that have these bytes of it, counted from its first one.
-fn pages_with(part: &Range<usize>) -> Range<usize> {
+pub(super) fn pages_with(part: &Range<usize>) -> Range<usize> {
     (part.start + VALUE_OFFSET) / PAGE_BYTES..(part.end + VALUE_OFFSET).div_ceil(PAGE_BYTES)
 }
 

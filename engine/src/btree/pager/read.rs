@@ -173,25 +173,8 @@ impl Pager {
         Ok(bytes)
     }
 
-    /// Part of a value; `None` if the value is too short. If the value is already verified, this touches only the part.
-    /// That is safe, because a page is overwritten only when nothing refers to it, and must then be verified again.
-    #[inline]
-    pub(crate) fn part<'a>(
-        &'a self,
-        value: Value<'a>,
-        part: Range<usize>,
-        trust: Trust,
-        context: ReadContext<'_>,
-    ) -> Result<Option<&'a [u8]>, Error> {
-        if let Value::Run(run) = value
-            && let Some(bytes) = self.verified_part(run, part.clone(), trust)
-        {
-            return Ok(Some(bytes));
-        }
-        Ok(self.value(value, trust, context)?.get(part))
-    }
-
-    /// The fast path of [`Pager::part`], for a run that is already verified. After `None`, call [`Pager::part`].
+    /// Part of a run that is already verified, without touching the rest. That is safe, because a page is overwritten
+    /// only when nothing refers to it, and must then be verified again. After `None`, call [`Pager::value`].
     #[inline(always)]
     pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>, trust: Trust) -> Option<&[u8]> {
         if part.start > part.end || part.end > run.len() || run.len() > MAX_VALUE_BYTES {

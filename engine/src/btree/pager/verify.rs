@@ -1,16 +1,18 @@
 //! Checking bytes of the file against their checksum and their reference. `btree::verified` records the results.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use base::mutants::fault;
 
 use super::Pager;
-use crate::btree::cache::read_mode::ReadMode;
+use super::paged::{VALUE_OFFSET, pages_with};
+use crate::btree::cache::read_mode::{ReadContext, ReadMode};
 use crate::btree::page::{Checksum, FileRun, Page, Shape, run, validate};
 use crate::btree::verified::Trust;
 use crate::error::Error;
-use crate::mmap::{FilePage, PageBytes, PageRange};
+use crate::mmap::{CacheChecks, FilePage, PageBytes, PageRange};
 
 thread_local! {
     static REPEATED_BYTES: Cell<u64> = const { Cell::new(0) };
@@ -87,6 +89,39 @@ impl Pager {
         if mode.verifies_again && self.verified.accepts(range.first, Trust::Unexpired) {
             REPEATED_BYTES.set(REPEATED_BYTES.get() + range.bytes() as u64);
         }
+    }
+
+    /// Whether a reader had better verify only the part of a run that it needs, and record nothing. That is so if it
+    /// would verify the run again next time, or if the run is probably not cached. A member's loops need the record.
+    #[inline]
+    pub(crate) fn prefers_part(&self, trust: Trust, mode: ReadMode) -> bool {
+        let is_cheaper = if self.exceeds_memory() { !mode.is_scan } else { trust != Trust::Unexpired };
+        is_cheaper && self.map.cache.checks != CacheChecks::Always
+    }
+
+    /// Part of a run's value, if it has this checksum. It reads no other page of the run.
+    #[inline(never)]
+    pub(crate) fn part_with_checksum(
+        &self,
+        run: FileRun,
+        part: Range<usize>,
+        checksum: u32,
+        context: ReadContext<'_>,
+    ) -> Result<Option<&[u8]>, Error> {
+        let pages = self.mapped(run.range())?;
+        let value = pages.get(VALUE_OFFSET..VALUE_OFFSET + run.len as usize);
+        let Some(bytes) = value.and_then(|value| value.get(part.clone())).filter(|it| !it.is_empty()) else {
+            return Ok(None);
+        };
+        let indexes = pages_with(&part);
+        let range = PageRange::new(run.first + indexes.start as u32, indexes.len() as u32);
+        self.check_cached(range, context)?;
+        if context.mode.verifies_again {
+            REPEATED_BYTES.set(REPEATED_BYTES.get() + range.bytes() as u64);
+        }
+        #[cfg(any(test, feature = "testing"))]
+        crate::page_counts::on_run(range.first.0, self.mapped(range)?);
+        Ok((crc32fast::hash(bytes) == checksum).then_some(bytes))
     }
 
     /// Verifies a page in the map or a copy of it, and records the result.

@@ -163,9 +163,11 @@ impl<'v> RunCursor<'v> {
         direction: Direction,
     ) -> Result<Self, Error> {
         let bucket = contents.bucket(schema::RUNS);
-        let mut run = contents.run(id)?;
-        let found = bound.map(|bound| run.seek(&bucket, bound)).transpose()?;
-        let after_last = Place { row: run.rows() - 1, position: usize::MAX };
+        let mut run = contents.run_for_range(id)?;
+        let row = bound.map_or(run.rows() - 1, |bound| run.row_of(bound));
+        contents.verify_row(&mut run, row, bound)?;
+        let found = bound.map(|bound| run.seek_from(&bucket, row, bound)).transpose()?;
+        let after_last = Place { row, position: usize::MAX };
         let (place, rest) = found.map_or((after_last, &[][..]), |found| (found.place, found.rest));
         let mut cursor = RunCursor { run, place, rest, offsets: Vec::new(), entry: None, visited_pages: 0 };
         if direction == Direction::Back {
@@ -192,13 +194,13 @@ impl<'v> RunCursor<'v> {
         }
         let bucket = contents.bucket(schema::RUNS);
         match direction {
-            Direction::Forward => self.load_next(&bucket),
-            Direction::Back => self.load_previous(&bucket),
+            Direction::Forward => self.load_next(contents, &bucket),
+            Direction::Back => self.load_previous(contents, &bucket),
         }
     }
 
     #[inline]
-    fn load_next(&mut self, bucket: &BucketView<'v>) -> Result<(), Error> {
+    fn load_next(&mut self, contents: &Contents<'v>, bucket: &BucketView<'v>) -> Result<(), Error> {
         loop {
             if let Some((entry, len)) = self.run.entry(bucket, self.place, self.rest)? {
                 self.entry = Some(entry);
@@ -206,20 +208,29 @@ impl<'v> RunCursor<'v> {
                 self.rest = self.rest.get(len..).unwrap_or_default();
                 return Ok(());
             }
-            let mut later_rows = self.place.row + 1..self.run.rows();
-            let Some(row) = later_rows.find(|row| self.run.start_of(*row).position >= self.place.position)
-            else {
-                return Ok(());
-            };
+            let Some(row) = self.next_row(contents)? else { return Ok(()) };
             self.read_ahead(bucket, row, Direction::Forward)?;
             self.enter_row(bucket, row)?;
         }
     }
 
-    fn load_previous(&mut self, bucket: &BucketView<'v>) -> Result<(), Error> {
+    /// The first row that begins at or after the current position.
+    #[inline]
+    fn next_row(&mut self, contents: &Contents<'v>) -> Result<Option<usize>, Error> {
+        for row in self.place.row + 1..self.run.rows() {
+            contents.verify_row(&mut self.run, row, None)?;
+            if self.run.start_of(row).position >= self.place.position {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    fn load_previous(&mut self, contents: &Contents<'v>, bucket: &BucketView<'v>) -> Result<(), Error> {
         while self.offsets.is_empty() {
             let Some(row) = self.place.row.checked_sub(1) else { return Ok(()) };
             let end = self.place.position;
+            contents.verify_row(&mut self.run, row, None)?;
             self.read_ahead(bucket, row, Direction::Back)?;
             self.enter_row(bucket, row)?;
             self.list_offsets(end);

@@ -43,6 +43,8 @@ const HEADER_BYTES: usize = 20;
 pub(super) const PAGE_NUMBER_BITS: u32 = 21;
 const ROW_BYTES: usize = 16;
 const KEPT_BYTES: usize = 8;
+/// Verifying one row by its checksum takes as long as verifying this many with the whole index.
+const ROW_COST: usize = 16;
 
 const FILTER_BITS_PER_KEY: usize = 10;
 const FILTER_LINE_BYTES: usize = 64;
@@ -199,6 +201,8 @@ pub(super) struct Run<'v> {
     /// The live bytes of the rows, and the kept entries.
     sizes: &'v [u8],
     part: Option<Part<'v>>,
+    /// Set while the index is not verified: how many more rows are verified one by one.
+    single_rows: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -255,6 +259,29 @@ impl<'v> Contents<'v> {
         if run.may_have(hash) { run.get(&bucket, run.row_of(key), key) } else { Ok(None) }
     }
 
+    /// For a range. If the index would have to be verified again, its rows can be instead: see [`Contents::verify_row`].
+    pub(super) fn run_for_range(&self, id: u64) -> Result<Run<'v>, Error> {
+        if self.bucket(schema::RUNS).trust == Trust::Unexpired {
+            return self.run(id);
+        }
+        let run = self.run_in(id, &self.trusting())?;
+        Ok(Run { single_rows: Some(run.rows() / ROW_COST), ..run })
+    }
+
+    /// Call it before a range relies on a row, or on its being the one for `key`. If the row is not intact, or enough
+    /// rows have been verified, it verifies the whole index.
+    #[inline]
+    pub(super) fn verify_row(&self, run: &mut Run<'v>, row: usize, key: Option<&[u8]>) -> Result<(), Error> {
+        let Some(left) = run.single_rows else { return Ok(()) };
+        if left > 0 && key.map_or_else(|| run.is_intact_row(row), |key| run.is_intact_row_of(row, key)) {
+            run.single_rows = Some(left - 1);
+        } else {
+            self.run(run.id)?;
+            run.single_rows = None;
+        }
+        Ok(())
+    }
+
     /// `index_reader` decides which verification of the index suffices.
     #[inline]
     fn run_in(&self, id: u64, index_reader: &Contents<'v>) -> Result<Run<'v>, Error> {
@@ -294,6 +321,7 @@ impl<'v> Run<'v> {
             row_checksums,
             sizes,
             part: None,
+            single_rows: None,
         })
     }
 
@@ -369,8 +397,12 @@ impl<'v> Run<'v> {
     pub(super) fn is_intact_row_of(&self, row: usize, key: &[u8]) -> bool {
         let is_within =
             |suffix| self.fence(row) <= suffix && self.fence_after(row).is_none_or(|next| suffix < next);
+        self.is_intact_row(row) && key.strip_prefix(self.prefix).is_none_or(is_within)
+    }
+
+    /// Whether its position and the number of rows are right.
+    fn is_intact_row(&self, row: usize) -> bool {
         self.row_checksums[row] == self.checksum_of_row(row, hasher_with(self.prefix))
-            && key.strip_prefix(self.prefix).is_none_or(is_within)
     }
 
     /// The only row that can have `key`.
@@ -474,7 +506,12 @@ impl<'v> Run<'v> {
     }
 
     #[inline]
-    fn seek_from(&mut self, bucket: &BucketView<'v>, row: usize, key: &[u8]) -> Result<Found<'v>, Error> {
+    pub(super) fn seek_from(
+        &mut self,
+        bucket: &BucketView<'v>,
+        row: usize,
+        key: &[u8],
+    ) -> Result<Found<'v>, Error> {
         let mut place = self.start_of(row);
         let mut rest = self.rest_of_page(bucket, place)?;
         // The cache misses of the entries would otherwise follow each other.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use rand::{RngExt, SeedableRng};
@@ -10,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use super::sweep::SEARCHED_RECORDS;
 use super::{BaseShape, SweepPurpose};
 use crate::tests::memory_file;
-use crate::{Compression, KeyRange, KeySizes, Options, Store};
+use crate::{Compression, End, Error, KeyRange, KeySizes, Options, OsFile, Store};
 
 fn open(shape: BaseShape) -> Store {
     let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
@@ -144,6 +145,46 @@ fn the_put_of_a_new_key_verifies_no_whole_index() {
     assert!(put(1001) > 4, "the first read verifies the index");
     for number in [1, 2001, 3001, 5001] {
         assert!((1..=2).contains(&put(number)), "{number}");
+    }
+}
+
+#[test]
+fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
+    let file = harness::fake_disk::memory_file();
+    let opened = OsFile::new(file.try_clone().unwrap());
+    let mut store = Store::open(Arc::new(opened), Options::default()).unwrap();
+    store.add_base().unwrap();
+    change(&mut store, (0..4000).map(|number| (key(number), Some(300))));
+    sweep_all(&mut store);
+    store.checkpoint_now().unwrap();
+    let view = store.reader().view();
+    let keys_from = |number, is_descending| {
+        let contents = view.contents().verifying_again();
+        let bound = bytes::Bytes::from(key(number));
+        let range = match is_descending {
+            true => contents.range(&KeyRange { end: End::Before(bound), ..KeyRange::all() }, 0).descending(),
+            false => contents.range(&KeyRange { start: bound, ..KeyRange::all() }, 0),
+        };
+        range.key_values().take(12).map(|found| Ok(found?.key.to_vec())).collect::<Result<Vec<_>, Error>>()
+    };
+    let expected = [Vec::from_iter((2000..2012).map(key)), Vec::from_iter((1988..2000).rev().map(key))];
+    assert_eq!([false, true].map(|back| keys_from(2000, back).unwrap()), expected);
+    let pages = crate::count_pages(|| drop(keys_from(2000, false)));
+    assert!((1..=3).contains(&pages.base), "{pages:?}");
+
+    // A row that seems to begin earlier would be skipped.
+    let id = view.contents().segment_of(&key(2000)).unwrap().runs().next().unwrap().id;
+    let run = view.contents().run(id).unwrap();
+    let mut stored = vec![0; file.metadata().unwrap().len() as usize];
+    file.read_exact_at(&mut stored, 0).unwrap();
+    for (number, is_descending) in [(2006, false), (1994, true)] {
+        let row = run.row_of(&key(number));
+        let fields = [run.start_of(row).position as u32, run.rank_of(row) as u32].map(u32::to_le_bytes);
+        let at = stored.windows(8).position(|bytes| bytes == fields.as_flattened()).unwrap() as u64;
+        file.write_all_at(&(run.start_of(row - 1).position as u32).to_le_bytes(), at).unwrap();
+        let found = keys_from(2000, is_descending);
+        assert!(matches!(found, Err(Error::Damaged { .. })), "{found:?}");
+        file.write_all_at(&fields[0], at).unwrap();
     }
 }
 

@@ -16,6 +16,7 @@ use super::sweep::BaseShape;
 use crate::btree::{Cursor, Direction, Page, Skip};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
+use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::{self, KeyValue, Record};
@@ -51,8 +52,8 @@ struct Candidate<'v> {
 impl<'v> Candidate<'v> {
     /// The newest record, if it has the checksum in its head.
     fn verified_record(&self) -> Result<Option<Record<'v>>, Error> {
-        let Newest { head, link, .. } = self.newest;
-        let bytes = self.record.filter(|bytes| link.checksum == Some(crc32fast::hash(bytes)));
+        let Newest { head, location, .. } = self.newest;
+        let bytes = self.record.filter(|bytes| location.checksum == Some(crc32fast::hash(bytes)));
         bytes.map(|bytes| parse_record(head.revision(), bytes)).transpose()
     }
 
@@ -267,7 +268,8 @@ fn find_candidates<'v>(
                 continue;
             }
             // The read that needs the record reports an error.
-            match finder.locate(newest.head.revision(), newest.location) {
+            // Whole extents are read, because other steps need the rest of them.
+            match finder.locate(newest.head.revision(), Location { checksum: None, ..newest.location }) {
                 Ok(Located::Record(bytes)) => *record = Some(bytes),
                 Ok(Located::Extent(_, value)) => drop(finder.value(value)),
                 Ok(Located::Parsed(_)) | Err(_) => {}

@@ -84,6 +84,8 @@ pub(crate) struct Location {
     /// Counted from the start of the first record.
     pub(crate) offset: u16,
     pub(crate) len: u32,
+    /// Of the record's bytes. With it, neither a read nor the sweep has to verify the whole extent.
+    pub(crate) checksum: Option<u32>,
 }
 
 impl Location {

@@ -112,8 +112,6 @@ pub(crate) struct BaseLink {
     pub(crate) is_blind: bool,
     /// The base has the key. A blind head may not know that.
     pub(crate) is_in_base: bool,
-    /// With it, the sweep need not verify the whole extent of the newest record.
-    pub(crate) checksum: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,7 +177,8 @@ impl StoredHead {
         if leased {
             flags |= LEASED;
         }
-        let BaseLink { is_blind, is_in_base, checksum } = self.link;
+        let BaseLink { is_blind, is_in_base } = self.link;
+        let checksum = self.location.checksum;
         for (flag, is_set) in [(BLIND, is_blind), (IN_BASE, is_in_base), (HAS_CHECKSUM, checksum.is_some())] {
             flags |= if is_set { flag } else { 0 };
         }
@@ -266,16 +265,14 @@ impl Newest {
 
         let (offset, mut rest) = rest.split_first_chunk::<OFFSET_BYTES>()?;
         let len = u32::try_from(varint::take(&mut rest)?).ok()?;
-        let location = Location { offset: u16::from_le_bytes(*offset), len };
-
-        let mut link =
-            BaseLink { is_blind: flags & BLIND != 0, is_in_base: flags & IN_BASE != 0, checksum: None };
+        let mut location = Location { offset: u16::from_le_bytes(*offset), len, checksum: None };
         if flags & HAS_CHECKSUM != 0 {
             let (checksum, after) = rest.split_first_chunk()?;
-            link.checksum = Some(u32::from_le_bytes(*checksum));
+            location.checksum = Some(u32::from_le_bytes(*checksum));
             rest = after;
         }
 
+        let link = BaseLink { is_blind: flags & BLIND != 0, is_in_base: flags & IN_BASE != 0 };
         let head = Head { create, modified, sub, version, lease };
         Some((Newest { head, deleted, location, link }, rest))
     }
@@ -317,7 +314,7 @@ mod tests {
             let head =
                 Head { create: 1, modified: ordinal as i64, sub: 3, version: ordinal as i64, lease: 0 };
             let (mut next, carried) = StoredHead::successor(stored.as_ref(), head, false);
-            next.location = Location { offset: ordinal as u16 * 13, len: ordinal as u32 * 7 };
+            next.location = Location { offset: ordinal as u16 * 13, len: ordinal as u32 * 7, checksum: None };
             let expected: Vec<_> = (1..)
                 .map(|level| SKIP_WIDTH.pow(level))
                 .take_while(|width| ordinal.is_multiple_of(*width) && ordinal > *width)

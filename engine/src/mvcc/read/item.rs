@@ -213,16 +213,16 @@ mod tests {
     fn assert_wrong_locations_fail(store: &mut Store, heads: [StoredHead; 3]) {
         let [before, other, newest] = heads;
         assert_eq!(store.contents().audit().unwrap(), [""; 0]);
-        let Location { offset, len } = newest.location;
+        let Location { offset, len, checksum } = newest.location;
         let locations = [
             before.location,
             other.location,
-            Location { offset: offset + 1, len },
-            Location { offset: offset + 1, len: len - 1 },
-            Location { offset, len: len - 1 },
-            Location { offset, len: len + 1 },
-            Location { offset, len: 1 << 30 },
-            Location { offset: u16::MAX, len },
+            Location { offset: offset + 1, len, checksum },
+            Location { offset: offset + 1, len: len - 1, checksum },
+            Location { offset, len: len - 1, checksum },
+            Location { offset, len: len + 1, checksum },
+            Location { offset, len: 1 << 30, checksum },
+            Location { offset: u16::MAX, len, checksum },
             Location::default(),
         ];
         for location in locations {

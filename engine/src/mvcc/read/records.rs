@@ -5,6 +5,7 @@ use std::cell::Cell;
 use super::contents::{Contents, parse_record};
 use crate::btree::{BucketView, Cursor, Floor, Pager, ReadTxn, RunRef, ValidRuns, Value, Weight};
 use crate::error::Error;
+use crate::mmap::FilePage;
 use crate::mvcc::Revision;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::extent::{AS_APPENDED, Dropped, Extent, Location};
@@ -71,6 +72,8 @@ pub(crate) struct RecordFinder<'c, 'v> {
     table: Option<ValidRuns<'v>>,
     /// The searches that a complete table would have saved.
     misses: Cell<usize>,
+    /// The first page of the last extent of which only a record was verified.
+    partly_verified: Cell<Option<FilePage>>,
 }
 
 impl Drop for RecordFinder<'_, '_> {
@@ -100,7 +103,7 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
         let bucket = contents.bucket(schema::REVISIONS);
         let txn = contents.trusted_txn();
         let table = txn.and_then(ReadTxn::run_table);
-        RecordFinder { bucket, contents, txn, table, misses: Cell::new(0) }
+        RecordFinder { bucket, contents, txn, table, misses: Cell::new(0), partly_verified: Cell::new(None) }
     }
 
     /// Prefetches what [`RecordFinder::locate`] reads first.
@@ -113,19 +116,38 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
 
     /// The record at `location` in an extent that the table lists.
     #[inline(always)]
-    fn listed(&self, revision: Revision, location: Location) -> Option<Located<'v>> {
+    fn listed(&self, revision: Revision, location: Location) -> Option<Result<Located<'v>, Error>> {
         let found = self.table?.floor(revision.to_number())?;
         let run = RunRef::File(found.run);
         if found.weight != AS_APPENDED {
-            return Some(Located::Extent(Revision::from_number(found.key)?, Value::Run(run)));
+            return Some(Ok(Located::Extent(Revision::from_number(found.key)?, Value::Run(run))));
         }
-        let range = location.in_extent();
-        let bytes = match self.bucket.pager.verified_part(run, range.clone(), self.bucket.trust) {
-            Some(bytes) => bytes,
-            // Reading the whole extent verifies it.
-            None => self.value(Value::Run(run)).ok()?.get(range)?,
-        };
-        Some(Located::Record(bytes))
+        self.record_in_extent(run, location).map(|found| found.map(Located::Record)).transpose()
+    }
+
+    /// `None` if the extent is too short.
+    #[inline(always)]
+    fn record_in_extent(&self, run: RunRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
+        match self.bucket.pager.verified_part(run, location.in_extent(), self.bucket.trust) {
+            Some(bytes) => Ok(Some(bytes)),
+            None => self.verify_record(run, location),
+        }
+    }
+
+    /// The head's checksum can spare the rest of the extent. A batch that needs two of its records in a row probably
+    /// needs more. And only the extent's own checksum tells whether it is corrupt.
+    #[inline(never)]
+    fn verify_record(&self, run: RunRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
+        let BucketView { pager, trust, context, .. } = self.bucket;
+        if let (RunRef::File(run), Some(checksum)) = (run, location.checksum)
+            && self.txn.is_some()
+            && pager.prefers_part(trust, context.mode)
+            && self.partly_verified.replace(Some(run.first)) != Some(run.first)
+            && let Some(bytes) = pager.part_with_checksum(run, location.in_extent(), checksum, context)?
+        {
+            return Ok(Some(bytes));
+        }
+        Ok(self.value(Value::Run(run))?.get(location.in_extent()))
     }
 
     pub(crate) fn pager(&self) -> &'v Pager {
@@ -141,7 +163,7 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     #[inline(always)]
     pub(crate) fn locate(&self, revision: Revision, location: Location) -> Result<Located<'v>, Error> {
         match self.listed(revision, location) {
-            Some(located) => Ok(located),
+            Some(located) => located,
             None => self.search(revision, location),
         }
     }
@@ -167,8 +189,10 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
             self.misses.set(self.misses.get() + 1);
         }
         if found.weight() == AS_APPENDED {
-            let BucketView { pager, trust, context, .. } = self.bucket;
-            let bytes = pager.part(found.value(), location.in_extent(), trust, context)?;
+            let bytes = match found.value() {
+                Value::Run(run) => self.record_in_extent(run, location)?,
+                Value::Inline(extent) => extent.get(location.in_extent()),
+            };
             return bytes.map(Located::Record).ok_or_else(outside);
         }
         Ok(Located::Extent(first_of(found)?, found.value()))
