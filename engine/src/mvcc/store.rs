@@ -221,6 +221,7 @@ impl Store {
         let txn = self.tree.publish();
         self.reader.publish(View::new(txn, self.state));
         self.tree.after_publish();
+        self.offer_base_heads(super::BaseHeads::default());
         if self.has_spills {
             self.end_spills();
         }

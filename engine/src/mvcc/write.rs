@@ -464,8 +464,12 @@ impl Store {
                 (Some(exact.head), is_in_base)
             }
             None => {
-                let found = contents.base_state(key, Numbers::Exact)?;
-                (found.as_ref().map(|found| found.head), found.is_some())
+                let base = self.state.base.as_ref().filter(|_| previous.stored.is_none());
+                let head = match base.and_then(|base| self.sweep.base_heads.get(key, base)) {
+                    Some(head) => head,
+                    None => contents.base_state(key, Numbers::Exact)?.map(|found| found.head),
+                };
+                (head, head.is_some())
             }
         };
         previous.head = head;

@@ -11,6 +11,9 @@ use super::request::{NewEntry, Origin, Request};
 use super::ticket::{Outcome, ResultCell, Ticket};
 use super::{Error, Expired, Response};
 
+/// For fewer keys, the pages above their leaves would take too long to verify once more.
+const MIN_PREPARED_KEYS: usize = 64;
+
 /// Proposes for the callers and for the member's own tasks.
 pub(crate) struct Proposals {
     pub(super) shared: Arc<MemberState>,
@@ -50,9 +53,16 @@ impl Proposals {
     pub(crate) fn submit(&self, request: Request<'_>) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
         let origin = request.origin;
-        let entry = Some(self.new_entry(request)?);
+        let mut entry = self.new_entry(request)?;
+        // This thread would only wait, so it takes a part of the work from the one that commits. That part is small for
+        // the sorted keys of a load.
+        let keys = entry.spans.iter().map(|span| span.read(&entry.data).key());
+        if keys.len() >= MIN_PREPARED_KEYS && !keys.clone().is_sorted() && queue.is_busy() {
+            let keys = keys.map(|key| entry.data.slice_ref(key));
+            entry.base_heads = Some(Box::new(self.shared.reader.find_base_heads(keys)));
+        }
         let (ticket, result) = Ticket::with_result_cell();
-        queue.push(Queued::new(entry, ticket), origin)?;
+        queue.push(Queued::new(Some(entry), ticket), origin)?;
         Ok(Pending { queue, shared: &self.shared, result })
     }
 

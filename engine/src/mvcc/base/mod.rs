@@ -41,6 +41,7 @@
 //! |---|---|
 //! | `entry`, `run`, `segment` | the formats, and reading them |
 //! | `lookup`, `cursor`, `count` | gets, ranges and counts |
+//! | `prepared` | the lookups of a write, on another thread |
 //! | `young`, `step`, `run_writer` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
 //! | `load` | the puts of a very large write, which skip the young layer |
@@ -59,6 +60,7 @@ mod install;
 pub(super) mod layers;
 mod load;
 mod lookup;
+mod prepared;
 mod range_sizes;
 mod rewrite;
 mod room;
@@ -74,6 +76,7 @@ mod young;
 pub(super) use count::BaseCount;
 pub(super) use install::Recoded;
 pub(crate) use lookup::Numbers;
+pub use prepared::BaseHeads;
 pub(super) use room::copied_key_bytes;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;

@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 
 use rustix::io::Errno;
 
-use super::BaseState;
 use super::load::WaitingPuts;
 use super::room::Shortage;
 use super::segment::Segment;
 use super::step::{Plan, SpareBuffers, SweepStep};
+use super::{BaseHeads, BaseState};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::read::records::revision_of;
@@ -124,6 +124,7 @@ pub(crate) struct Sweep {
     pub(super) spare_buffers: SpareBuffers,
     pub(super) loads_after_bytes: Option<u64>,
     pub(super) waiting_puts: WaitingPuts,
+    pub(in crate::mvcc) base_heads: BaseHeads,
 }
 
 /// How far a step goes beside writes.

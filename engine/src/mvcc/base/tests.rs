@@ -149,6 +149,33 @@ fn the_put_of_a_new_key_verifies_no_whole_index() {
 }
 
 #[test]
+fn a_put_uses_the_lookup_of_another_thread_only_while_it_is_current() {
+    let mut store = open(BaseShape::default());
+    change(&mut store, (0..1000).map(|number| (key(number), Some(300))));
+    sweep_all(&mut store);
+    store.checkpoint_now().unwrap();
+    let reader = store.reader();
+    let find = |number| reader.find_base_heads([key(number).into()].into_iter());
+    let put = |store: &mut Store, heads, number| {
+        store.offer_base_heads(heads);
+        let mut write = store.begin();
+        let version = write.put(&key(number), b"", 0).unwrap().version;
+        write.finish().unwrap();
+        store.publish();
+        version
+    };
+    for (number, version) in [(500, 2), (5000, 1)] {
+        let [current, behind_head, behind_sweep] = [number; 3].map(find);
+        let pages = crate::count_pages(|| assert_eq!(put(&mut store, current, number), version));
+        assert_eq!(pages.base, 0);
+        assert_eq!(put(&mut store, behind_head, number), version + 1);
+        sweep_all(&mut store);
+        assert_eq!(put(&mut store, behind_sweep, number), version + 2);
+    }
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+#[test]
 fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
     let file = harness::fake_disk::memory_file();
     let opened = OsFile::new(file.try_clone().unwrap());

@@ -70,13 +70,17 @@ impl Group {
     /// Applies the entries that are not applied yet, and keeps their responses.
     pub(super) fn apply(&mut self, machine: &mut Machine) -> Result<(), Error> {
         let mut applied = 0_usize;
-        while let Some(next) = self.unapplied.front() {
+        while let Some(next) = self.unapplied.front_mut() {
+            if let Some(heads) = next.entry.base_heads.take() {
+                machine.state_mut().store_mut().offer_base_heads(*heads);
+            }
             if applied.is_multiple_of(LOOKUP_ENTRIES) {
                 let following = self.unapplied.iter().take(LOOKUP_ENTRIES);
                 machine.state_mut().prepare_writes(following.map(|unapplied| &unapplied.entry.data[..]));
             }
             applied += 1;
 
+            let next = &self.unapplied[0];
             // The ticket stays in the group meanwhile, so after an error it fails only once the member is poisoned.
             let result = machine.apply(next.at, &next.entry.data, next.entry.caller())?;
             let result =
