@@ -114,7 +114,7 @@ fn every_read_of_a_transaction_fails_on_a_corrupt_page() {
 fn a_transaction_verifies_a_page_once_until_that_expires() {
     let (_dir, store) = verified_store();
     let txn = store.begin().unwrap();
-    let pages = || count_pages(|| drop(txn.contains(ACCOUNT).unwrap()));
+    let pages = || count_pages(|| _ = txn.contains(ACCOUNT).unwrap());
     assert!(pages().index > 0);
     assert_eq!(pages(), PageCounts::default());
     store.member().reader().expire_verifications();

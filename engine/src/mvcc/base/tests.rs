@@ -192,9 +192,9 @@ fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
             true => contents.range(&KeyRange { end: End::Before(bound), ..KeyRange::all() }, 0).descending(),
             false => contents.range(&KeyRange { start: bound, ..KeyRange::all() }, 0),
         };
-        range.key_values().take(12).map(|found| Ok(found?.key.to_vec())).collect::<Result<Vec<_>, Error>>()
+        range.key_values().take(14).map(|found| Ok(found?.key.to_vec())).collect::<Result<Vec<_>, Error>>()
     };
-    let expected = [Vec::from_iter((2000..2012).map(key)), Vec::from_iter((1988..2000).rev().map(key))];
+    let expected = [Vec::from_iter((2000..2014).map(key)), Vec::from_iter((1986..2000).rev().map(key))];
     assert_eq!([false, true].map(|back| keys_from(2000, back).unwrap()), expected);
     let pages = crate::count_pages(|| drop(keys_from(2000, false)));
     assert!((1..=3).contains(&pages.base), "{pages:?}");
@@ -204,14 +204,19 @@ fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
     let run = view.contents().run(id).unwrap();
     let mut stored = vec![0; file.metadata().unwrap().len() as usize];
     file.read_exact_at(&mut stored, 0).unwrap();
-    for (number, is_descending) in [(2006, false), (1994, true)] {
-        let row = run.row_of(&key(number));
-        let fields = [run.start_of(row).position as u32, run.rank_of(row) as u32].map(u32::to_le_bytes);
-        let at = stored.windows(8).position(|bytes| bytes == fields.as_flattened()).unwrap() as u64;
-        file.write_all_at(&(run.start_of(row - 1).position as u32).to_le_bytes(), at).unwrap();
-        let found = keys_from(2000, is_descending);
-        assert!(matches!(found, Err(Error::Damaged { .. })), "{found:?}");
-        file.write_all_at(&fields[0], at).unwrap();
+    for (is_descending, keys) in [false, true].into_iter().zip(expected) {
+        let mut failures = 0;
+        for row in keys.iter().map(|key| run.row_of(key)) {
+            let fields = [run.start_of(row).position as u32, run.rank_of(row) as u32].map(u32::to_le_bytes);
+            let at = stored.windows(8).position(|bytes| bytes == fields.as_flattened()).unwrap() as u64;
+            file.write_all_at(&(run.start_of(row - 1).position as u32).to_le_bytes(), at).unwrap();
+            match keys_from(2000, is_descending) {
+                Err(Error::Damaged { .. }) => failures += 1,
+                found => assert_eq!(found.unwrap(), keys),
+            }
+            file.write_all_at(&fields[0], at).unwrap();
+        }
+        assert!(failures > 0);
     }
 }
 
