@@ -208,15 +208,18 @@ fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
         let mut failures = 0;
         for row in keys.iter().map(|key| run.row_of(key)) {
             let fields = [run.start_of(row).position as u32, run.rank_of(row) as u32].map(u32::to_le_bytes);
-            let at = stored.windows(8).position(|bytes| bytes == fields.as_flattened()).unwrap() as u64;
-            file.write_all_at(&(run.start_of(row - 1).position as u32).to_le_bytes(), at).unwrap();
+            // The runs of other segments may have the same row.
+            let places = (0..).zip(stored.windows(8)).filter(|(_, bytes)| *bytes == fields.as_flattened());
+            let places = Vec::from_iter(places.map(|(at, _)| at));
+            let write = |bytes: [u8; 4]| places.iter().for_each(|at| file.write_all_at(&bytes, *at).unwrap());
+            write((run.start_of(row - 1).position as u32).to_le_bytes());
             match keys_from(2000, is_descending) {
                 Err(Error::Damaged { .. }) => failures += 1,
                 found => assert_eq!(found.unwrap(), keys),
             }
-            file.write_all_at(&fields[0], at).unwrap();
+            write(fields[0]);
         }
-        assert!(failures > 0);
+        assert!(failures > 0, "descending: {is_descending}, {} rows", run.rows());
     }
 }
 
