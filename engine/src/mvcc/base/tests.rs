@@ -134,7 +134,7 @@ fn keys_with_a_long_common_prefix_fill_many_segments() {
 }
 
 #[test]
-fn the_put_of_a_new_key_verifies_no_whole_index() {
+fn the_put_of_a_new_key_and_a_short_range_verify_no_whole_index() {
     let mut store = open(BaseShape::default());
     // The store is so large that the one segment of the small keys is not split.
     change(&mut store, (0..100).map(|number| ([b"z", &key(number)[..]].concat(), Some(1 << 20))));
@@ -146,6 +146,12 @@ fn the_put_of_a_new_key_verifies_no_whole_index() {
     for number in [1, 2001, 3001, 5001] {
         assert!((1..=2).contains(&put(number)), "{number}");
     }
+
+    let view = store.reader().view();
+    let range = KeyRange { start: key(4000).into(), ..KeyRange::all() };
+    let keys = view.contents().verifying_again().range(&range, 0).key_values();
+    let pages = crate::count_pages(|| assert_eq!(keys.take(5).flatten().count(), 5));
+    assert!((1..=2).contains(&pages.base), "{pages:?}");
 }
 
 #[test]
@@ -176,7 +182,7 @@ fn a_put_uses_the_lookup_of_another_thread_only_while_it_is_current() {
 }
 
 #[test]
-fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
+fn a_range_returns_the_right_keys_or_fails_if_a_row_is_corrupt() {
     let file = harness::fake_disk::memory_file();
     let opened = OsFile::new(file.try_clone().unwrap());
     let mut store = Store::open(Arc::new(opened), Options::default()).unwrap();
@@ -196,8 +202,6 @@ fn a_short_range_verifies_no_whole_index_and_finds_each_corrupt_row() {
     };
     let expected = [Vec::from_iter((2000..2014).map(key)), Vec::from_iter((1986..2000).rev().map(key))];
     assert_eq!([false, true].map(|back| keys_from(2000, back).unwrap()), expected);
-    let pages = crate::count_pages(|| drop(keys_from(2000, false)));
-    assert!((1..=3).contains(&pages.base), "{pages:?}");
 
     // A row that seems to begin earlier would be skipped.
     let id = view.contents().segment_of(&key(2000)).unwrap().runs().next().unwrap().id;
