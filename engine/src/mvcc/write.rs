@@ -344,7 +344,7 @@ impl<'s> Write<'s> {
             }
         }
 
-        next.link = BaseLink { checksum: store.checksum_for_sweep(next.location), ..previous.link };
+        next.link = previous.link;
         store.writes.scratch.clear();
         next.encode(&mut store.writes.scratch);
         store.tree.put_at(descent, &store.writes.scratch, next.weight())?;
@@ -464,12 +464,16 @@ impl Store {
                 (Some(exact.head), is_in_base)
             }
             None => {
-                let found = contents.base_state(key, Numbers::Exact)?;
-                (found.as_ref().map(|found| found.head), found.is_some())
+                let base = self.state.base.as_ref().filter(|_| previous.stored.is_none());
+                let head = match base.and_then(|base| self.sweep.base_heads.get(key, base)) {
+                    Some(head) => head,
+                    None => contents.base_state(key, Numbers::Exact)?.map(|found| found.head),
+                };
+                (head, head.is_some())
             }
         };
         previous.head = head;
-        previous.link = BaseLink { is_blind: false, is_in_base, checksum: None };
+        previous.link = BaseLink { is_blind: false, is_in_base };
         Ok(())
     }
 

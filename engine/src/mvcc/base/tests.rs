@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use rand::{RngExt, SeedableRng};
@@ -10,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use super::sweep::SEARCHED_RECORDS;
 use super::{BaseShape, SweepPurpose};
 use crate::tests::memory_file;
-use crate::{Compression, KeyRange, KeySizes, Options, Store};
+use crate::{Compression, End, Error, KeyRange, KeySizes, Options, OsFile, Store};
 
 fn open(shape: BaseShape) -> Store {
     let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
@@ -133,7 +134,7 @@ fn keys_with_a_long_common_prefix_fill_many_segments() {
 }
 
 #[test]
-fn the_put_of_a_new_key_verifies_no_whole_index() {
+fn the_put_of_a_new_key_and_a_short_range_verify_no_whole_index() {
     let mut store = open(BaseShape::default());
     // The store is so large that the one segment of the small keys is not split.
     change(&mut store, (0..100).map(|number| ([b"z", &key(number)[..]].concat(), Some(1 << 20))));
@@ -144,6 +145,85 @@ fn the_put_of_a_new_key_verifies_no_whole_index() {
     assert!(put(1001) > 4, "the first read verifies the index");
     for number in [1, 2001, 3001, 5001] {
         assert!((1..=2).contains(&put(number)), "{number}");
+    }
+
+    let view = store.reader().view();
+    let range = KeyRange { start: key(4000).into(), ..KeyRange::all() };
+    let keys = view.contents().verifying_again().range(&range, 0).key_values();
+    let pages = crate::count_pages(|| assert_eq!(keys.take(5).flatten().count(), 5));
+    assert!((1..=2).contains(&pages.base), "{pages:?}");
+}
+
+#[test]
+fn a_put_uses_the_lookup_of_another_thread_only_while_it_is_current() {
+    let mut store = open(BaseShape::default());
+    change(&mut store, (0..1000).map(|number| (key(number), Some(300))));
+    sweep_all(&mut store);
+    store.checkpoint_now().unwrap();
+    let reader = store.reader();
+    let find = |number| reader.find_base_heads([key(number).into()].into_iter());
+    let put = |store: &mut Store, heads, number| {
+        store.offer_base_heads(heads);
+        let mut write = store.begin();
+        let version = write.put(&key(number), b"", 0).unwrap().version;
+        write.finish().unwrap();
+        store.publish();
+        version
+    };
+    for (number, version) in [(500, 2), (5000, 1)] {
+        let [current, behind_head, behind_sweep] = [number; 3].map(find);
+        let pages = crate::count_pages(|| assert_eq!(put(&mut store, current, number), version));
+        assert_eq!(pages.base, 0);
+        assert_eq!(put(&mut store, behind_head, number), version + 1);
+        sweep_all(&mut store);
+        assert_eq!(put(&mut store, behind_sweep, number), version + 2);
+    }
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+#[test]
+fn a_range_returns_the_right_keys_or_fails_if_a_row_is_corrupt() {
+    let file = harness::fake_disk::memory_file();
+    let opened = OsFile::new(file.try_clone().unwrap());
+    let mut store = Store::open(Arc::new(opened), Options::default()).unwrap();
+    store.add_base().unwrap();
+    change(&mut store, (0..4000).map(|number| (key(number), Some(300))));
+    sweep_all(&mut store);
+    store.checkpoint_now().unwrap();
+    let view = store.reader().view();
+    let keys_from = |number, is_descending| {
+        let contents = view.contents().verifying_again();
+        let bound = bytes::Bytes::from(key(number));
+        let range = match is_descending {
+            true => contents.range(&KeyRange { end: End::Before(bound), ..KeyRange::all() }, 0).descending(),
+            false => contents.range(&KeyRange { start: bound, ..KeyRange::all() }, 0),
+        };
+        range.key_values().take(14).map(|found| Ok(found?.key.to_vec())).collect::<Result<Vec<_>, Error>>()
+    };
+    let expected = [Vec::from_iter((2000..2014).map(key)), Vec::from_iter((1986..2000).rev().map(key))];
+    assert_eq!([false, true].map(|back| keys_from(2000, back).unwrap()), expected);
+
+    // A row that seems to begin earlier would be skipped.
+    let id = view.contents().segment_of(&key(2000)).unwrap().runs().next().unwrap().id;
+    let run = view.contents().run(id).unwrap();
+    let mut stored = vec![0; file.metadata().unwrap().len() as usize];
+    file.read_exact_at(&mut stored, 0).unwrap();
+    for (is_descending, keys) in [false, true].into_iter().zip(expected) {
+        let mut failures = 0;
+        for row in keys.iter().map(|key| run.row_of(key)) {
+            let fields = [run.start_of(row).position as u32, run.rank_of(row) as u32].map(u32::to_le_bytes);
+            // The runs of other segments may have the same row.
+            let places = (0..).zip(stored.windows(8)).filter(|(_, bytes)| *bytes == fields.as_flattened());
+            let places = Vec::from_iter(places.map(|(at, _)| at));
+            let write = |bytes: [u8; 4]| places.iter().for_each(|at| file.write_all_at(&bytes, *at).unwrap());
+            write((run.start_of(row - 1).position as u32).to_le_bytes());
+            match keys_from(2000, is_descending) {
+                Err(Error::Damaged { .. }) => failures += 1,
+                found => assert_eq!(found.unwrap(), keys),
+            }
+            write(fields[0]);
+        }
+        assert!(failures > 0, "descending: {is_descending}, {} rows", run.rows());
     }
 }
 

@@ -1,5 +1,6 @@
 //! The properties that a new thread inherits from the thread that starts it: the signal mask and the scheduling. Also
-//! the boot clock. The only file of this crate with `unsafe`, because the standard library lacks these calls.
+//! the boot clock, and a thread's sleeps. The only file of this crate with `unsafe`, because the standard
+//! library lacks these calls.
 
 use std::time::Duration;
 use std::{mem, ptr};
@@ -147,4 +148,20 @@ pub fn time_since_boot() -> Duration {
         time
     };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// How often the calling thread has slept. Its CPU clock would tell more, but reading that often makes Linux preempt the
+/// thread.
+#[cfg(target_os = "linux")]
+pub(crate) fn count_sleeps() -> Option<libc::c_long> {
+    // SAFETY: an `rusage` consists of integers, so zeros are a valid value. The call writes only that local variable.
+    unsafe {
+        let mut usage: libc::rusage = mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_THREAD, &mut usage) == 0).then_some(usage.ru_nvcsw)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn count_sleeps() -> Option<libc::c_long> {
+    None
 }
