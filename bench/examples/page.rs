@@ -37,7 +37,7 @@ fn page() -> Page {
             Fact::new("file system", "ext4 (rw,relatime,discard,data=ordered,errors=remount-ro,stripe=128,commit=30)"),
             Fact::new("io_uring", "refused").why("The log falls back to RWF_DSYNC, a system call more for each commit.").tone(Tone::Warn),
         ],
-        sections: vec![matrix(), commit(), time(), tables()],
+        sections: vec![matrix(), commit(), time(), stages(), tables()],
         footer: "Made by cargo run -p graven-bench --example page.".to_owned(),
     }
 }
@@ -190,6 +190,36 @@ fn time() -> Section {
                 .caption("Darker (in dark mode brighter) where more requests were."),
         )
         .with(Figure::new("The rate falls to a third", lines))
+}
+
+fn stages() -> Section {
+    let line = |name: &str, before: f64, after: f64| {
+        let point = |second: u32| {
+            let noise = 0.92 + f64::from((second * second + name.len() as u32 * 7) % 17) / 200.0;
+            (f64::from(second), noise * if (70..110).contains(&second) { after } else { before })
+        };
+        Line { name: name.to_owned(), points: (1..=180).map(point).collect() }
+    };
+    let mark = |at, label: &str| Span { from: at, to: at, label: label.to_owned() };
+    let rate = Lines {
+        x: "seconds".to_owned(),
+        unit: "MiB/s".to_owned(),
+        lines: vec![line("commits", 420.0, 60.0)],
+        spans: vec![mark(70.0, "the rate fell"), mark(110.0, "the rate recovered")],
+        thresholds: vec![Threshold { at: 1800.0, label: "the device's ceiling: 1,800 MiB/s".to_owned() }],
+        ..Lines::default()
+    };
+    let lines = vec![
+        line("log", 62.0, 12.0),
+        line("apply", 85.0, 20.0),
+        line("sweep", 30.0, 99.0),
+        line("checkpoint", 18.0, 45.0),
+        line("read-back", 6.0, 2.0),
+    ];
+    let shares = Lines { unit: "% busy".to_owned(), lines, thresholds: Vec::new(), ..rate.clone() };
+    Section::new("stages", "The sweep limits the rate for 40 seconds")
+        .with(Figure::new("The rate stays below a quarter of the ceiling", rate))
+        .with(Figure::new("The busy time of each stage", shares))
 }
 
 fn tables() -> Section {

@@ -1,7 +1,9 @@
 //! The data of each kind of chart, and its equivalent table for readers who cannot see the chart.
 
+use std::time::Duration;
+
 use crate::measure::latencies::{Latencies, Summary};
-use crate::measure::table::{Cell, Table, Tone};
+use crate::measure::table::{Table, Tone};
 use crate::measure::timeline::Timeline;
 use crate::measure::units;
 
@@ -47,7 +49,7 @@ pub enum Picture {
     Lines(Lines),
 }
 
-/// A reference line, in the unit of the value axis (microseconds for latencies).
+/// A reference line, in the unit of the value axis (microseconds for latencies). The axis always reaches it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Threshold {
     /// The value.
@@ -56,7 +58,7 @@ pub struct Threshold {
     pub label: String,
 }
 
-/// A labeled time span.
+/// A labeled time span. One that ends where it starts is a vertical mark.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Span {
     /// The start, in seconds since the start of the run.
@@ -79,7 +81,7 @@ pub struct Percentiles {
 /// A named latency distribution.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Curve {
-    /// The label at the end of the curve.
+    /// The name in the legend.
     pub name: String,
     /// The samples.
     pub latencies: Latencies,
@@ -106,7 +108,7 @@ pub struct Knee {
 /// A series of loads, from light to heavy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KneeSeries {
-    /// The label at the end of the curve.
+    /// The name in the legend.
     pub name: String,
     /// The points, in drawing order.
     pub loads: Vec<Load>,
@@ -143,7 +145,7 @@ pub struct Matrix {
 pub struct MatrixRow {
     /// The row heading.
     pub name: String,
-    /// Consecutive rows with the same group appear under its name. Empty for no group.
+    /// Consecutive rows with the same group appear under its name.
     pub group: String,
     /// One cell per column, `None` where nothing was measured.
     pub cells: Vec<Option<MatrixCell>>,
@@ -176,7 +178,7 @@ pub struct Bars {
 /// One bar.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Bar {
-    /// The label on the left.
+    /// The label.
     pub name: String,
     /// The length of the bar.
     pub value: f64,
@@ -216,135 +218,88 @@ pub struct Lines {
 /// One line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
-    /// The label at the end of the line.
+    /// The name in the legend.
     pub name: String,
     /// The points, in drawing order. A value that is not finite breaks the line.
     pub points: Vec<(f64, f64)>,
 }
 
-macro_rules! pictures {
-    ($($kind:ident),*) => {$(
-        impl From<$kind> for Picture {
-            fn from(picture: $kind) -> Picture {
-                Picture::$kind(picture)
-            }
-        }
-    )*};
-}
-
-pictures!(Percentiles, HeatMap, Knee, Matrix, Bars, Lines);
-
-pub(crate) fn value_text(value: f64, unit: &str) -> String {
+pub(super) fn value_text(value: f64, unit: &str) -> String {
     match unit {
+        _ if !value.is_finite() => "none".to_owned(),
         "us" => units::micros(value),
         "" => units::rounded(value),
         unit => format!("{} {unit}", units::rounded(value)),
     }
 }
 
-impl Picture {
-    /// The data of the chart as a table.
-    pub fn table(&self) -> Table {
-        match self {
-            Picture::Percentiles(picture) => picture.table(),
-            Picture::HeatMap(picture) => picture.table(),
-            Picture::Knee(picture) => picture.table(),
-            Picture::Matrix(picture) => picture.table(),
-            Picture::Bars(picture) => picture.table(),
-            Picture::Lines(picture) => picture.table(),
-        }
-    }
-}
-
-fn latency_columns(first: &str, more: &[&str]) -> Table {
-    let names = [first].into_iter().chain(more.iter().copied());
-    let names = names.chain(["count", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"]);
-    Table::labeled(1, names)
-}
-
-fn latency_cells(summary: &Summary) -> Vec<String> {
-    let mut cells = vec![units::number(summary.count as f64)];
-    cells.extend(summary.times_us().map(units::micros));
-    cells
-}
-
-impl Percentiles {
-    fn table(&self) -> Table {
-        let mut table = latency_columns("", &[]);
-        for curve in &self.curves {
-            let mut cells = vec![curve.name.clone()];
-            cells.extend(latency_cells(&curve.latencies.summary()));
-            table.row(cells);
-        }
-        table
-    }
-}
-
 /// Longer series are merged or sampled to keep the table readable.
 const MAX_TABLE_ROWS: usize = 60;
 
-impl HeatMap {
-    fn table(&self) -> Table {
-        let mut table = latency_columns("seconds", &[]);
-        let interval = self.timeline.interval().as_secs_f64();
-        let group_size = self.timeline.len().div_ceil(MAX_TABLE_ROWS).max(1);
-        let intervals: Vec<Latencies> = self.timeline.intervals().collect();
-        for (number, some) in intervals.chunks(group_size).enumerate() {
-            let mut sum = Latencies::new();
-            some.iter().for_each(|one| sum.merge(one));
-            let from = number as f64 * group_size as f64 * interval;
-            let to = from + some.len() as f64 * interval;
-            let mut cells = vec![format!("{} to {}", units::number(from), units::number(to))];
-            cells.extend(latency_cells(&sum.summary()));
-            table.row(cells);
-        }
-        table
-    }
-}
-
-impl Knee {
-    fn table(&self) -> Table {
-        let mut table = latency_columns("load", &[&self.unit]);
-        for series in &self.series {
-            for (number, load) in series.loads.iter().enumerate() {
-                let knee = if series.knee == Some(number) { " (knee)" } else { "" };
-                let name = match &*series.name {
-                    "" => format!("{}{knee}", load.label),
-                    name => format!("{name}, {}{knee}", load.label),
-                };
-                let mut cells = vec![name, units::rounded(load.per_second)];
-                cells.extend(latency_cells(&load.latency));
-                table.row(cells);
+impl Picture {
+    /// The data of the chart as a table. `None` for a matrix, which is one already.
+    pub(super) fn table(&self) -> Option<Table> {
+        Some(match self {
+            Picture::Percentiles(picture) => {
+                let rows =
+                    picture.curves.iter().map(|curve| ([curve.name.clone()], curve.latencies.summary()));
+                latency_table([""], rows)
             }
-        }
-        table
+            Picture::HeatMap(picture) => {
+                let rows = picture.merged(MAX_TABLE_ROWS).into_iter().map(|(from, to, latencies)| {
+                    ([format!("{} to {}", units::number(from), units::number(to))], latencies.summary())
+                });
+                latency_table(["seconds"], rows)
+            }
+            Picture::Knee(picture) => {
+                latency_table(["load", &picture.unit], picture.series.iter().flat_map(KneeSeries::rows))
+            }
+            Picture::Bars(picture) => picture.table(),
+            Picture::Lines(picture) => picture.table(),
+            Picture::Matrix(_) => return None,
+        })
     }
 }
 
-impl Matrix {
-    pub(crate) fn table(&self) -> Table {
-        let mut table = Table::labeled(1, [&self.corner].into_iter().chain(&self.columns));
-        for row in &self.rows {
-            let name = match &*row.group {
-                "" => row.name.clone(),
-                group => format!("{group}: {}", row.name),
-            };
-            let cells = row.cells.iter().map(|cell| match cell {
-                None => Cell::new("-", Tone::Faint),
-                Some(cell) => {
-                    let mark = if cell.winner { " *" } else { "" };
-                    let text = format!("{}{mark}", value_text(cell.value, self.cell_unit()));
-                    Cell::new(text, if cell.winner { Tone::Strong } else { Tone::Plain })
-                }
-            });
-            table.row([name.into()].into_iter().chain(cells));
-        }
-        table
+fn latency_table<const N: usize>(
+    first: [&str; N],
+    rows: impl Iterator<Item = ([String; N], Summary)>,
+) -> Table {
+    let columns = ["count", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
+    let mut table = Table::labeled(1, first.into_iter().chain(columns));
+    for (first, summary) in rows {
+        let count = units::number(summary.count as f64);
+        table.row(first.into_iter().chain([count]).chain(summary.times_us().map(units::micros)));
     }
+    table
+}
 
-    /// Latency cells include their unit. The unit of a rate appears only in the caption.
-    pub(crate) fn cell_unit(&self) -> &str {
-        if self.unit == "us" { "us" } else { "" }
+impl HeatMap {
+    /// At most `max` equal parts of the run: their start and end in seconds, and their latencies.
+    pub(super) fn merged(&self, max: usize) -> Vec<(f64, f64, Latencies)> {
+        let (count, interval) = (self.timeline.len(), self.timeline.interval().as_secs_f64());
+        let size = count.div_ceil(max).max(1);
+        let part = |from: usize| {
+            let (to, mut sum) = (count.min(from + size), Latencies::new());
+            for (nanos, count) in (from..to).flat_map(|index| self.timeline.counts(index)) {
+                sum.record_many(Duration::from_nanos(nanos), count);
+            }
+            (from as f64 * interval, to as f64 * interval, sum)
+        };
+        (0..count).step_by(size).map(part).collect()
+    }
+}
+
+impl KneeSeries {
+    fn rows(&self) -> impl Iterator<Item = ([String; 2], Summary)> {
+        self.loads.iter().enumerate().map(|(number, load)| {
+            let knee = if self.knee == Some(number) { " (knee)" } else { "" };
+            let comma = if self.name.is_empty() { "" } else { ", " };
+            (
+                [format!("{}{comma}{}{knee}", self.name, load.label), units::rounded(load.per_second)],
+                load.latency,
+            )
+        })
     }
 }
 

@@ -3,20 +3,25 @@
 use std::fmt::Write as _;
 
 use super::figure::{Figure, Matrix, MatrixCell, Picture, value_text};
-use super::{Block, Fact, Page, Section, Verdict, draw};
+use super::{Block, Fact, Page, Section, Verdict};
 use crate::measure::table::{Align, Table, Tone};
 
+/// Without the icon, the browser would request one from the server.
+const HEAD: &str = r#"<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark"><link rel="icon" href="data:,">
+"#;
 const STYLE: &str = include_str!("page.css");
+
+/// Each chart is drawn for a desktop and for a phone. The style sheet shows the one that fits.
+const WIDTHS: [(&str, i32); 2] = [("wide", 760), ("narrow", 350)];
 
 impl Page {
     /// The page as a valid, self-contained HTML file.
     pub fn html(&self) -> String {
-        let mut out = Html::default();
-        out.raw("<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
-        out.raw("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n");
-        out.raw("<meta name=\"color-scheme\" content=\"light dark\">\n");
-        // Without this, the browser would request a favicon from the server.
-        out.raw("<link rel=\"icon\" href=\"data:,\">\n");
+        let mut out = Html { text: HEAD.to_owned(), figures: 0 };
         out.element("title", "", &self.title);
         out.raw("<style>\n").raw(STYLE).raw("</style>\n</head>\n<body>\n<main>\n<header>\n");
         out.element("h1", "", &self.title);
@@ -37,58 +42,34 @@ impl Page {
     }
 }
 
-#[derive(Default)]
 struct Html {
     text: String,
     figures: usize,
 }
 
 /// Escapes text for use between tags or in a quoted attribute.
-pub(super) fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&#39;"),
-            // HTML forbids these control characters.
-            c if c.is_control() && c != '\n' && c != '\t' => out.push(' '),
-            c => out.push(c),
-        }
-    }
-    out
+fn escaped(text: &str) -> String {
+    // HTML forbids the other control characters.
+    let text = text.replace(|c: char| c.is_control() && c != '\n' && c != '\t', " ").replace('&', "&amp;");
+    text.replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;").replace('\'', "&#39;")
 }
 
 /// Escapes text, and replaces ASCII forms such as `us` and `+-` with their symbols.
 pub(super) fn typeset(text: &str) -> String {
+    const UNITS: [&str; 12] = ["ns", "us", "ms", "s", "min", "h", "%", "B", "KiB", "MiB", "GiB", "TiB"];
     let mut out = String::with_capacity(text.len());
-    let escaped = escaped(text);
-    let mut paragraph = escaped.split(' ').peekable();
-    while let Some(word) = paragraph.next() {
-        let bare = match word {
-            "&lt;=" | "&gt;=" => "",
-            word => word.trim_end_matches(|c: char| !c.is_alphanumeric()),
-        };
-        match (bare, &word[bare.len()..]) {
-            ("us", end) => out.push_str(&format!("&micro;s{end}")),
-            ("", "&lt;=") => out.push_str("&le;"),
-            ("", "&gt;=") => out.push_str("&ge;"),
-            _ => out.push_str(&word.replace("+-", "&plusmn;")),
+    for (number, word) in escaped(text).split(' ').enumerate() {
+        let bare = word.trim_end_matches(|c: char| !c.is_alphanumeric() && c != '%');
+        if number > 0 {
+            // Do not break the line between a number and its unit.
+            let is_unit = UNITS.contains(&bare) && out.ends_with(|c: char| c.is_ascii_digit());
+            out.push_str(if is_unit { "&nbsp;" } else { " " });
         }
-        // Do not break the line between a number and its unit.
-        let number = word.ends_with(|c: char| c.is_ascii_digit());
-        let unit =
-            paragraph.peek().map(|next| next.trim_end_matches(|c: char| !c.is_alphanumeric() && c != '%'));
-        match unit {
-            Some("ns" | "us" | "ms" | "s" | "min" | "h" | "%" | "B" | "KiB" | "MiB" | "GiB" | "TiB")
-                if number =>
-            {
-                out.push_str("&nbsp;");
-            }
-            Some(_) => out.push(' '),
-            None => {}
+        match word {
+            "&lt;=" => out.push_str("&le;"),
+            "&gt;=" => out.push_str("&ge;"),
+            _ if bare == "us" => out.push_str(&word.replace("us", "&micro;s")),
+            _ => out.push_str(&word.replace("+-", "&plusmn;")),
         }
     }
     out
@@ -140,13 +121,8 @@ impl Html {
         if !verdict.figures.is_empty() {
             self.raw("<dl class=\"large\">\n");
             for fact in &verdict.figures {
-                let _ = writeln!(
-                    self.text,
-                    "<div class=\"{}\"><dt>{}</dt><dd>{}</dd></div>",
-                    tone_class(fact.tone),
-                    typeset(&fact.name),
-                    typeset(&fact.value)
-                );
+                let (class, name, value) = (tone_class(fact.tone), typeset(&fact.name), typeset(&fact.value));
+                let _ = writeln!(self.text, "<div class=\"{class}\"><dt>{name}</dt><dd>{value}</dd></div>");
             }
             self.raw("</dl>\n");
         }
@@ -179,18 +155,13 @@ impl Html {
         }
         self.raw("<table class=\"facts\">\n<tbody>\n");
         for fact in facts {
-            let _ = writeln!(
-                self.text,
-                "<tr class=\"{}\"><th scope=\"row\">{}</th><td>{}{}{}</td></tr>",
-                tone_class(fact.tone),
-                typeset(&fact.name),
-                mark(fact.tone),
-                typeset(&fact.value),
-                match &*fact.why {
-                    "" => String::new(),
-                    why => format!("<span class=\"why\">{}</span>", typeset(why)),
-                }
-            );
+            let (class, name) = (tone_class(fact.tone), typeset(&fact.name));
+            let _ = write!(self.text, "<tr class=\"{class}\"><th scope=\"row\">{name}</th><td>");
+            self.raw(mark(fact.tone)).raw(&typeset(&fact.value));
+            if !fact.why.is_empty() {
+                self.element("span", "why", &fact.why);
+            }
+            self.raw("</td></tr>\n");
         }
         self.raw("</tbody>\n</table>\n");
     }
@@ -202,13 +173,8 @@ impl Html {
             match block {
                 Block::Text(text) => self.paragraph("", text),
                 Block::Note(tone, text) => {
-                    let _ = writeln!(
-                        self.text,
-                        "<p class=\"note {}\">{}{}</p>",
-                        tone_class(*tone),
-                        mark(*tone),
-                        typeset(text)
-                    );
+                    let (class, mark, text) = (tone_class(*tone), mark(*tone), typeset(text));
+                    let _ = writeln!(self.text, "<p class=\"note {class}\">{mark}{text}</p>");
                 }
                 Block::Facts(facts) => self.facts(facts),
                 Block::Table(table) => self.table(table),
@@ -220,13 +186,8 @@ impl Html {
 
     fn table(&mut self, table: &Table) {
         self.raw("<div class=\"scroll\" tabindex=\"0\"><table>\n<thead><tr>");
-        let aligns: Vec<&str> = table
-            .columns()
-            .map(|(_, align)| match align {
-                Align::Left => "left",
-                Align::Right => "right",
-            })
-            .collect();
+        let class = |(_, align)| if matches!(align, Align::Left) { "left" } else { "right" };
+        let aligns: Vec<&str> = table.columns().map(class).collect();
         for ((name, _), align) in table.columns().zip(&aligns) {
             let _ = write!(self.text, "<th scope=\"col\" class=\"{align}\">{}</th>", typeset(name));
         }
@@ -248,81 +209,79 @@ impl Html {
         let _ = writeln!(self.text, "<figure id=\"figure-{}\">", self.figures);
         self.element("figcaption", "", &figure.title);
         if let Picture::Matrix(picture) = &figure.picture {
-            self.raw(&matrix_table(picture, &figure.title));
-        } else {
-            self.raw(&draw::pictures(figure, self.figures));
+            self.matrix(picture, &figure.title);
+        }
+        if let Some(chart) = figure.picture.chart() {
+            self.raw("<ul class=\"legend\">\n");
+            for (class, name) in chart.legend.iter().filter(|(_, name)| !name.is_empty()) {
+                let _ = writeln!(self.text, "<li><i class=\"{class}\"></i>{}</li>", typeset(name));
+            }
+            self.raw("</ul>\n");
+            for (class, width) in WIDTHS {
+                let (elements, height) = chart.svg(width);
+                let _ = writeln!(
+                    self.text,
+                    "<svg class=\"{class}\" viewBox=\"0 0 {width} {height}\" role=\"img\">"
+                );
+                self.element("title", "", &figure.title);
+                self.raw("<desc>The table below has the same data.</desc>\n").raw(&elements).raw("</svg>\n");
+            }
         }
         self.paragraph("caption", &figure.caption);
-        // A matrix is already a table.
-        if !matches!(figure.picture, Picture::Matrix(_)) {
+        if let Some(table) = figure.picture.table() {
             self.raw("<details><summary>The data as a table</summary>\n");
-            self.table(&figure.picture.table());
+            self.table(&table);
             self.raw("</details>\n");
         }
         self.raw("</figure>\n");
+    }
+
+    /// A table with colored cells, so that it can be copied and read by screen readers.
+    fn matrix(&mut self, matrix: &Matrix, title: &str) {
+        self.raw("<div class=\"scroll\" tabindex=\"0\"><table class=\"matrix\" aria-label=\"");
+        self.raw(&escaped(title)).raw("\">\n<thead><tr>");
+        for column in [&matrix.corner].into_iter().chain(&matrix.columns) {
+            let _ = write!(self.text, "<th scope=\"col\">{}</th>", escaped(column));
+        }
+        self.raw("</tr></thead>\n<tbody>\n");
+        let bounds = Vec::from_iter((0..matrix.columns.len()).map(|column| bounds(matrix, column)));
+        for rows in matrix.rows.chunk_by(|a, b| a.group == b.group) {
+            let (span, group) = (bounds.len() + 1, escaped(&rows[0].group));
+            let _ = write!(self.text, "<tr class=\"group\"><th scope=\"rowgroup\" colspan=\"{span}\">");
+            self.raw("<span>").raw(&group).raw("</span></th></tr>\n");
+            for row in rows {
+                let _ = write!(self.text, "<tr><th scope=\"row\">{}</th>", escaped(&row.name));
+                for (column, bounds) in bounds.iter().enumerate() {
+                    self.raw(&matrix_cell(
+                        row.cells.get(column).and_then(Option::as_ref),
+                        *bounds,
+                        &matrix.unit,
+                    ));
+                }
+                self.raw("</tr>\n");
+            }
+        }
+        self.raw("</tbody>\n</table></div>\n");
+        self.raw(
+            "<p class=\"key\">Stronger color is better within its column; &#9733; marks the best.</p>\n",
+        );
     }
 }
 
 const LEVELS: f64 = 6.0;
 
-/// Renders a matrix as an HTML table with colored cells, so that it can be copied and read by screen readers.
-fn matrix_table(matrix: &Matrix, title: &str) -> String {
-    let mut out = String::new();
-    let _ = writeln!(
-        out,
-        "<div class=\"scroll\" tabindex=\"0\"><table class=\"matrix\" aria-label=\"{}\">\n<thead><tr><th scope=\"col\">{}</th>",
-        escaped(title),
-        escaped(&matrix.corner)
-    );
-    for column in &matrix.columns {
-        let _ = write!(out, "<th scope=\"col\">{}</th>", escaped(column));
-    }
-    out.push_str("</tr></thead>\n<tbody>\n");
-    let bounds: Vec<(f64, f64)> = (0..matrix.columns.len()).map(|column| bounds(matrix, column)).collect();
-    let mut group = "";
-    for row in &matrix.rows {
-        if row.group != group {
-            group = &row.group;
-            let span = matrix.columns.len() + 1;
-            let _ = writeln!(
-                out,
-                "<tr class=\"group\"><th scope=\"rowgroup\" colspan=\"{span}\"><span>{}</span></th></tr>",
-                escaped(group)
-            );
-        }
-        let _ = write!(out, "<tr><th scope=\"row\">{}</th>", escaped(&row.name));
-        for (column, bounds) in bounds.iter().enumerate() {
-            match row.cells.get(column).and_then(Option::as_ref) {
-                Some(cell) => out.push_str(&filled(cell, level(cell.value, *bounds), matrix)),
-                None => out.push_str("<td class=\"none\">&ndash;</td>"),
-            }
-        }
-        out.push_str("</tr>\n");
-    }
-    out.push_str("</tbody>\n</table></div>\n");
-    let _ = writeln!(
-        out,
-        "<p class=\"key\">{}; stronger color is better within its column, &#9733; marks the best.</p>",
-        if matrix.unit == "us" { "latency".to_owned() } else { escaped(&matrix.unit) }
-    );
-    out
-}
-
-fn filled(cell: &MatrixCell, level: usize, matrix: &Matrix) -> String {
+fn matrix_cell(cell: Option<&MatrixCell>, bounds: (f64, f64), unit: &str) -> String {
+    let Some(cell) = cell else { return "<td class=\"none\">&ndash;</td>".to_owned() };
     let win = if cell.winner { " win" } else { "" };
     let star = if cell.winner { "<span role=\"img\" aria-label=\"best\">&#9733;</span> " } else { "" };
-    let text = typeset(&value_text(cell.value, matrix.cell_unit()));
-    let note = match &*cell.note {
-        "" => String::new(),
-        note => format!("<small>{}</small>", typeset(note)),
-    };
-    format!("<td class=\"c{level}{win}\">{star}{text}{note}</td>")
+    let (text, note) = (typeset(&value_text(cell.value, unit)), typeset(&cell.note));
+    format!("<td class=\"c{}{win}\">{star}{text}<small>{note}</small></td>", level(cell.value, bounds))
 }
 
 fn bounds(matrix: &Matrix, column: usize) -> (f64, f64) {
     let values = matrix.rows.iter().filter_map(|row| row.cells.get(column)?.as_ref()).map(|cell| cell.value);
     values
-        .filter(|value| *value > 0.0)
+        .filter(|value| *value > 0.0 && value.is_finite())
         .fold((f64::INFINITY, 0.0), |(low, high), value| (low.min(value), high.max(value)))
 }
 
@@ -339,6 +298,7 @@ fn level(value: f64, (low, high): (f64, f64)) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use super::super::figure::MatrixRow;
     use super::*;
 
     #[test]
@@ -359,12 +319,6 @@ mod tests {
         assert_eq!(typeset("ask us, +-3 %"), "ask &micro;s, &plusmn;3&nbsp;%");
         assert_eq!(typeset("<= 10 ms, >= 5"), "&le; 10&nbsp;ms, &ge; 5");
     }
-}
-
-#[cfg(test)]
-mod matrix_tests {
-    use super::super::figure::MatrixRow;
-    use super::*;
 
     fn matrix() -> Matrix {
         let cell = |value, winner| Some(MatrixCell { value, winner, note: "+-3 %".to_owned() });
@@ -382,7 +336,9 @@ mod matrix_tests {
 
     #[test]
     fn the_best_is_strong_and_marked() {
-        let html = matrix_table(&matrix(), "t");
+        let mut html = Html { text: String::new(), figures: 0 };
+        html.matrix(&matrix(), "t");
+        let html = html.text;
         assert!(html.contains("<td class=\"c1\">100&nbsp;&micro;s<small>&plusmn;3&nbsp;%</small>"), "{html}");
         assert!(html.contains("<td class=\"c6 win\">"), "{html}");
         assert!(html.contains("a&lt;b") && html.contains("<td class=\"none\">"), "{html}");

@@ -3,9 +3,10 @@
 //!
 //! A page is built from values, never from HTML strings. All text is escaped when it is rendered.
 
-mod draw;
+mod chart;
 mod figure;
 mod html;
+mod svg;
 
 pub use figure::{
     Bar, Bars, Curve, Figure, HeatMap, Knee, KneeSeries, Line, Lines, Load, Matrix, MatrixCell, MatrixRow,
@@ -118,32 +119,19 @@ pub enum Block {
     Figure(Box<Figure>),
 }
 
-impl From<&str> for Block {
-    fn from(text: &str) -> Block {
-        Block::Text(text.to_owned())
-    }
+/// Implements `From` for each source type of a target type.
+macro_rules! conversions {
+    ($target:ty: $($source:ty => $convert:expr),*) => {$(
+        impl From<$source> for $target {
+            fn from(source: $source) -> $target {
+                $convert(source)
+            }
+        }
+    )*};
 }
 
-impl From<String> for Block {
-    fn from(text: String) -> Block {
-        Block::Text(text)
-    }
-}
-
-impl From<Vec<Fact>> for Block {
-    fn from(facts: Vec<Fact>) -> Block {
-        Block::Facts(facts)
-    }
-}
-
-impl From<Table> for Block {
-    fn from(table: Table) -> Block {
-        Block::Table(table)
-    }
-}
-
-impl From<Figure> for Block {
-    fn from(figure: Figure) -> Block {
-        Block::Figure(Box::new(figure))
-    }
-}
+conversions!(Block: String => Block::Text, Vec<Fact> => Block::Facts, Table => Block::Table);
+conversions!(Block: &str => |text: &str| Block::Text(text.to_owned()));
+conversions!(Block: Figure => |figure| Block::Figure(Box::new(figure)));
+conversions!(Picture: Percentiles => Picture::Percentiles, HeatMap => Picture::HeatMap, Knee => Picture::Knee);
+conversions!(Picture: Matrix => Picture::Matrix, Bars => Picture::Bars, Lines => Picture::Lines);

@@ -178,7 +178,7 @@ fn lays_the_curves_of_drives_over_each_other() {
     let (slow, mut fast) = (drive("Slow <b>", 2560), drive("Fast", 7680));
     let (text, page) = compared(&slow, &fast);
     assert!(text.contains("| steady rate | 10 MiB/s | 30 MiB/s * |"), "{text}");
-    let chart = &page[page.find("<svg").unwrap()..page.find("</svg>").unwrap()];
+    let chart = &page[page.find("<figure").unwrap()..page.find("</svg>").unwrap()];
     for part in ["a: Slow &lt;b&gt;", "b: Fast", "iB written", "MiB/s"] {
         assert!(chart.contains(part), "{part} in {chart}");
     }
