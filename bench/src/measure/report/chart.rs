@@ -14,10 +14,6 @@ impl Picture {
             Picture::HeatMap(picture) => Some(heat_map(picture)),
             Picture::Knee(picture) => Some(knee(picture)),
             Picture::Bars(picture) => Some(bars(picture)),
-            // Time is never logarithmic.
-            Picture::Lines(picture) if picture.x.starts_with("seconds") || !picture.spans.is_empty() => {
-                Some(lines(picture, f64::INFINITY))
-            }
             Picture::Lines(picture) => Some(lines(picture, 100.0)),
             Picture::Matrix(_) => None,
         }
@@ -31,12 +27,13 @@ fn value_axis(unit: &str, scale: Scale, values: impl IntoIterator<Item = f64>) -
     }
 }
 
-/// The horizontal axis is logarithmic if its values differ by more than `max_linear_ratio`.
-fn lines(picture: &Lines, max_linear_ratio: f64) -> Chart {
+/// The horizontal axis is logarithmic if it is not time, and its values differ by more than `max_ratio`.
+fn lines(picture: &Lines, max_ratio: f64) -> Chart {
     let points = || picture.lines.iter().flat_map(|line| &line.points);
     let places = || points().map(|(x, _)| *x).chain(picture.spans.iter().map(|span| span.from));
     let (min, max) = (places().fold(f64::INFINITY, f64::min), places().fold(0.0, f64::max));
-    let scale = if min > 0.0 && max > min * max_linear_ratio { Scale::Log } else { Scale::Linear };
+    let is_time = picture.x.starts_with("seconds") || !picture.spans.is_empty();
+    let scale = if !is_time && min > 0.0 && max / min > max_ratio { Scale::Log } else { Scale::Linear };
     let values = points().map(|(_, y)| *y).chain(picture.thresholds.iter().map(|threshold| threshold.at));
     let x = Axis::new(&picture.x, units::rounded, scale, places());
     let mut chart = Chart::new(x, value_axis(&picture.unit, picture.scale, values));
@@ -59,8 +56,8 @@ fn percentiles(picture: &Percentiles) -> Chart {
     let curves = curves.map(|curve| Line { name: curve.name.clone(), points: tail(&curve.latencies) });
     let picture = Lines { thresholds: picture.thresholds.clone(), ..latency_lines("", curves) };
     let places = picture.lines.iter().flat_map(|line| &line.points).map(|(one_in, _)| *one_in);
-    let share = |one_in: f64| format!("{} %", ((1.0 - 1.0 / one_in) * 1e6).round() / 1e4);
-    let x = Axis::new("share of requests that were faster", share, Scale::Log, places.chain([1.0, 100.0]));
+    let share = |one_in: f64| (((1.0 - 1.0 / one_in) * 1e6).round() / 1e4).to_string();
+    let x = Axis::new("% of requests that were faster", share, Scale::Log, places.chain([1.0, 100.0]));
     Chart { x, ..lines(&picture, f64::INFINITY) }
 }
 
@@ -99,12 +96,8 @@ fn knee(picture: &Knee) -> Chart {
             chart.spans.push(Span { from: rate, to: rate, label });
         }
         for Load { label, per_second, latency } in &only.loads {
-            chart.notes.push((
-                "load",
-                label.clone(),
-                (*per_second, latency.p50_us),
-                (-width_of(label) / 2, 13),
-            ));
+            let below = (-width_of(label) / 2, 13);
+            chart.notes.push(("load", label.clone(), (*per_second, latency.p50_us), below));
         }
     }
     chart
@@ -113,12 +106,8 @@ fn knee(picture: &Knee) -> Chart {
 fn heat_map(picture: &HeatMap) -> Chart {
     const ROWS: usize = 40;
     let (columns, total) = (picture.merged(130), picture.timeline.total());
-    let x = Axis::new(
-        "seconds since the start",
-        units::rounded,
-        Scale::Linear,
-        columns.last().map(|last| last.1),
-    );
+    let end = columns.last().map(|(_, to, _)| *to);
+    let x = Axis::new("seconds since the start", units::rounded, Scale::Linear, end);
     let mut chart = Chart::new(x, value_axis("us", Scale::Log, [total.micros(0.0), total.micros(1.0)]));
     let (low, ratio) = (chart.y.low, chart.y.high / chart.y.low);
     let mut counts = vec![[0.0_f64; ROWS]; columns.len()];
@@ -135,11 +124,8 @@ fn heat_map(picture: &HeatMap) -> Chart {
         let levels = counts.map(|count| (count.ln_1p() / max.ln_1p() * 6.0).ceil());
         let mut row = 0;
         for run in levels.chunk_by(|a, b| a == b) {
-            if run[0] > 0.0 {
-                chart
-                    .boxes
-                    .push((format!("h{}", run[0]), [(*from, edge(row)), (*to, edge(row + run.len()))]));
-            }
+            let corners = [(*from, edge(row)), (*to, edge(row + run.len()))];
+            chart.boxes.extend((run[0] > 0.0).then(|| (format!("h{}", run[0]), corners)));
             row += run.len();
         }
     }
@@ -164,8 +150,8 @@ fn bars(picture: &Bars) -> Chart {
     let values = ends.chain(picture.thresholds.iter().map(|threshold| threshold.at));
     let rows = picture.bars.len();
     let y = Axis::new("", |_| String::new(), Scale::Linear, [rows as f64]);
-    let mut chart = Chart::new(value_axis(&picture.unit, picture.scale, values), y.clone());
-    (chart.y, chart.height) = (y, 38 * rows.max(1) as i32);
+    let mut chart = Chart::new(value_axis(&picture.unit, picture.scale, values), y);
+    chart.height = 38 * rows.max(1) as i32;
     for (number, bar) in picture.bars.iter().enumerate() {
         let (middle, text) = ((rows - number) as f64 - 0.66, value_text(bar.value, &picture.unit));
         if bar.value.is_finite() {

@@ -241,9 +241,8 @@ impl Picture {
     pub(super) fn table(&self) -> Option<Table> {
         Some(match self {
             Picture::Percentiles(picture) => {
-                let rows =
-                    picture.curves.iter().map(|curve| ([curve.name.clone()], curve.latencies.summary()));
-                latency_table([""], rows)
+                let row = |curve: &Curve| ([curve.name.clone()], curve.latencies.summary());
+                latency_table([""], picture.curves.iter().map(row))
             }
             Picture::HeatMap(picture) => {
                 let rows = picture.merged(MAX_TABLE_ROWS).into_iter().map(|(from, to, latencies)| {
@@ -295,10 +294,8 @@ impl KneeSeries {
         self.loads.iter().enumerate().map(|(number, load)| {
             let knee = if self.knee == Some(number) { " (knee)" } else { "" };
             let comma = if self.name.is_empty() { "" } else { ", " };
-            (
-                [format!("{}{comma}{}{knee}", self.name, load.label), units::rounded(load.per_second)],
-                load.latency,
-            )
+            let name = format!("{}{comma}{}{knee}", self.name, load.label);
+            ([name, units::rounded(load.per_second)], load.latency)
         })
     }
 }
@@ -319,8 +316,7 @@ impl Lines {
     fn table(&self) -> Table {
         let columns = self.lines.iter().map(|line| &line.name);
         let mut table = Table::labeled(1, [&self.x].into_iter().chain(columns));
-        let mut x_values: Vec<f64> =
-            self.lines.iter().flat_map(|line| line.points.iter().map(|(x, _)| *x)).collect();
+        let mut x_values = Vec::from_iter(self.lines.iter().flat_map(|line| &line.points).map(|(x, _)| *x));
         x_values.sort_by(f64::total_cmp);
         x_values.dedup();
         let step = x_values.len().div_ceil(MAX_TABLE_ROWS).max(1);

@@ -195,8 +195,7 @@ impl Html {
         for row in table.rows() {
             self.raw("<tr>");
             for (cell, align) in row.iter().zip(&aligns) {
-                let tone = tone_class(cell.tone);
-                let text = typeset(&cell.text);
+                let (tone, text) = (tone_class(cell.tone), typeset(&cell.text));
                 let _ = write!(self.text, "<td class=\"{align} {tone}\">{}{text}</td>", mark(cell.tone));
             }
             self.raw("</tr>\n");
@@ -219,10 +218,8 @@ impl Html {
             self.raw("</ul>\n");
             for (class, width) in WIDTHS {
                 let (elements, height) = chart.svg(width);
-                let _ = writeln!(
-                    self.text,
-                    "<svg class=\"{class}\" viewBox=\"0 0 {width} {height}\" role=\"img\">"
-                );
+                let size = format!("viewBox=\"0 0 {width} {height}\"");
+                let _ = writeln!(self.text, "<svg class=\"{class}\" {size} role=\"img\">");
                 self.element("title", "", &figure.title);
                 self.raw("<desc>The table below has the same data.</desc>\n").raw(&elements).raw("</svg>\n");
             }
@@ -252,19 +249,14 @@ impl Html {
             for row in rows {
                 let _ = write!(self.text, "<tr><th scope=\"row\">{}</th>", escaped(&row.name));
                 for (column, bounds) in bounds.iter().enumerate() {
-                    self.raw(&matrix_cell(
-                        row.cells.get(column).and_then(Option::as_ref),
-                        *bounds,
-                        &matrix.unit,
-                    ));
+                    let cell = row.cells.get(column).and_then(Option::as_ref);
+                    self.raw(&matrix_cell(cell, *bounds, &matrix.unit));
                 }
                 self.raw("</tr>\n");
             }
         }
         self.raw("</tbody>\n</table></div>\n");
-        self.raw(
-            "<p class=\"key\">Stronger color is better within its column; &#9733; marks the best.</p>\n",
-        );
+        self.paragraph("key", "Stronger color is better within its column, and a star marks the best.");
     }
 }
 
@@ -279,10 +271,9 @@ fn matrix_cell(cell: Option<&MatrixCell>, bounds: (f64, f64), unit: &str) -> Str
 }
 
 fn bounds(matrix: &Matrix, column: usize) -> (f64, f64) {
-    let values = matrix.rows.iter().filter_map(|row| row.cells.get(column)?.as_ref()).map(|cell| cell.value);
-    values
-        .filter(|value| *value > 0.0 && value.is_finite())
-        .fold((f64::INFINITY, 0.0), |(low, high), value| (low.min(value), high.max(value)))
+    let cells = matrix.rows.iter().filter_map(|row| row.cells.get(column)?.as_ref());
+    let values = cells.map(|cell| cell.value).filter(|value| *value > 0.0 && value.is_finite());
+    values.fold((f64::INFINITY, 0.0), |(low, high), value| (low.min(value), high.max(value)))
 }
 
 /// The color level on a logarithmic scale, from 1 (worst) to 6 (best). Equal values all get the best level.

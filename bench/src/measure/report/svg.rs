@@ -48,10 +48,7 @@ pub(super) struct Chart {
 }
 
 impl Chart {
-    pub(super) fn new(x: Axis, mut y: Axis) -> Chart {
-        if y.scale == Scale::Linear {
-            y.high += (y.high - y.low) * 0.04;
-        }
+    pub(super) fn new(x: Axis, y: Axis) -> Chart {
         let (spans, boxes, lines, rings, thresholds, notes, legend) = Default::default();
         Chart { x, y, height: 260, right: 0, spans, boxes, lines, rings, thresholds, notes, legend }
     }
@@ -113,7 +110,7 @@ impl Chart {
             .bold_line_style(canvas.color("grid"))
             .axis_style(canvas.color("tick"))
             .label_style(canvas.font("tick"))
-            .set_all_tick_mark_size(3)
+            .set_all_tick_mark_size(4)
             .x_labels(((right - left) / (x_text + 10)).clamp(2, 10) as usize)
             .y_labels(if y_text == 0 { 0 } else { 7 })
             .x_label_formatter(&|at| typeset(&(x.text)(*at)))
@@ -124,7 +121,7 @@ impl Chart {
         }
         for from in spans.into_keys() {
             let row = labels.iter().rev().position(|(_, at)| pixel((*at, 0.0)).0 == from);
-            let start = top - row.map_or(0, |row| row as i32 + 1) * LINE;
+            let start = top - row.unwrap_or(0) as i32 * LINE - 2;
             root.draw(&PathElement::new([(from, start), (from, bottom)], canvas.color("edge")))?;
         }
         for (class, points) in &self.lines {
@@ -141,9 +138,9 @@ impl Chart {
         }
 
         canvas.text("axis", &y.title, (0, 8))?;
-        canvas.text("axis", &x.title, (right - width_of(&x.title), bottom + 30))?;
+        canvas.text("axis", &x.title, ((left + right - width_of(&x.title)) / 2, bottom + 30))?;
         for (row, (label, at)) in labels.iter().rev().enumerate() {
-            canvas.text("edge-name", label, (pixel((*at, 0.0)).0 + 4, top - row as i32 * LINE - 8))?;
+            canvas.text("edge-name", label, (pixel((*at, 0.0)).0 - 2, top - row as i32 * LINE - 9))?;
         }
         for threshold in self.thresholds.iter().filter(|threshold| threshold.at.is_finite()) {
             let (_, level) = pixel((0.0, threshold.at));
@@ -188,10 +185,8 @@ impl Canvas<'_> {
     /// Draws a text, moved and shortened to fit into the chart. Returns false if another text is in its place.
     fn text(&mut self, class: &str, text: &str, (x, y): (i32, i32)) -> Drawn<bool> {
         let width = self.root.dim_in_pixel().0 as i32;
-        let text = match text.char_indices().nth((width / CHAR) as usize - 1) {
-            Some((end, _)) => format!("{}\u{2026}", &text[..end]),
-            None => text.to_owned(),
-        };
+        let end = text.char_indices().nth((width / CHAR) as usize - 1);
+        let text = end.map_or_else(|| text.to_owned(), |(end, _)| format!("{}\u{2026}", &text[..end]));
         let x = x.min(width - width_of(&text) - 2).max(0);
         let place = x..x + width_of(&text) + 4;
         let is_taken = |(other, level): &(Range<i32>, i32)| {
@@ -229,9 +224,9 @@ impl Axis {
         let values = values.into_iter().filter(usable).map(|value| value.clamp(-MAX_VALUE, MAX_VALUE));
         let bounds = values.map(|value| (value, value)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         let (low, high) = match (scale, bounds.unwrap_or((1.0, 1.0))) {
-            (Scale::Linear, (low, high)) => (low.min(0.0), if high > 1e-3 { high } else { 1.0 }),
+            (Scale::Linear, (low, high)) => (low.min(0.0), if high > 1e-3 { high * 1.02 } else { 1.0 }),
             (Scale::Log, (low, high)) => {
-                let low = log_steps().rfind(|step| *step <= low).unwrap_or(1e-3);
+                let low = log_steps().rfind(|step| *step <= low).unwrap_or(1e-6);
                 (low, log_steps().find(|step| *step >= high).unwrap_or(high).max(low * 10.0))
             }
         };
@@ -257,12 +252,9 @@ impl Ranged for Axis {
             return RangedCoordf64::from(self.range()).key_points(max);
         }
         // plotters would mark only powers of ten, of which a short axis has one.
-        let is_inside = |step: &f64| (self.low..=self.high).contains(step);
-        if log_steps().filter(is_inside).count() <= max {
-            return log_steps().filter(is_inside).collect();
-        }
-        let powers = Vec::from_iter(log_steps().step_by(3).filter(is_inside));
-        powers.iter().copied().step_by(powers.len().div_ceil(max).max(1)).collect()
+        let steps = |every| log_steps().step_by(every).filter(|step| (self.low..=self.high).contains(step));
+        let every = [1, 3, 6, 9, 18].into_iter().find(|every| steps(*every).count() <= max);
+        steps(every.unwrap_or(36)).collect()
     }
 
     fn range(&self) -> Range<f64> {
@@ -272,7 +264,7 @@ impl Ranged for Axis {
 
 /// 1, 2 and 5 times each power of ten.
 fn log_steps() -> impl DoubleEndedIterator<Item = f64> {
-    (-3..=15).flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * 10f64.powi(power)))
+    (-6..=15).flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * 10f64.powi(power)))
 }
 
 pub(super) fn width_of(text: &str) -> i32 {
@@ -304,13 +296,11 @@ fn span_labels(spans: &[Span]) -> Vec<(String, f64)> {
         let (from, count) = names.entry(&span.label).or_insert((span.from, 0));
         (*from, *count) = (from.min(span.from), *count + 1);
     }
-    let mut labels = Vec::from_iter(names.into_iter().map(|(name, (from, count))| match count {
-        1 => (name.to_owned(), from),
-        _ => (format!("{name} ({count} times)"), from),
-    }));
-    labels.sort_by(|a, b| a.1.total_cmp(&b.1));
-    labels.truncate(MAX_SPAN_LABELS);
-    labels
+    let mut names = Vec::from_iter(names);
+    names.sort_by(|(_, a), (_, b)| a.0.total_cmp(&b.0));
+    let text =
+        |name: &str, count| if count > 1 { format!("{name} ({count} times)") } else { name.to_owned() };
+    names.into_iter().take(MAX_SPAN_LABELS).map(|(name, (from, count))| (text(name, count), from)).collect()
 }
 
 #[cfg(test)]
@@ -326,7 +316,7 @@ mod tests {
         assert_eq!(axis(Scale::Linear, [3.0, 11_700.0]).key_points(5), [0.0, 5e3, 1e4]);
         assert_eq!(axis(Scale::Log, [120.0, 800.0]).key_points(6), [100.0, 200.0, 500.0, 1000.0]);
         assert_eq!(axis(Scale::Log, [3.0, 2e6]).key_points(6), [10.0, 100.0, 1e3, 1e4, 1e5, 1e6]);
-        assert_eq!(axis(Scale::Log, [3.0, 2e6]).key_points(3), [10.0, 1e3, 1e5]);
+        assert_eq!(axis(Scale::Log, [3.0, 2e6]).key_points(3), [100.0, 1e4, 1e6]);
     }
 
     #[test]
