@@ -12,7 +12,7 @@ use crate::measure::{note, print_line};
 use crate::recording::record;
 use crate::ssd::Arguments;
 use crate::ssd::report::Report;
-use crate::{cold, compare, etcd_flags, local_cluster, measure, preset, report, server, ssd, storage};
+use crate::{cold, compare, etcd_flags, local_cluster, measure, report, server, ssd};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -66,27 +66,14 @@ enum Command {
     /// the limit of each.
     #[command(after_help = SSD_HELP)]
     Ssd(Box<crate::ssd::Arguments>),
-    /// Measures the WAL and the engine without a network, and compares the results with their goals.
-    #[command(after_help = storage::rows_help())]
-    Storage(Box<storage::Arguments>),
     /// Compares two or more servers in turns on one disk: requests/s, latency, CPU, memory, bytes written.
     #[command(after_help = COMPARE_HELP)]
     Compare(Box<compare::Arguments>),
     /// Starts a cluster on this machine, prints its endpoints, and runs it until Ctrl-C.
     Cluster(local_cluster::Arguments),
-    /// etcd's `check perf`: the put throughput and latency for a cluster size.
-    #[command(after_help = CHECK_HELP)]
-    Perf(Box<preset::PerfArguments>),
-    /// etcd's `check datascale`: the server's memory use for the key count of a cluster size.
-    #[command(after_help = CHECK_HELP)]
-    Datascale(Box<preset::DatascaleArguments>),
-    /// Shows a result file that a load, `compare`, `ssd`, `perf` or `datascale` wrote with --json, or joins those of
-    /// the parts of a load.
+    /// Shows a result file that --json wrote. Shows several runs of a load side by side, or joins the parts of one.
     #[command(after_help = REPORT_HELP)]
     Report(report::Arguments),
-    /// Runs a member in a child process, for the storage rows that kill and reopen it.
-    #[command(hide = true)]
-    StorageChild(storage::ChildArguments),
     /// Kills the remaining servers if the parent process is killed.
     #[command(hide = true, name = server::REAPER_COMMAND)]
     CompareHeir,
@@ -105,10 +92,6 @@ const SSD_HELP: &str = "Exit codes: 0 measured; 1 the disk failed, was full, or 
 
 const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file is not a report, has a newer version, or is corrupt, \
     or the parts do not belong together.";
-
-const CHECK_HELP: &str = "Loads: s (50 clients, 150 puts/s or 10,000 keys), m (200; 1,000; 100,000), l (500; 8,000; 1,000,000), xl \
-    (1,000; 15,000; 3,000,000).\n\nExit codes: 0 passed, 1 failed, 2 the request cannot be carried out, 130 interrupted.\n\n\
-    The values are zeros, as in etcd, so a server that compresses has little to write. `put` sends random ones.";
 
 /// Runs the command line of this process. The exit code is 0 if all requests succeeded, even if goals were missed; 2
 /// for a usage error or a server that dies midway; 130 after Ctrl-C; 1 otherwise.
@@ -149,13 +132,9 @@ pub fn run() -> ExitCode {
         Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
         Command::Ssd(arguments) => run_ssd(&arguments),
-        Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => local_cluster::run(&arguments),
-        Command::Perf(arguments) => preset::run_perf(&arguments),
-        Command::Datascale(arguments) => preset::run_datascale(&arguments),
         Command::Report(arguments) => report::run(&arguments),
-        Command::StorageChild(arguments) => storage::run_child(&arguments),
         Command::CompareHeir => {
             server::run_reaper();
             Ok(())

@@ -8,16 +8,6 @@ pub enum Error {
     /// The command line is invalid or cannot be executed. Nothing was measured.
     #[error("{0}")]
     Usage(String),
-    /// The prefix of a check already has keys, which the check would delete.
-    #[error(
-        "prefix {prefix:?} has keys. Delete with 'gravenctl --endpoints {endpoints} del --prefix {prefix}' first, or give \
-         another --prefix"
-    )]
-    HasKeys {
-        prefix: String,
-        /// Formatted for `--endpoints`.
-        endpoints: String,
-    },
     /// Ctrl-C or another stop signal.
     #[error("interrupted; all temporary files were removed")]
     Interrupted,
@@ -39,9 +29,6 @@ pub enum Error {
     /// A server exited or became unreachable during the measurement. The partial results were shown.
     #[error("{0}")]
     ServerLost(String),
-    /// An etcd check failed. Its output has already given the reason.
-    #[error("the check did not pass")]
-    CheckFailed,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -50,7 +37,7 @@ impl Error {
     /// 2 for a usage error or a lost server, 130 after an interruption, 1 otherwise.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Error::Usage(_) | Error::HasKeys { .. } | Error::ServerLost(_) => 2,
+            Error::Usage(_) | Error::ServerLost(_) => 2,
             Error::Interrupted | Error::Partial => 130,
             _ => 1,
         }

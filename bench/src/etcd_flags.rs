@@ -47,9 +47,9 @@ pub(crate) fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
         at += 1 + usize::from(GLOBAL_FLAGS.contains(flag));
     }
     match texts.get(at) {
-        Some(&"mvcc") => {
-            Err(Error::Usage("mvcc is not supported: `graven-bench storage` measures the engine".into()))
-        }
+        Some(&"mvcc") => Err(Error::Usage(
+            "mvcc is not supported: `graven-bench put --engine DIR` measures the engine".into(),
+        )),
         Some(command) if COMMANDS.contains(command) => {
             let translated = translate_load(command, &[&texts[..at], &texts[at + 1..]].concat())?;
             Ok(translated.into_iter().map(OsString::from).collect())
@@ -304,7 +304,7 @@ mod tests {
         for (line, advice) in [
             ("put --compact-interval=5m", "--auto-compaction-retention"),
             ("range k --consistency=x", "l or s"),
-            ("mvcc put", "graven-bench storage"),
+            ("mvcc put", "graven-bench put --engine DIR"),
         ] {
             assert!(translated(line).unwrap_err().to_string().contains(advice), "{line}");
         }

@@ -22,7 +22,6 @@ mod report;
 mod scrape;
 mod server;
 pub mod ssd;
-mod storage;
 
 pub use activity::{Stage, StageTotals, Stages};
 pub use calls::Login;

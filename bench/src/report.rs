@@ -3,16 +3,21 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::document::{Document, FORMAT, VERSION, write_files, write_log};
 use crate::error::{Error, Result};
-use crate::measure::{Format, SavedReport, check_outputs_beside, read_text};
-use crate::{compare, load, preset, ssd, storage};
+use crate::measure::report::{Curve, Figure, Page, Percentiles, Section, Verdict};
+use crate::measure::{Format, Latencies, SavedReport, Tone, check_outputs_beside, print_line, read_text};
+use crate::{compare, load, ssd};
+
+const KNOWN_KINDS: &str = "give a report of a load, ssd, compare, perf or datascale";
 
 /// `graven-bench report`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// A file that a load, `compare`, `ssd`, `perf` or `datascale` wrote with --json, or the files of all parts of a load.
+    /// A file that --json wrote, the files of several runs of a load, or those of all parts of one.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Also write the results to FILE as JSON.
@@ -45,22 +50,21 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(load::KIND) => show(&saved.parse::<load::Document>()?, arguments),
         Some(compare::KIND) => show(&saved.parse::<compare::Document>()?, arguments),
         Some(ssd::report::KIND) => show(&saved.parse::<ssd::report::Report>()?, arguments),
-        Some(preset::PERF | preset::DATASCALE) => show(&saved.parse::<preset::Document>()?, arguments),
-        Some(kind) => Err(rejected(format!(
-            "is a report of {kind:?}, which cannot be shown again: give a report of a load, compare, ssd, perf or datascale"
-        ))),
+        Some("perf" | "datascale") => show(&saved.parse::<Check>()?, arguments),
+        Some(kind) => {
+            Err(rejected(format!("is a report of {kind:?}, which cannot be shown again: {KNOWN_KINDS}")))
+        }
         None => Err(rejected("has no field `kind`: give a report that graven-bench wrote".to_owned())),
     }
 }
 
 fn read(path: &Path) -> Result<SavedReport> {
     let text = read_text(path)?;
-    if serde_json::from_str::<storage::Report>(&text).is_ok() {
-        return Err(Error::Usage(format!(
-            "{} is a report of `storage`, which cannot be shown again: give a report of a load, compare, ssd, perf or \
-             datascale",
-            path.display()
-        )));
+    if serde_json::from_str::<Value>(&text)
+        .is_ok_and(|saved| saved["format"] == 1 && saved["rows"].is_array())
+    {
+        let what = "is a report of `storage`, which cannot be shown again";
+        return Err(Error::Usage(format!("{} {what}: {KNOWN_KINDS}", path.display())));
     }
     Format { program: FORMAT, version: VERSION }.head(path, text)
 }
@@ -74,4 +78,65 @@ fn show(document: &impl Document, arguments: &Arguments) -> Result<()> {
         document.print();
     }
     Ok(())
+}
+
+/// A report that `perf` or `datascale` of an earlier release wrote.
+#[derive(Serialize, Deserialize)]
+struct Check {
+    kind: String,
+    program: String,
+    server: load::Server,
+    settings: Value,
+    results: CheckResults,
+    /// The output, in etcd's wording.
+    lines: Vec<String>,
+    passed: bool,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct CheckResults {
+    latency: Latencies,
+    latency_from_due: Latencies,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+impl Check {
+    fn title(&self) -> String {
+        format!("check {} (load {})", self.kind, self.settings["load"].as_str().unwrap_or_default())
+    }
+
+    fn figure(&self) -> Figure {
+        let CheckResults { latency, latency_from_due, .. } = &self.results;
+        let curves = [("from when it was sent", latency), ("from when it was due", latency_from_due)]
+            .map(|(name, latencies)| Curve { name: name.to_owned(), latencies: latencies.clone() });
+        Figure::new("Latency by percentile", Percentiles { curves: curves.into(), ..Percentiles::default() })
+    }
+}
+
+impl Document for Check {
+    fn print(&self) {
+        print_line(format_args!(
+            "{}\n{}\n\n{}\n",
+            self.title(),
+            self.server.line(),
+            self.figure().picture.table()
+        ));
+        self.lines.iter().for_each(print_line);
+    }
+
+    fn page(&self) -> Page {
+        let (tone, headline) = if self.passed { (Tone::Good, "Passed") } else { (Tone::Bad, "Not passed") };
+        let (headline, reasons) = (headline.to_owned(), self.lines.clone());
+        Page {
+            title: self.title(),
+            subtitle: self.server.line(),
+            verdict: Some(Verdict { tone, headline, reasons, figures: Vec::new() }),
+            facts: Vec::new(),
+            sections: vec![Section::new("latency", "Latency").with(self.figure())],
+            footer: format!("graven-bench {} {}", self.program, self.kind),
+        }
+    }
 }

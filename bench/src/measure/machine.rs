@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::host::{self, CpuInfo, Io, Stat};
+use base::host::{self, CpuInfo};
 use serde::{Deserialize, Serialize};
 
 use super::disks::{DeviceStack, counts_of};
@@ -136,16 +136,6 @@ impl Device {
     }
 }
 
-/// Bytes this process has caused to be written to storage (`/proc/self/io`).
-pub(crate) fn own_written_bytes() -> Option<u64> {
-    host::read::<Io>("/proc/self/io").map(|io| io.write_bytes)
-}
-
-/// The page faults of this process that read from disk.
-pub(crate) fn own_major_faults() -> Option<u64> {
-    host::read::<Stat>("/proc/self/stat").map(|stat| stat.majflt)
-}
-
 /// The type and options of the mount that holds `dir`.
 fn file_system(dir: &Path) -> Option<String> {
     let mount = Mount::of(Path::new("/"), &dir.canonicalize().ok()?)?;
@@ -240,7 +230,6 @@ mod tests {
         let machine = Machine::of(Path::new("/tmp"), "x".to_owned());
         assert!(machine.cpus > 0 && machine.memory_bytes > 1 << 20, "{machine:?}");
         assert!(!machine.kernel.is_empty() && !machine.file_system.is_empty(), "{machine:?}");
-        assert!(own_major_faults().is_some());
     }
 
     const X86: &str = "processor\t: 0\nflags\t\t: fpu sse2\n";

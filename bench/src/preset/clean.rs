@@ -7,7 +7,7 @@ use api::etcdserverpb::{
 use prost::Message;
 use server_base::prefix::end_of;
 
-use super::CheckConfig;
+use super::{Check, CheckError};
 use crate::calls::{CallResult, CallSource, Login, NextCall, drive};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
@@ -15,8 +15,8 @@ use crate::load::check_store;
 use crate::measure::{PanicCleanup, Stop, print_line};
 
 /// Fails if the prefix has a key, or if the cleanup would compact or defragment other keys.
-pub(super) fn check_empty(config: &CheckConfig<'_>) -> Result<()> {
-    let (target, prefix) = (&config.target, config.prefix);
+pub(super) fn check_empty(check: &Check<'_>) -> Result<(), CheckError> {
+    let (target, config, prefix) = (&check.target, check.request, &check.request.prefix);
     if (config.auto_compact || config.auto_defrag) && !config.allow_other_keys {
         check_store(target, prefix)?;
     }
@@ -29,12 +29,7 @@ pub(super) fn check_empty(config: &CheckConfig<'_>) -> Result<()> {
     let mut client = Client::connect(target, 1)?;
     let response: RangeResponse = call_unary(&mut client, 0, Method::Range, &request)
         .map_err(|failure| Error::Usage(format!("cannot read the prefix {prefix:?}: {failure}")))?;
-    if response.kvs.is_empty() {
-        return Ok(());
-    }
-    // The suggested command must name the endpoints, or it would delete from the default server.
-    let endpoints: Vec<String> = (0..target.endpoints.len()).map(|at| target.name(at)).collect();
-    Err(Error::HasKeys { prefix: prefix.to_owned(), endpoints: endpoints.join(",") })
+    if response.kvs.is_empty() { Ok(()) } else { Err(CheckError::HasKeys) }
 }
 
 /// While the returned value is alive, a panic deletes the keys with this prefix.
@@ -54,9 +49,9 @@ fn delete(target: &Target, login: Option<&dyn Login>, prefix: &str) -> Result<De
 }
 
 /// Deletes the check's keys, then compacts and defragments if requested.
-pub(super) fn clean(config: &CheckConfig<'_>) -> Result<()> {
-    let (target, login) = (&config.target, config.login);
-    let deleted = delete(target, login, config.prefix)?;
+pub(super) fn clean(check: &Check<'_>) -> Result<()> {
+    let (target, config, login) = (&check.target, check.request, Some(check.login));
+    let deleted = delete(target, login, &config.prefix)?;
     if config.auto_compact {
         let revision = deleted.header.map_or(0, |header| header.revision);
         print_line(format_args!("Compacting with revision {revision}"));

@@ -1,190 +1,38 @@
-//! `perf` and `datascale`: the scenarios of `etcdctl check`, with its thresholds and output, plus percentiles.
+//! `gravenctl check`: the scenarios of `etcdctl check`, with its thresholds and output, plus percentiles.
 //!
 //! The keys use a prefix that must be empty, and are deleted afterwards, also after Ctrl-C. As in etcd, each client has
 //! its own connection and one put in flight. Keys and values have etcd's sizes.
 
 mod clean;
-mod datascale;
-mod document;
-mod perf;
 mod puts;
 
-use std::path::PathBuf;
+use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use clap::{Args, ValueEnum};
 use rustls::ClientConfig;
 
-use crate::activity::ActivityMeter;
-use crate::calls::Login;
-use crate::client::{Endpoint, Servers, Target, log_in};
-use crate::document::write_files;
+use crate::calls::{Login, drive};
+use crate::client::{Client, Endpoint, Target, log_in};
 use crate::error::{Error, Result};
-use crate::load::Server;
-use crate::measure::{Stop, check_outputs};
+use crate::measure::{Progress, Stop, note, print_line, units};
+use crate::scrape::read_metrics;
 
 pub(crate) use clean::slow_call;
-pub(crate) use document::{DATASCALE, Document, PERF};
+use clean::{check_empty, clean, clean_on_panic};
+use puts::{Pace, PutStats, Puts};
 
-/// The parameters of a check, from `graven-bench` or `gravenctl`.
-pub(crate) struct CheckConfig<'a> {
-    pub(crate) size: Size,
-    pub(crate) prefix: &'a str,
-    pub(crate) auto_compact: bool,
-    pub(crate) auto_defrag: bool,
-    pub(crate) allow_other_keys: bool,
-    pub(crate) target: Target,
-    pub(crate) login: Option<&'a dyn Login>,
-    pub(crate) server: Server,
-}
-
-/// A cluster size, as etcd names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Size {
-    /// small
-    #[value(alias = "small")]
-    S,
-    /// medium
-    #[value(alias = "medium")]
-    M,
-    /// large
-    #[value(alias = "large")]
-    L,
-    /// extra large
-    #[value(alias = "xLarge")]
-    Xl,
-}
-
-impl Size {
-    /// Parses the short or the full name.
-    pub(crate) fn named(name: &str) -> Option<Size> {
-        Size::from_str(name, false).ok()
-    }
-
-    /// The puts per second and the clients of `check perf`.
-    fn perf(self) -> (u32, usize) {
-        match self {
-            Size::S => (150, 50),
-            Size::M => (1_000, 200),
-            Size::L => (8_000, 500),
-            Size::Xl => (15_000, 1_000),
-        }
-    }
-
-    /// The keys and the clients of `check datascale`, which puts at full speed.
-    fn datascale(self) -> (u64, usize) {
-        match self {
-            Size::S => (10_000, 50),
-            Size::M => (100_000, 200),
-            Size::L => (1_000_000, 500),
-            Size::Xl => (3_000_000, 1_000),
-        }
-    }
-}
-
-/// The flags that both checks share.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct CheckFlags {
-    /// The cluster size whose load is applied.
-    #[arg(long, value_enum, default_value_t = Size::S)]
-    load: Size,
-    /// Compact the history after the check.
-    #[arg(long)]
-    auto_compact: bool,
-    /// Defragment every endpoint after the check.
-    #[arg(long)]
-    auto_defrag: bool,
-    /// Compact or defragment even if the store has other keys.
-    #[arg(long)]
-    allow_other_keys: bool,
-    #[command(flatten)]
-    servers: Servers,
-    /// Write all results to FILE as JSON.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
-    /// Write an HTML report with charts to FILE.
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
-}
-
-/// `graven-bench perf`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct PerfArguments {
-    #[command(flatten)]
-    shared: CheckFlags,
-    /// The prefix of the check's keys.
-    #[arg(long, default_value = "/etcdctl-check-perf/")]
-    prefix: String,
-    /// The duration in seconds. The results match etcd's check only with 60.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    duration: u64,
-}
-
-/// `graven-bench datascale`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct DatascaleArguments {
-    #[command(flatten)]
-    shared: CheckFlags,
-    /// The prefix of the check's keys.
-    #[arg(long, default_value = "/etcdctl-check-datascale/")]
-    prefix: String,
-    /// Override the number of keys. The results then do not match etcd's check.
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
-    keys: Option<u64>,
-}
-
-pub(crate) fn run_perf(arguments: &PerfArguments) -> Result<()> {
-    let time = Duration::from_secs(arguments.duration);
-    arguments.shared.run(&arguments.prefix, |config, stop| perf::check(config, time, stop))
-}
-
-pub(crate) fn run_datascale(arguments: &DatascaleArguments) -> Result<()> {
-    arguments.shared.run(&arguments.prefix, |config, stop| datascale::check(config, arguments.keys, stop))
-}
-
-impl CheckFlags {
-    /// Runs `check`, which prints etcd's output lines, and writes the requested files. Fails with
-    /// [`Error::CheckFailed`] if a line says FAIL.
-    fn run(
-        &self,
-        prefix: &str,
-        check: impl FnOnce(&CheckConfig<'_>, &Stop) -> Result<(Document, Result<()>)>,
-    ) -> Result<()> {
-        check_prefix(prefix)?;
-        let stop = Stop::listen()?;
-        check_outputs([("--json", self.json.as_deref()), ("--html", self.html.as_deref())])?;
-        let mut target = self.servers.target()?;
-        let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
-        let CheckFlags { load: size, auto_compact, auto_defrag, allow_other_keys, .. } = *self;
-        let server_name = ActivityMeter::start(&target).and_then(|meter| meter.server_name());
-        let server = Server::new(&target, version, server_name);
-        let config = CheckConfig {
-            size,
-            prefix,
-            auto_compact,
-            auto_defrag,
-            allow_other_keys,
-            target,
-            login: None,
-            server,
-        };
-        let (document, ending) = check(&config, &stop)?;
-        write_files(&document, self.json.as_deref(), self.html.as_deref())?;
-        ending
-    }
-}
-
-/// Rejects an empty prefix, because the cleanup would delete all keys.
-fn check_prefix(prefix: &str) -> Result<()> {
-    if prefix.is_empty() {
-        return Err(Error::Usage("--prefix is empty; give one that nothing else uses".to_owned()));
-    }
-    Ok(())
-}
-
-/// The duration of etcd's `check perf`.
 const PERF_DURATION: Duration = Duration::from_secs(60);
+/// The key size without the prefix, and the value size.
+const PERF_SIZES: (usize, usize) = (256, 1024);
+const DATASCALE_SIZES: (usize, usize) = (512, 512);
+/// The throughput must exceed this fraction of the requested rate.
+const MIN_RATE_RATIO: f64 = 0.9;
+/// In seconds.
+const MAX_LATENCY: f64 = 0.5;
+/// In seconds.
+const MAX_DEVIATION: f64 = 0.1;
+const RESIDENT: &str = "process_resident_memory_bytes";
 
 /// One of etcd's checks, `perf` or `datascale`, as a library for `gravenctl check`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -235,6 +83,12 @@ pub enum CheckError {
     Other(String),
 }
 
+impl From<Error> for CheckError {
+    fn from(error: Error) -> CheckError {
+        if error.is_interruption() { CheckError::Interrupted } else { CheckError::Other(error.to_string()) }
+    }
+}
+
 impl EtcdCheck {
     /// Whether `load` names a cluster size.
     pub fn is_valid_load(load: &str) -> bool {
@@ -246,18 +100,12 @@ impl EtcdCheck {
     /// # Errors
     /// If the check does not pass.
     pub fn run(self, request: &CheckRequest, login: &dyn Login) -> Result<(), CheckError> {
-        self.check(request, login).map_err(|error| match error {
-            Error::HasKeys { .. } => CheckError::HasKeys,
-            Error::CheckFailed => CheckError::NotPassed,
-            error if error.is_interruption() => CheckError::Interrupted,
-            other => CheckError::Other(other.to_string()),
-        })
-    }
-
-    fn check(self, request: &CheckRequest, login: &dyn Login) -> Result<()> {
-        check_prefix(&request.prefix)?;
+        // The cleanup would delete all keys.
+        if request.prefix.is_empty() {
+            return Err(CheckError::Other("--prefix is empty; give one that nothing else uses".to_owned()));
+        }
         let size = Size::named(&request.load)
-            .ok_or_else(|| Error::Usage(format!("unknown load option {}", request.load)))?;
+            .ok_or_else(|| CheckError::Other(format!("unknown load option {}", request.load)))?;
         let stop = Stop::listen()?;
         let endpoint = |(host, port): &(String, u16)| Endpoint {
             host: host.clone(),
@@ -271,15 +119,197 @@ impl EtcdCheck {
             token: request.token.as_deref().map(Arc::from),
             credentials: None,
         };
-        let version = log_in(&mut target, None)?;
-        let (server, login) = (Server::new(&target, version, None), Some(login));
-        let CheckRequest { ref prefix, auto_compact, auto_defrag, allow_other_keys, .. } = *request;
-        let config =
-            CheckConfig { size, prefix, auto_compact, auto_defrag, allow_other_keys, target, login, server };
-        let (_, ending) = match self {
-            EtcdCheck::Perf => perf::check(&config, PERF_DURATION, &stop)?,
-            EtcdCheck::Datascale => datascale::check(&config, None, &stop)?,
+        log_in(&mut target, None)?;
+        let check = Check { request, size, target, login, stop };
+        check_empty(&check)?;
+        let _cleanup = clean_on_panic(&check.target, &request.prefix);
+        let passed = match self {
+            EtcdCheck::Perf => check.perf()?,
+            EtcdCheck::Datascale => check.datascale()?,
         };
-        ending
+        if passed { Ok(()) } else { Err(CheckError::NotPassed) }
+    }
+}
+
+/// The load for a cluster size.
+#[derive(Clone, Copy)]
+struct Size {
+    clients: usize,
+    /// The rate of `perf`.
+    per_second: u32,
+    /// The keys of `datascale`, which puts at full speed.
+    keys: u64,
+}
+
+impl Size {
+    fn named(name: &str) -> Option<Size> {
+        match name {
+            "s" | "small" => Some(Size { clients: 50, per_second: 150, keys: 10_000 }),
+            "m" | "medium" => Some(Size { clients: 200, per_second: 1_000, keys: 100_000 }),
+            "l" | "large" => Some(Size { clients: 500, per_second: 8_000, keys: 1_000_000 }),
+            "xl" | "xLarge" => Some(Size { clients: 1_000, per_second: 15_000, keys: 3_000_000 }),
+            _ => None,
+        }
+    }
+}
+
+struct Check<'a> {
+    request: &'a CheckRequest,
+    size: Size,
+    target: Target,
+    login: &'a dyn Login,
+    stop: Stop,
+}
+
+impl Check<'_> {
+    /// Whether the cluster sustains a put rate without high latency.
+    fn perf(&self) -> Result<bool, CheckError> {
+        let Size { clients, per_second, .. } = self.size;
+        note(format_args!(
+            "{per_second} puts/s from {clients} clients for {} s under the prefix {:?}; the keys are deleted \
+             afterwards",
+            PERF_DURATION.as_secs(),
+            self.request.prefix
+        ));
+        let client = Client::connect(&self.target, clients)?;
+        let interval = Duration::from_secs(1) / per_second;
+        let pace = Pace::Every { interval, until: Instant::now() + PERF_DURATION };
+        let (stats, driven) = self.put(client, "check perf", PERF_SIZES, pace);
+        let cleaned = clean(self);
+        note(stats.percentiles());
+        driven?;
+        let (lines, passed) = verdict_lines(&stats, per_second);
+        lines.iter().for_each(print_line);
+        stats.lost().map_or(cleaned, Err)?;
+        Ok(passed)
+    }
+
+    /// Measures the server's memory use for a number of keys. Returns whether all puts succeeded.
+    fn datascale(&self) -> Result<bool, CheckError> {
+        let Size { clients, keys, .. } = self.size;
+        let before = memory(&self.target, "before")?;
+        print_line(format_args!(
+            "Start data scale check for work load [{keys} key-value pairs, {} bytes per key-value, {clients} \
+             concurrent clients].",
+            DATASCALE_SIZES.0 + DATASCALE_SIZES.1
+        ));
+        let client = Client::connect(&self.target, clients)?;
+        let (stats, driven) = self.put(client, "check datascale", DATASCALE_SIZES, Pace::Total(keys));
+        let after = memory(&self.target, "after");
+        let cleaned = clean(self);
+        note(format_args!("{}/s; {}", units::rounded(stats.per_second()), stats.percentiles()));
+        driven.and(stats.lost().map_or(cleaned, Err))?;
+        let megabytes = (after? - before) / f64::from(1 << 20);
+        stats.error_lines().iter().for_each(print_line);
+        if stats.errors.is_empty() {
+            print_line(format_args!("PASS: Approximate system memory used : {megabytes:.2} MB."));
+        }
+        Ok(stats.errors.is_empty())
+    }
+
+    /// Also after an error there are results, and keys to delete.
+    fn put(
+        &self,
+        mut client: Client,
+        stage: &str,
+        sizes: (usize, usize),
+        pace: Pace,
+    ) -> (PutStats, Result<()>) {
+        let mut progress = Progress::new(1);
+        progress.stage(stage);
+        let mut puts = Puts::new(&self.request.prefix, sizes, self.size.clients, pace, &mut progress);
+        let driven = drive(&mut client, self.size.clients, &self.stop, Some(self.login), &mut puts);
+        (puts.stats(), driven)
+    }
+}
+
+/// The output lines in etcd's exact wording, and whether the check passed.
+fn verdict_lines(stats: &PutStats, wanted: u32) -> (Vec<String>, bool) {
+    let mut lines = stats.error_lines();
+    let mut ok = lines.is_empty();
+    // If the server was lost, the rest of the planned duration counts too.
+    let duration = if stats.lost().is_some() { stats.duration.max(PERF_DURATION) } else { stats.duration };
+    let per_second = stats.latencies.count() as f64 / duration.as_secs_f64().max(1e-9);
+    let shown = per_second as u64 + 1;
+    if per_second / f64::from(wanted) <= MIN_RATE_RATIO {
+        lines.push(format!("FAIL: Throughput too low: {shown} writes/s"));
+        ok = false;
+    } else {
+        lines.push(format!("PASS: Throughput is {shown} writes/s"));
+    }
+    let longest = stats.latencies.max().as_secs_f64();
+    if longest > MAX_LATENCY {
+        lines.push(format!("Slowest request took too long: {longest:.6}s"));
+        ok = false;
+    } else {
+        lines.push(format!("PASS: Slowest request took {longest:.6}s"));
+    }
+    let deviation = stats.deviation();
+    if deviation > MAX_DEVIATION {
+        lines.push(format!("Stddev too high: {deviation:.6}s"));
+        ok = false;
+    } else {
+        lines.push(format!("PASS: Stddev is {deviation:.6}s"));
+    }
+    lines.push(if ok { "PASS" } else { "FAIL" }.to_owned());
+    (lines, ok)
+}
+
+fn memory(target: &Target, when: &str) -> Result<f64, CheckError> {
+    resident_bytes(target).map_err(|why| {
+        print_line(format_args!(
+            "FAIL: Could not read process_resident_memory_bytes {when} the put operations."
+        ));
+        note(why);
+        CheckError::NotPassed
+    })
+}
+
+/// The resident memory of the first endpoint's process, or an error message.
+fn resident_bytes(target: &Target) -> Result<f64, String> {
+    let page = match read_metrics(target) {
+        // A port that serves only gRPC has no metrics.
+        Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
+        page => page.map_err(|error| format!("{}/metrics: {error}", target.name(0)))?,
+    };
+    base::text::metric_value(&page, RESIDENT)
+        .ok_or_else(|| format!("{}/metrics has no {RESIDENT}", target.endpoint(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::calls::{CallResult, CallSource};
+    use crate::client::Failure;
+
+    /// The verdict of 100 puts in one simulated second. The first put takes `first_ms`, and the others 1 ms.
+    fn verdict(wanted: u32, first_ms: u64, first_error: Option<Failure>) -> (Vec<String>, bool) {
+        let mut progress = Progress::silent();
+        let mut puts = Puts::new("/p/", PERF_SIZES, 1, Pace::Total(100), &mut progress);
+        let sent = Instant::now();
+        let at = sent + Duration::from_millis(first_ms);
+        let response = first_error.as_ref().map_or(Ok(&[][..]), Err);
+        puts.done(CallResult { client: 0, sent, at, response }).unwrap();
+        for _ in 1..100 {
+            let at = sent + Duration::from_millis(1);
+            puts.done(CallResult { client: 0, sent, at, response: Ok(&[]) }).unwrap();
+        }
+        let mut stats = puts.stats();
+        stats.duration = Duration::from_secs(1);
+        verdict_lines(&stats, wanted)
+    }
+
+    #[test]
+    fn a_low_rate_a_stall_or_an_error_fails_the_check() {
+        assert!(verdict(100, 1, None).1);
+        let rejected = Failure::Status { code: 8, message: "busy".to_owned() };
+        for ((lines, passed), expected) in [
+            (verdict(150, 1, None), "FAIL: Throughput too low: 101 writes/s"),
+            (verdict(100, 600, None), "Slowest request took too long: 0.60"),
+            (verdict(100, 1, Some(rejected)), "FAIL: ERROR(ResourceExhausted: busy) -> 1"),
+        ] {
+            assert!(!passed && lines.iter().any(|line| line.starts_with(expected)), "{lines:?}");
+            assert_eq!(lines.last().unwrap(), "FAIL");
+        }
     }
 }

@@ -8,11 +8,9 @@ use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::document::Results;
 use crate::calls::{CallResult, CallSource, NextCall};
 use crate::client::Method;
-use crate::error::Result;
-use crate::load::Count;
+use crate::error::{Error, Result};
 use crate::measure;
 use crate::measure::{Latencies, Progress};
 
@@ -46,9 +44,9 @@ pub(super) struct PutStats {
     /// Measured from when a put was sent. etcd's check uses this latency.
     pub(super) latencies: Latencies,
     /// Measured from when a put was due. A user would see this latency.
-    pub(super) intended: Latencies,
+    intended: Latencies,
     /// Puts that were due but never sent, because the queue (one slot per client) was full.
-    pub(super) skipped: u64,
+    skipped: u64,
     /// The sum of the latencies in seconds, for the standard deviation.
     sum: f64,
     sum_of_squares: f64,
@@ -168,13 +166,15 @@ impl CallSource for Puts<'_> {
 }
 
 impl PutStats {
-    /// An error message if the server was lost.
-    pub(super) fn lost(&self) -> Option<String> {
+    /// An error if the server was lost.
+    pub(super) fn lost(&self) -> Option<Error> {
         let message = self.errors.keys().find(|message| message.starts_with("connection lost"));
         self.is_lost.then(|| {
             let count = measure::units::number(self.latencies.count() as f64);
             let why = message.map_or("connection lost", String::as_str);
-            format!("the server was lost after {count} puts: {why}; the results are partial")
+            Error::ServerLost(format!(
+                "the server was lost after {count} puts: {why}; the results are partial"
+            ))
         })
     }
 
@@ -225,21 +225,6 @@ impl PutStats {
             lines.extend(self.errors.iter().map(|(what, count)| format!("FAIL: ERROR({what}) -> {count}")));
         }
         lines
-    }
-
-    pub(super) fn results(&self, memory_bytes: Option<f64>) -> Results {
-        let count = |(what, count): (&String, &u64)| Count { what: what.clone(), count: *count };
-        Results {
-            seconds: self.duration.as_secs_f64(),
-            requests: self.latencies.count(),
-            per_second: self.per_second(),
-            latency: self.latencies.clone(),
-            latency_from_due: self.intended.clone(),
-            skipped: self.skipped,
-            deviation_seconds: self.deviation(),
-            failures: self.errors.iter().map(count).collect(),
-            memory_bytes,
-        }
     }
 }
 

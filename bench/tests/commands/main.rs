@@ -24,7 +24,6 @@ mod report;
 mod snapshot;
 mod ssd;
 mod stm;
-mod storage;
 mod watch;
 
 use std::io::{BufRead, BufReader, Read};

@@ -1,6 +1,7 @@
 //! No load writes among the keys of an application or compacts their history, unless it is told to.
 
 use crate::fake::{Fake, Faults};
+use crate::presets::{assert_fails, check};
 use crate::{assert_error, command, load_line, measured};
 
 #[test]
@@ -61,11 +62,12 @@ fn a_load_that_compacts_or_defragments_rejects_any_other_key() {
     for other in ["/app/mode", "/registry0"] {
         let fake = Fake::start(Faults::default());
         fake.put(other);
-        for line in ["kubernetes", "perf --auto-compact", "datascale --auto-defrag"] {
-            let mut load = command(&Vec::from_iter(line.split(' ')));
-            let output = load.args(["--endpoints", &fake.address.to_string()]).output().unwrap();
-            assert_error(&output, &format!("which has the key \"{other}\""));
-            assert_eq!(fake.keys(), [other], "{line}");
+        let output = command(&["kubernetes", "--endpoints", &fake.address.to_string()]).output().unwrap();
+        let expected = format!("which has the key \"{other}\"");
+        assert_error(&output, &expected);
+        for line in ["perf --auto-compact", "datascale --auto-defrag"] {
+            assert_fails(&check(&fake.address.to_string(), line), &expected);
         }
+        assert_eq!(fake.keys(), [other]);
     }
 }
