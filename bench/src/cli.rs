@@ -12,7 +12,7 @@ use crate::measure::{note, print_line};
 use crate::recording::record;
 use crate::ssd::Arguments;
 use crate::ssd::report::Report;
-use crate::{cold, compare, etcd_flags, local_cluster, measure, report, server, ssd};
+use crate::{cold, etcd_flags, local_cluster, measure, report, ssd};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -60,37 +60,23 @@ enum Command {
     Replay(Box<Load<load::ReplayArguments>>),
     /// Lists, gets and puts of more data than the server's memory, and the latency of a cached key beside them.
     Cold(Box<cold::Arguments>),
-    /// Saves a server's keys and then their changes to a file, for `replay` and `compare --replay`. It only reads.
+    /// Saves a server's keys and then their changes to a file, for `replay`. It only reads.
     Record(Box<record::Arguments>),
     /// Drives an SSD through the engine: durable commits and uncached reads, their share of the device's ceilings, and
     /// the limit of each.
     #[command(after_help = SSD_HELP)]
     Ssd(Box<crate::ssd::Arguments>),
-    /// Compares two or more servers in turns on one disk: requests/s, latency, CPU, memory, bytes written.
-    #[command(after_help = COMPARE_HELP)]
-    Compare(Box<compare::Arguments>),
     /// Starts a cluster on this machine, prints its endpoints, and runs it until Ctrl-C.
     Cluster(local_cluster::Arguments),
     /// Shows a result file that --json wrote. Shows several runs of a load side by side, or joins the parts of one.
     #[command(after_help = REPORT_HELP)]
     Report(report::Arguments),
-    /// Kills the remaining servers if the parent process is killed.
-    #[command(hide = true, name = server::REAPER_COMMAND)]
-    CompareHeir,
 }
-
-const COMPARE_HELP: &str = "The shell runs each command, with {dir} replaced by a new directory, {client-port} and {peer-port} by free ports, \
-and {endpoint} by 127.0.0.1:PORT:\n  --b 'etcd --data-dir {dir}/data --listen-client-urls http://{endpoint} --advertise-client-urls http://{endpoint} \
---listen-peer-urls http://127.0.0.1:{peer-port}'\n\nWith --members the command runs once per member, with {name} and \
-{initial-cluster}. {flags} expands to all flags that a member without TLS needs:\n  --b 'etcd {flags}'\n\n\
-A command with https://{endpoint} is measured over TLS, with generated certificates: \
-{cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync or requests failed, 2 the request cannot be \
-carried out or a server exited midway, 130 interrupted.";
 
 const SSD_HELP: &str = "Exit codes: 0 measured; 1 the disk failed, was full, or returned stale or wrong data; 2 the request cannot be \
     carried out; 130 interrupted.";
 
-const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file is not a report, has a newer version, or is corrupt, \
+const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 a file is not a report, has a newer version, or is corrupt, \
     or the parts do not belong together.";
 
 /// Runs the command line of this process. The exit code is 0 if all requests succeeded, even if goals were missed; 2
@@ -132,13 +118,8 @@ pub fn run() -> ExitCode {
         Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
         Command::Ssd(arguments) => run_ssd(&arguments),
-        Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => local_cluster::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
-        Command::CompareHeir => {
-            server::run_reaper();
-            Ok(())
-        }
     };
     result.map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS)
 }

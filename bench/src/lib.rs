@@ -1,5 +1,14 @@
 //! The `graven-bench` binary, and the loads that `gravenctl` and `graven-disk` share with it.
 
+#![cfg_attr(
+    not(feature = "compare"),
+    expect(
+        dead_code,
+        unused_imports,
+        reason = "some items serve only graven-compare; the tests' build checks all"
+    )
+)]
+
 mod activity;
 mod calls;
 mod cli;
@@ -26,6 +35,8 @@ pub mod ssd;
 pub use activity::{Stage, StageTotals, Stages};
 pub use calls::Login;
 pub use cli::{definition, run};
+#[cfg(feature = "compare")]
+pub use compare::program::run as run_compare;
 pub use load::control_plane_writes;
 pub use preset::{CheckError, CheckRequest, EtcdCheck};
 pub use put_load::{PutFigures, PutLoad};

@@ -11,7 +11,7 @@ use clap::Args;
 use crate::client::Target;
 use crate::error::{Error, Result};
 use crate::measure::{DirOwner, Reserve, ScratchDir, SpaceGuard, SpaceNeed, Stop, WorkDir, note, print_line};
-use crate::server::{Cluster, MemberAddresses, Reaper, Server, find_program};
+use crate::server::{Cluster, MemberAddresses, Server, find_program};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
 
@@ -73,7 +73,6 @@ fn start(
     places: &[(Rc<ScratchDir>, MemberAddresses)],
     stop: &Stop,
 ) -> Result<Cluster> {
-    let reaper = Rc::new(Reaper::start()?);
     let programs =
         if arguments.server.is_empty() { &[find_program("graven")][..] } else { &arguments.server };
     let mut members = Vec::new();
@@ -84,7 +83,7 @@ fn start(
         command.args(addresses.flags(member_dir.path())).args(&arguments.flags);
         let flag = format!("--server {}", program.display());
         let target = Target::local(addresses.client, None);
-        members.push(Server::spawn(command, &flag, &addresses.name, target, Rc::clone(member_dir), &reaper)?);
+        members.push(Server::spawn(command, &flag, &addresses.name, target, Rc::clone(member_dir))?);
     }
     Cluster::form(members, stop)
 }

@@ -6,10 +6,13 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::compare::runs::Runs;
 use crate::document::{Document, FORMAT, VERSION, write_files, write_log};
 use crate::error::{Error, Result};
 use crate::measure::report::{Curve, Figure, Page, Percentiles, Section, Verdict};
-use crate::measure::{Format, Latencies, SavedReport, Tone, check_outputs_beside, print_line, read_text};
+use crate::measure::{
+    Format, Latencies, SavedReport, Tone, check_outputs_beside, print_line, read_text, write_output,
+};
 use crate::{compare, load, ssd};
 
 const KNOWN_KINDS: &str = "give a report of a load, ssd, compare, perf or datascale";
@@ -31,18 +34,22 @@ pub(crate) struct Arguments {
     hdr: Option<PathBuf>,
 }
 
-/// Fails with [`Error::Usage`] if a file is not a report, has a newer version or is corrupt, or if several files are not
-/// the parts of one load.
+/// Fails with [`Error::Usage`] if a file is not a report, has a newer version or is corrupt, or if several files are
+/// neither whole loads nor the parts of one.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let Arguments { files, json, html, hdr } = arguments;
     let outputs = [("--json", json.as_deref()), ("--html", html.as_deref()), ("--hdr", hdr.as_deref())];
     check_outputs_beside(files.iter().map(PathBuf::as_path), outputs)?;
     let [path] = &files[..] else {
-        let parts = files.iter().map(|path| match read(path)? {
+        let loads = files.iter().map(|path| match read(path)? {
             saved if saved.kind() == Some(load::KIND) => Ok((path.as_path(), saved.parse()?)),
             _ => Err(Error::Usage(format!("{} is not the report of a load: give it alone", path.display()))),
         });
-        return show(&load::join(parts.collect::<Result<_>>()?)?, arguments);
+        let loads: Vec<(&Path, load::Document)> = loads.collect::<Result<_>>()?;
+        if loads.iter().any(|(_, one)| one.load.part.is_some()) {
+            return show(&load::join(loads)?, arguments);
+        }
+        return show_runs(&Runs::new(loads), arguments);
     };
     let rejected = |what: String| Error::Usage(format!("{} {what}", path.display()));
     let saved = read(path)?;
@@ -76,6 +83,18 @@ fn show(document: &impl Document, arguments: &Arguments) -> Result<()> {
     }
     if arguments.html.is_none() && arguments.hdr.is_none() {
         document.print();
+    }
+    Ok(())
+}
+
+fn show_runs(runs: &Runs, arguments: &Arguments) -> Result<()> {
+    if arguments.json.is_some() || arguments.hdr.is_some() {
+        let what = "--json and --hdr need one run or its parts: leave them out, or give one file";
+        return Err(Error::Usage(what.to_owned()));
+    }
+    match &arguments.html {
+        Some(path) => write_output(path, runs.page().html())?,
+        None => runs.print(),
     }
     Ok(())
 }

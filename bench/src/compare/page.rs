@@ -1,12 +1,11 @@
 //! The HTML page of a comparison.
 
-use super::document::{Document, KindLatency, Load, Server};
-use super::{bytes, failover, maintenance, sustained, table};
+use super::{Document, KindLatency, Load, Server, distinct, table};
 use crate::measure::report::{
-    Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load as Point, Page, Percentiles, Scale,
-    Section, Verdict,
+    Bar, Bars, Curve, Fact, Figure, Knee, KneeSeries, Line, Lines, Load as Point, Page, Percentiles, Scale,
+    Section, Span, Verdict,
 };
-use crate::measure::{Tone, units};
+use crate::measure::{Table, Tone, units};
 
 /// A page with the ratios, the charts and the conditions of the measurement.
 pub(super) fn page(document: &Document) -> Page {
@@ -29,29 +28,16 @@ pub(super) fn page(document: &Document) -> Page {
         units::seconds(settings.duration_seconds),
         units::seconds(settings.warm_up_seconds)
     );
-    let mut sections = Vec::from_iter(maintenance::section(document));
-    sections.extend(
-        sustained::table(document).map(|table| Section::new("compacted", "With compaction").with(table)),
+    let mut sections = sections(&document.servers, table::all(document), beside_maintenance(document));
+    let commands =
+        Vec::from_iter(document.servers.iter().map(|server| Fact::new(&server.name, &server.command)));
+    let conditions = Section::new("conditions", "How it was measured");
+    sections.push(conditions.with(table::durability(document)).with(commands));
+    let data = format!(
+        "{} keys, values of {} bytes",
+        units::number(settings.key_space as f64),
+        settings.value_bytes
     );
-    sections.extend(table::kinds(document).map(|kinds| Section::new("kinds", "Reads and puts").with(kinds)));
-    sections.extend(table::limits(document).map(|table| Section::new("limits", "Limits").with(table)));
-    sections.extend(table::stages(document).map(|table| Section::new("stages", "Serial stages").with(table)));
-    sections.extend(bytes::table(document).map(|table| Section::new("bytes", "Bytes").with(table)));
-    sections.extend(
-        failover::table(document).map(|table| Section::new("failover", "Failures of the leader").with(table)),
-    );
-    for name in load_names(document) {
-        sections.push(if settings.rate.is_some() {
-            open_section(document, name)
-        } else {
-            section(document, name)
-        });
-    }
-    if table::each(document).next().is_some() {
-        sections.push(cost(document));
-        sections.push(Section::new("figures", "All results").with(table::loads(document)));
-    }
-    sections.push(conditions(document));
     Page {
         title: names.join(" and "),
         subtitle,
@@ -59,51 +45,62 @@ pub(super) fn page(document: &Document) -> Page {
         facts: vec![
             Fact::new("machine", document.machine.line()),
             Fact::new("disk", table::baseline(document)),
-            Fact::new(
-                "keys and values",
-                settings.replay.clone().unwrap_or_else(|| {
-                    format!(
-                        "{} keys, values of {} bytes",
-                        units::number(settings.key_space as f64),
-                        settings.value_bytes
-                    )
-                }),
-            ),
+            Fact::new("keys and values", settings.replay.clone().unwrap_or(data)),
             Fact::new("client", client).why("the load generator competes with the server for CPU"),
         ],
         sections,
-        footer: format!("graven-bench {} compare", document.program),
+        footer: format!("graven-compare {}", document.program),
     }
 }
 
+/// The tables, the charts of each load, those `over_time`, and the costs.
+pub(super) fn sections(
+    servers: &[Server],
+    tables: Vec<(&str, Table)>,
+    over_time: Vec<Figure>,
+) -> Vec<Section> {
+    let section =
+        |title: &str| Section::new(title.to_lowercase().replace(": ", "-").replace(' ', "-"), title);
+    let charts = |title: &str, figures: Vec<Figure>| figures.into_iter().fold(section(title), Section::with);
+    let mut sections = Vec::from_iter(tables.into_iter().map(|(title, table)| section(title).with(table)));
+    let names =
+        distinct(servers.iter().take(1).flat_map(|first| &first.loads).map(|load| load.name.as_str()));
+    sections.extend(names.into_iter().map(|name| charts(&format!("Load: {name}"), figures(servers, name))));
+    sections.extend([charts("Over time", over_time), charts("Resource usage of the server", costs(servers))]);
+    sections.retain(|section| !section.blocks.is_empty());
+    sections
+}
+
 fn verdict(document: &Document) -> Verdict {
-    let warnings: Vec<String> = table::early_end_text(document)
-        .into_iter()
-        .chain(table::leader_changes(document))
-        .chain(document.complaint.clone())
-        .collect();
+    let reasons = table::warnings(document);
     if document.has_non_durable_server() {
         let headline = "Not comparable: not every server makes puts durable".to_owned();
-        return Verdict { tone: Tone::Bad, headline, reasons: warnings, figures: Vec::new() };
+        return Verdict { tone: Tone::Bad, headline, reasons, figures: Vec::new() };
     }
-    let is_clean = warnings.is_empty() && disturbed(document).is_none();
-    let tone = if is_clean { Tone::Good } else { Tone::Warn };
-    let mut figures = Vec::new();
-    for (server, load, kind) in table::each_kind(document).filter(|(_, load, _)| load.rate.is_some()) {
-        if let Some(ratio) = kind.p50_ratio {
-            let first = &document.servers[0].name;
-            let name = format!("{} against {first}: p50 of {} in {}", server.name, kind.name, load.name);
-            figures.push(Fact::new(name, format!("{} x", table::ratio(document, server, ratio))));
-        }
+    let tone = if reasons.is_empty() && disturbed(document).is_none() { Tone::Good } else { Tone::Warn };
+    Verdict { tone, headline: headline(document), reasons, figures: ratios(&document.servers) }
+}
+
+/// Whether all loads are open loops at one rate, so that only their latencies differ.
+fn have_one_rate(servers: &[Server]) -> bool {
+    let mut rates = table::each(servers).map(|(_, load)| load.rate);
+    rates.next().flatten().is_some_and(|first| rates.all(|rate| rate == Some(first)))
+}
+
+/// The key figures: how the other servers compare with the first.
+pub(super) fn ratios(servers: &[Server]) -> Vec<Fact> {
+    let fact = |server: &Server, what: String, ratio: f64| {
+        let name = format!("{} against {}: {what}", server.name, servers[0].name);
+        let fact = Fact::new(name, format!("{} x", table::ratio(servers, server, ratio)));
+        (ratio.is_finite() && !std::ptr::eq(server, &servers[0])).then_some(fact)
+    };
+    if have_one_rate(servers) {
+        let p50 = |(server, load, kind): (&Server, &Load, &KindLatency)| {
+            fact(server, format!("p50 of {} in {}", kind.name, load.name), kind.p50_ratio?)
+        };
+        return table::each_kind(servers).filter_map(p50).collect();
     }
-    for (server, load) in table::each(document).filter(|(_, load)| load.rate.is_none()) {
-        if server.name != document.servers[0].name {
-            let name =
-                format!("{} against {}: {}", server.name, document.servers[0].name, table::name_of(load));
-            figures.push(Fact::new(name, format!("{} x", table::ratio(document, server, load.ratio))));
-        }
-    }
-    Verdict { tone, headline: headline(document), reasons: warnings, figures }
+    table::each(servers).filter_map(|(server, load)| fact(server, table::name_of(load), load.ratio)).collect()
 }
 
 /// A warning that names the servers without a stable turn, whose medians are not comparable.
@@ -118,127 +115,107 @@ fn disturbed(document: &Document) -> Option<String> {
     ))
 }
 
-/// Compares the fastest server with the slowest, on the first load at its highest client count.
 pub(super) fn headline(document: &Document) -> String {
-    if let Some(text) = disturbed(document) {
-        return text;
-    }
-    let Some(first) = document.servers.first().and_then(|server| server.loads.first()) else {
-        return match document.turns.iter().map(|turn| turn.failovers.len()).sum::<usize>() {
+    disturbed(document).or_else(|| conclusion(&document.servers)).unwrap_or_else(|| {
+        match document.turns.iter().map(|turn| turn.failovers.len()).sum::<usize>() {
             0 => "nothing was measured".to_owned(),
             count => format!("measured failures of a leader: {count}"),
-        };
-    };
-    if first.rate.is_some() {
-        return open_headline(document);
-    }
-    let same = |load: &&Load| load.name == first.name;
-    let clients = document.servers[0].loads.iter().filter(same).map(|load| load.clients).max();
-    let mut rates: Vec<(&Server, &Load)> = table::each(document)
-        .filter(|(_, load)| load.name == first.name && Some(load.clients) == clients)
-        .collect();
-    rates.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
-    match (rates.first(), rates.last()) {
-        (Some((fast, max)), Some((slow, min))) if fast.name != slow.name => format!(
-            "{}: {:.1} times the requests/s of {} at {}",
-            fast.name,
-            max.per_second / min.per_second,
-            slow.name,
-            table::name_of(max)
-        ),
-        _ => "only one server was measured".to_owned(),
-    }
-}
-
-/// Compares the latencies of the first load with puts, because all servers have the same throughput in an open loop.
-fn open_headline(document: &Document) -> String {
-    let puts = table::each_kind(document).find(|(_, _, kind)| kind.name == "put");
-    let Some((_, load, kind)) = puts.or_else(|| table::each_kind(document).next()) else {
-        return "nothing was measured".to_owned();
-    };
-    let same =
-        table::each_kind(document).filter(|(_, other, of)| other.name == load.name && of.name == kind.name);
-    let each: Vec<String> = same
-        .map(|(server, _, kind)| {
-            format!("{} {} ({:.1} syncs)", server.name, units::micros(kind.p50_us), kind.p50_syncs)
-        })
-        .collect();
-    format!("p50 of {} at {}: {}", kind.name, table::name_of(load), each.join(", "))
-}
-
-fn load_names(document: &Document) -> Vec<&str> {
-    let mut names: Vec<&str> = Vec::new();
-    for load in document.servers.iter().flat_map(|server| &server.loads) {
-        if !names.contains(&load.name.as_str()) {
-            names.push(&load.name);
         }
-    }
-    names
+    })
 }
 
-/// The section of one load: throughput, knee and tail latency.
-fn section(document: &Document, name: &str) -> Section {
-    let mine = || table::each(document).filter(|(_, load)| load.name == name);
-    let bar = |server: &Server, load: &Load, value, range| {
-        let tone = if server.name == document.servers[0].name { Tone::Strong } else { Tone::Plain };
-        Bar { name: format!("{}, {}", server.name, load.clients), value, range, tone }
-    };
-    let rates = mine().map(|(server, load)| {
-        bar(server, load, load.per_second, Some((load.least_per_second, load.most_per_second)))
-    });
-    let rates = Bars { unit: "requests/s".to_owned(), bars: rates.collect(), ..Bars::default() };
-    let tails = mine().map(|(server, load)| bar(server, load, load.p99_us, None)).collect();
-    let tails = Bars { unit: "us".to_owned(), bars: tails, scale: Scale::Log, ..Bars::default() };
-    let mut section = Section::new(name, format!("Load: {name}"))
-        .with(
-            Figure::new("Requests per second, by server and number of clients", rates)
-                .caption("Medians; whiskers from the slowest to the fastest round."),
-        )
-        .with(
-            Figure::new("99th percentile of the latency", tails)
-                .caption("Medians of the rounds, closed loop."),
-        );
-    let series: Vec<KneeSeries> = document.servers.iter().map(|server| knee_series(server, name)).collect();
-    if series.iter().all(|series| series.loads.len() > 1) {
-        let knee = Knee { unit: "requests/s".to_owned(), series };
-        section = section.with(
-            Figure::new("Throughput against latency", knee)
-                .caption("One point for each number of clients. Lower right is better."),
-        );
+/// Compares the fastest server with the slowest, on the first load at its highest client count. At one rate, it
+/// compares the latencies of the first load with puts. `None` without results.
+pub(super) fn conclusion(servers: &[Server]) -> Option<String> {
+    if have_one_rate(servers) {
+        let all = || table::each_kind(servers);
+        let (_, load, kind) = all().find(|(_, _, kind)| kind.name == "put").or_else(|| all().next())?;
+        let same = all().filter(|(_, other, of)| other.name == load.name && of.name == kind.name);
+        let each = Vec::from_iter(same.map(|(server, _, kind)| {
+            let syncs = kind.p50_syncs.map(|syncs| format!(" ({syncs:.1} syncs)")).unwrap_or_default();
+            format!("{} {}{syncs}", server.name, units::micros(kind.p50_us))
+        }));
+        return Some(format!("p50 of {} at {}: {}", kind.name, table::name_of(load), each.join(", ")));
     }
-    let max = mine().map(|(_, load)| load.clients).max();
-    let curves = mine()
-        .filter(|(_, load)| Some(load.clients) == max)
-        .map(|(server, load)| Curve { name: server.name.clone(), latencies: load.latency.clone() })
-        .collect();
-    let curves = Percentiles { curves, ..Percentiles::default() };
-    section.with(Figure::new(
-        format!("Latencies with {} clients, all rounds together", max.unwrap_or(0)),
-        curves,
-    ))
+    let heaviest = positions_of(servers, &servers.first()?.loads.first()?.name).pop()?;
+    let mut rates = Vec::from_iter(table::at(servers, heaviest).filter(|(_, load)| load.per_second > 0.0));
+    rates.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
+    let [(fast, max), .., (slow, min)] = rates[..] else { return None };
+    let (ratio, load) = (max.per_second / min.per_second, table::name_of(max));
+    Some(format!("{}: {ratio:.1} times the requests/s of {} at {load}", fast.name, slow.name))
 }
 
-/// The section of one load in an open loop: the latencies of each kind of request.
-fn open_section(document: &Document, name: &str) -> Section {
-    let figure = |title: &str, of: fn(&KindLatency) -> f64| {
-        let bar = |(server, _, kind): (&Server, &Load, &KindLatency)| {
-            let tone = if server.name == document.servers[0].name { Tone::Strong } else { Tone::Plain };
-            Bar { name: format!("{}: {}", kind.name, server.name), value: of(kind), range: None, tone }
+/// The positions of the first server's loads with this name, from the fewest clients to the most.
+fn positions_of(servers: &[Server], name: &str) -> Vec<usize> {
+    let mut positions =
+        Vec::from_iter(table::positions(servers).filter(|at| servers[0].loads[*at].name == name));
+    positions.sort_by_key(|at| servers[0].loads[*at].clients);
+    positions
+}
+
+/// The bars of the first server are emphasized.
+fn bar(servers: &[Server], server: &Server, name: String, value: f64) -> Bar {
+    let tone = if server.name == servers[0].name { Tone::Strong } else { Tone::Plain };
+    Bar { name, value, range: None, tone }
+}
+
+fn bars(unit: &str, bars: impl Iterator<Item = Bar>) -> Bars {
+    Bars { unit: unit.to_owned(), bars: bars.collect(), ..Bars::default() }
+}
+
+/// The charts of one load: its throughput, its knee and its latencies.
+fn figures(servers: &[Server], name: &str) -> Vec<Figure> {
+    let (positions, mut figures) = (positions_of(servers, name), Vec::new());
+    let mine = || positions.iter().flat_map(|position| table::at(servers, *position));
+    if have_one_rate(servers) {
+        let latencies = |of: fn(&KindLatency) -> f64| {
+            let kinds =
+                table::each_kind(servers).filter(|(_, load, _)| mine().any(|(_, own)| own.name == load.name));
+            let label = |server: &Server, kind: &KindLatency| format!("{}: {}", kind.name, server.name);
+            bars("us", kinds.map(|(server, _, kind)| bar(servers, server, label(server, kind), of(kind))))
         };
-        let bars = table::each_kind(document).filter(|(_, load, _)| load.name == name).map(bar).collect();
-        Figure::new(title, Bars { unit: "us".to_owned(), bars, ..Bars::default() })
-            .caption("Medians of the rounds, open loop.")
-    };
-    Section::new(name, format!("Load: {name}"))
-        .with(figure("Median latency", |kind| kind.p50_us))
-        .with(figure("99th percentile of the latency", |kind| kind.p99_us))
+        figures.push(Figure::new("Median latency", latencies(|kind| kind.p50_us)));
+        figures.push(Figure::new("99th percentile of the latency", latencies(|kind| kind.p99_us)));
+    } else {
+        let bar = |server: &Server, load: &Load, value| {
+            let clients = if positions.len() > 1 { format!(", {}", load.clients) } else { String::new() };
+            bar(servers, server, format!("{}{clients}", server.name), value)
+        };
+        let range =
+            |load: &Load| Some((load.least_per_second, load.most_per_second)).filter(|(min, max)| min < max);
+        let rates =
+            mine().map(|(server, load)| Bar { range: range(load), ..bar(server, load, load.per_second) });
+        let mut rates = Figure::new("Requests per second", bars("requests/s", rates));
+        if mine().any(|(_, load)| range(load).is_some()) {
+            rates = rates.caption("Medians; whiskers from the slowest to the fastest round.");
+        }
+        let tails = bars("us", mine().map(|(server, load)| bar(server, load, load.p99_us)));
+        figures.extend([
+            rates,
+            Figure::new("99th percentile of the latency", Bars { scale: Scale::Log, ..tails }),
+        ]);
+    }
+    if positions.len() > 1 {
+        let series = servers.iter().map(|server| knee_series(server, &positions)).collect();
+        let knee = Figure::new("Throughput against latency", Knee { unit: "requests/s".to_owned(), series });
+        figures.push(knee.caption("One point for each number of clients. Lower right is better."));
+    }
+    let heaviest = positions.last().into_iter().flat_map(|position| table::at(servers, *position));
+    let curves =
+        heaviest.map(|(server, load)| Curve { name: server.name.clone(), latencies: load.latency.clone() });
+    let curves =
+        Percentiles { curves: curves.filter(|one| one.latencies.count() > 0).collect(), thresholds: vec![] };
+    let caption = if positions.len() > 1 { "With the most clients, all rounds together." } else { "" };
+    figures.extend(
+        (!curves.curves.is_empty()).then(|| Figure::new("Latency by percentile", curves).caption(caption)),
+    );
+    figures
 }
 
 /// The knee is the lowest client count that reaches nearly the peak throughput. More clients only add latency.
-fn knee_series(server: &Server, name: &str) -> KneeSeries {
+fn knee_series(server: &Server, positions: &[usize]) -> KneeSeries {
     const KNEE_THRESHOLD: f64 = 0.9;
-    let mut loads: Vec<&Load> = server.loads.iter().filter(|load| load.name == name).collect();
-    loads.sort_by_key(|load| load.clients);
+    let loads = Vec::from_iter(positions.iter().filter_map(|position| server.loads.get(*position)));
     let point = |load: &&Load| Point {
         label: units::counted_plain(load.clients.into(), "client"),
         per_second: load.per_second,
@@ -249,47 +226,52 @@ fn knee_series(server: &Server, name: &str) -> KneeSeries {
     KneeSeries { name: server.name.clone(), loads: loads.iter().map(point).collect(), knee }
 }
 
-fn cost(document: &Document) -> Section {
-    let bars = |of: fn(&Load) -> Option<f64>| -> Vec<Bar> {
+fn costs(servers: &[Server]) -> Vec<Figure> {
+    let figure = |title: &str, unit: &str, of: fn(&Load) -> Option<f64>| {
         let bar = |(server, load): (&Server, &Load)| {
-            let name = format!("{}: {}", server.name, table::name_of(load));
-            let tone = if server.name == document.servers[0].name { Tone::Strong } else { Tone::Plain };
-            Some(Bar { name, value: of(load)?, range: None, tone })
+            Some(bar(servers, server, format!("{}: {}", server.name, table::name_of(load)), of(load)?))
         };
-        table::each(document).filter_map(bar).collect()
+        let bars = bars(unit, table::each(servers).filter_map(bar));
+        (!bars.bars.is_empty()).then(|| Figure::new(title, bars))
     };
-    let of = |unit: &str, bars| Bars { unit: unit.to_owned(), bars, ..Bars::default() };
-    let mut section = Section::new("cost", "Resource usage of the server").with(
-        Figure::new(
-            "Server CPU seconds per million requests",
-            of("s", bars(|load| Some(load.cpu_per_million))),
-        )
-        .caption("User and system time of all its processes."),
-    );
-    let switches = bars(|load| load.context_switches);
-    if !switches.is_empty() {
-        section =
-            section.with(Figure::new("Context switches per request, all threads", of("switches", switches)));
-    }
-    let written = bars(|load| load.written_bytes);
-    if !written.is_empty() {
-        section = section.with(Figure::new("Bytes written per put", of("B", written)));
-    }
-    section.with(Figure::new(
-        "Anonymous memory after each load, MiB",
-        of("MiB", bars(|load| Some(load.rss_anon_bytes / f64::from(1 << 20)))),
-    ))
+    let figures = [
+        figure("CPU seconds of all processes per million requests", "s", |load| load.cpu_per_million),
+        figure("Context switches per request, all threads", "switches", |load| load.context_switches),
+        figure("Bytes written per put", "B", |load| load.written_bytes),
+        figure("Anonymous memory after each load", "MiB", |load| {
+            Some(load.rss_anon_bytes? / f64::from(1 << 20))
+        }),
+    ];
+    figures.into_iter().flatten().collect()
 }
 
-fn conditions(document: &Document) -> Section {
-    let mut section = Section::new("conditions", "How it was measured").with(table::durability(document));
-    if let Some(complaint) = &document.complaint {
-        section = section.with(Block::Note(Tone::Warn, complaint.clone()));
+/// The chart of the loads `beside-...`, if there are any. Each load gets the time that its slowest server took.
+fn beside_maintenance(document: &Document) -> Vec<Figure> {
+    let line = |server: &Server| Line { name: server.name.clone(), points: Vec::new() };
+    let (mut lines, mut spans) = (Vec::from_iter(document.servers.iter().map(line)), Vec::<Span>::new());
+    for at in table::positions(&document.servers) {
+        let (start, mut span) = (spans.last().map_or(0.0, |last| last.to), None::<Span>);
+        for (server, line) in document.servers.iter().zip(&mut lines) {
+            let Some((_, beside)) = table::beside(document, server, at).next() else { continue };
+            let values = beside.put_p99_us_before.iter().chain(&beside.put_p99_us).chain(&[f64::NAN]);
+            let points = values.enumerate().map(|(second, p99)| (start + second as f64 + 0.5, *p99));
+            // A second without puts has a p99 of zero.
+            line.points.extend(points.filter(|(_, p99)| *p99 != 0.0));
+            let from = start + beside.put_p99_us_before.len() as f64;
+            let label = beside.name.trim_start_matches("beside-").to_owned();
+            let span = span.get_or_insert(Span { from, to: from, label });
+            span.to = span.to.max(from + beside.seconds.ceil());
+        }
+        spans.extend(span);
     }
-    let commands: Vec<Fact> = document
-        .servers
-        .iter()
-        .map(|server| Fact::new(server.name.clone(), server.command.clone()))
-        .collect();
-    section.with(commands).with(table::baseline(document))
+    if spans.is_empty() {
+        return Vec::new();
+    }
+    let lines = Lines { spans, scale: Scale::Log, ..over_time("us", lines) };
+    let caption = "The first counted turn of each server. Its line ends when it has finished the task.";
+    vec![Figure::new("p99 of the puts in each second", lines).caption(caption)]
+}
+
+pub(super) fn over_time(unit: &str, lines: Vec<Line>) -> Lines {
+    Lines { x: "seconds".to_owned(), unit: unit.to_owned(), lines, ..Lines::default() }
 }

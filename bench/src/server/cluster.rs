@@ -11,7 +11,10 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
+use api::etcdserverpb::{
+    MoveLeaderRequest, MoveLeaderResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
+};
+use prost::Message;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use super::{EXIT_GRACE, POLL_INTERVAL, START_TIMEOUT, Server};
@@ -129,41 +132,50 @@ impl Cluster {
 
     /// The index of the leader. Waits until there is exactly one.
     pub(crate) fn leader(&mut self, stop: &Stop) -> Result<usize> {
-        let begun = Instant::now();
-        loop {
-            let leads = |at: &usize| self.members.len() == 1 || is_leader(&self.members[*at].target);
-            let leaders: Vec<usize> = (0..self.members.len()).filter(leads).collect();
-            if let [leader] = leaders[..] {
-                return Ok(leader);
-            }
-            if begun.elapsed() > START_TIMEOUT {
-                return Err(Error::Wrong(format!(
-                    "{}: expected one leader, found {}",
-                    self.first().name,
-                    leaders.len()
-                )));
-            }
-            self.check()?;
-            stop.sleep(POLL_INTERVAL)?;
+        self.wait_for(stop, Cluster::find_leader)
+    }
+
+    fn find_leader(&self) -> Result<usize, String> {
+        let leads = |at: &usize| self.members.len() == 1 || is_leader(&self.members[*at].target);
+        match Vec::from_iter((0..self.members.len()).filter(leads))[..] {
+            [leader] => Ok(leader),
+            ref leaders => Err(format!("expected one leader, found {}", leaders.len())),
         }
     }
 
     /// Transfers the leadership to the member with index `to`, and waits until it leads.
     pub(crate) fn move_leader(&mut self, to: usize, stop: &Stop) -> Result<()> {
-        let begun = Instant::now();
-        loop {
-            let leader = self.leader(stop)?;
+        self.wait_for(stop, |cluster| {
+            let leader = cluster.find_leader()?;
             if leader == to {
                 return Ok(());
             }
-            let requested = request_transfer(&self.members[leader].target, &self.members[to].target);
-            if begun.elapsed() > START_TIMEOUT {
-                let why = requested.err().unwrap_or_else(|| "another member took over".to_owned());
-                let name = &self.first().name;
-                return Err(Error::Wrong(format!("{name}: cannot make member {} the leader: {why}", to + 1)));
+            let requested = request_transfer(&cluster.members[leader].target, &cluster.members[to].target);
+            let why = requested.err().unwrap_or_else(|| "another member took over".to_owned());
+            Err(format!("cannot make member {} the leader: {why}", to + 1))
+        })
+    }
+
+    /// Waits until a member serves a linearizable read.
+    pub(crate) fn wait_until_caught_up(&mut self, member: usize, stop: &Stop) -> Result<()> {
+        let request = RangeRequest { key: "graven-bench/".into(), ..RangeRequest::default() };
+        self.wait_for(stop, |cluster| {
+            let read = call::<RangeResponse>(&cluster.members[member].target, Method::Range, &request);
+            read.map(drop).map_err(|why| format!("member {} serves no read: {why}", member + 1))
+        })
+    }
+
+    /// Repeats `attempt` until it succeeds, a member exits, or [`START_TIMEOUT`] has passed.
+    fn wait_for<T>(&mut self, stop: &Stop, attempt: impl Fn(&Cluster) -> Result<T, String>) -> Result<T> {
+        let begun = Instant::now();
+        loop {
+            match attempt(self) {
+                Ok(found) => return Ok(found),
+                Err(why) if begun.elapsed() > START_TIMEOUT => {
+                    return Err(Error::Wrong(format!("{}: {why}", self.first().name)));
+                }
+                Err(_) => self.check().and_then(|()| stop.sleep(POLL_INTERVAL))?,
             }
-            self.check()?;
-            stop.sleep(POLL_INTERVAL)?;
         }
     }
 
@@ -197,13 +209,18 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         // Kill them: the data is discarded anyway, and a leader would wait for a leader transfer that has no quorum.
         if self.members.len() > 1 {
-            self.members.iter().for_each(|member| super::kill(member.group));
+            self.members.iter().for_each(|member| super::kill(member.group.id));
         }
     }
 }
 
+fn call<A: Message + Default>(member: &Target, method: Method, request: &impl Message) -> Result<A, String> {
+    let mut client = Client::connect(member, 1).map_err(|error| error.to_string())?;
+    call_unary(&mut client, 0, method, request).map_err(|failure| failure.to_string())
+}
+
 fn status(member: &Target) -> Option<StatusResponse> {
-    call_unary(&mut Client::connect(member, 1).ok()?, 0, Method::Status, &StatusRequest {}).ok()
+    call(member, Method::Status, &StatusRequest {}).ok()
 }
 
 fn is_leader(member: &Target) -> bool {
@@ -212,10 +229,8 @@ fn is_leader(member: &Target) -> bool {
 
 fn request_transfer(leader: &Target, to: &Target) -> Result<(), String> {
     let header = status(to).and_then(|status| status.header).ok_or("it does not report its status")?;
-    let mut client = Client::connect(leader, 1).map_err(|error| error.to_string())?;
-    let request = MoveLeaderRequest { target_id: header.member_id };
-    let response = call_unary::<MoveLeaderResponse>(&mut client, 0, Method::MoveLeader, &request);
-    response.map(drop).map_err(|failure| failure.to_string())
+    call::<MoveLeaderResponse>(leader, Method::MoveLeader, &MoveLeaderRequest { target_id: header.member_id })
+        .map(drop)
 }
 
 const READ_BYTES: usize = 64 << 10;

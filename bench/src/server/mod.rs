@@ -1,13 +1,13 @@
 //! Server processes started by a measurement. Each has its own process group, which is stopped however the measurement
-//! ends ([`Reaper`]).
+//! ends ([`Group`]).
 
 mod cluster;
 
-use std::collections::{BTreeSet, VecDeque};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::collections::VecDeque;
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -39,17 +39,12 @@ const MAX_LINE_CHARS: usize = 300;
 /// A process group that serves etcd's API. It is stopped when dropped.
 pub(crate) struct Server {
     command: Command,
-    child: Child,
-    group: Pid,
+    group: Group,
     /// The flag that specified this server, for messages.
     flag: String,
     pub(crate) name: String,
     pub(crate) target: Target,
     pub(crate) version: String,
-    log_tail: LogTail,
-    reaper: Rc<Reaper>,
-    /// Kills the group after a panic.
-    _cleanup: PanicCleanup,
     /// The data from before each [`Server::rejoin_empty`].
     old_dirs: Vec<ScratchDir>,
     /// Declared last, so that the directory is removed after the processes have stopped.
@@ -64,48 +59,25 @@ impl Server {
         name: &str,
         target: Target,
         dir: impl Into<Rc<ScratchDir>>,
-        reaper: &Rc<Reaper>,
     ) -> Result<Server> {
         // With its own group, the server does not get the terminal's Ctrl-C, and its children can be stopped with it.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let (child, log_tail) = start(&mut command, flag)?;
-        let group = Pid::from_child(&child);
-        reaper.add(group);
-        let name = name.to_owned();
-        let version = String::new();
-        let (reaper, _cleanup) = (reaper.clone(), PanicCleanup::new(move || kill(group)));
-        Ok(Server {
-            command,
-            child,
-            group,
-            flag: flag.to_owned(),
-            name,
-            target,
-            version,
-            log_tail,
-            reaper,
-            _cleanup,
-            old_dirs: Vec::new(),
-            dir: dir.into(),
-        })
+        let group = Group::start(&mut command, flag)?;
+        let (flag, name, version) = (flag.to_owned(), name.to_owned(), String::new());
+        Ok(Server { command, group, flag, name, target, version, old_dirs: Vec::new(), dir: dir.into() })
     }
 
-    /// Starts the same command again, after [`Server::kill`] or [`Server::shut_down`].
+    /// Stops the server if it still runs, and starts the same command again.
     pub(crate) fn restart(&mut self) -> Result<()> {
-        self.stop();
-        self.reaper.remove(self.group);
-        (self.child, self.log_tail) = start(&mut self.command, &self.flag)?;
-        let group = Pid::from_child(&self.child);
-        self.group = group;
-        self.reaper.add(group);
-        self._cleanup = PanicCleanup::new(move || kill(group));
+        self.group.stop();
+        self.group = Group::start(&mut self.command, &self.flag)?;
         Ok(())
     }
 
     /// Starts the same command on an empty directory, as a member that was added to its cluster. The old files stay
     /// until the server is dropped, because deleting them would delay the other members on the same disk.
     pub(crate) fn rejoin_empty(&mut self) -> Result<()> {
-        self.stop();
+        self.group.stop();
         let dir = self.dir();
         let old = ScratchDir::create(dir.with_extension(format!("old-{}", self.old_dirs.len())))?;
         std::fs::rename(dir, old.path().join("data"))
@@ -118,29 +90,21 @@ impl Server {
 
     /// The next lines of the server's output that contain `text`, each with the time of its arrival.
     pub(crate) fn log_lines_with(&self, text: &'static str) -> Receiver<(Instant, String)> {
-        let ((sender, lines), mut log) = (channel(), self.log_tail.lock());
+        let ((sender, lines), mut log) = (channel(), self.group.log_tail.lock());
         log.subscriber = (log.open > 0).then_some((text, sender));
         lines
     }
 
-    /// Sends SIGKILL, and does not wait.
-    pub(crate) fn kill(&self) {
-        let _ = kill_process_group(self.group, Signal::KILL);
-    }
-
-    pub(crate) fn freeze(&self) {
-        let _ = kill_process_group(self.group, Signal::STOP);
-    }
-
-    pub(crate) fn resume(&self) {
-        let _ = kill_process_group(self.group, Signal::CONT);
+    /// Signals all of the server's processes, and does not wait.
+    pub(crate) fn signal(&self, signal: Signal) {
+        let _ = kill_process_group(self.group.id, signal);
     }
 
     /// Sends SIGTERM and waits for the exit. Returns the bytes that the processes have written since their start.
     pub(crate) fn shut_down(&mut self, stop: &Stop) -> Result<Option<u64>> {
         let mut processes: Vec<_> =
             self.processes().into_iter().map(|pid| (pid, process::written(pid))).collect();
-        let _ = kill_process_group(self.group, Signal::TERM);
+        self.signal(Signal::TERM);
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         loop {
             let is_running = processes.iter().any(|(pid, _)| process::usage(*pid).is_some());
@@ -183,7 +147,7 @@ impl Server {
                 Ok(true)
             }
             Err(why) if begun.elapsed() > START_TIMEOUT => {
-                let (flag, seconds, log) = (&self.flag, START_TIMEOUT.as_secs(), self.log_tail.last());
+                let (flag, seconds, log) = (&self.flag, START_TIMEOUT.as_secs(), self.group.log_tail.last());
                 Err(Error::Usage(format!(
                     "{flag}: does not respond {seconds} s after its start: {why}; {log}"
                 )))
@@ -193,11 +157,11 @@ impl Server {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.group.child.id()
     }
 
     pub(crate) fn processes(&self) -> Vec<u32> {
-        process::members(self.group)
+        process::members(self.group.id)
     }
 
     /// Fails with the last log lines if the server has exited.
@@ -212,46 +176,66 @@ impl Server {
 
     /// The exit status and the last log lines, if the server has exited.
     pub(crate) fn ended(&mut self) -> Option<String> {
-        let status = self.child.try_wait().ok()??;
+        let status = self.group.child.try_wait().ok()??;
         let exit = match (status.code(), status.signal()) {
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("signal {signal}"),
             (None, None) => "no status".to_owned(),
         };
-        Some(format!("{exit}; {}", self.log_tail.last()))
+        Some(format!("{exit}; {}", self.group.log_tail.last()))
+    }
+}
+
+/// The processes of one start of a server. They are stopped when it is dropped, and killed if this program is.
+struct Group {
+    child: Child,
+    id: Pid,
+    log_tail: LogTail,
+    /// A shell in a group of its own, which kills this one when its input closes. The pipe closes when this program
+    /// exits for any reason. `None` without a shell, as in a container, whose end stops all of its processes.
+    watchdog: Option<Child>,
+    /// Kills the group after a panic.
+    _cleanup: PanicCleanup,
+}
+
+impl Group {
+    fn start(command: &mut Command, flag: &str) -> Result<Group> {
+        let mut child =
+            command.spawn().map_err(|error| Error::Usage(format!("{flag}: cannot be started: {error}")))?;
+        let (id, log_tail) = (Pid::from_child(&child), LogTail::default());
+        log_tail.capture(child.stdout.take());
+        log_tail.capture(child.stderr.take());
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &format!("read line; kill -9 -{}", child.id())]).process_group(0);
+        let watchdog = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
+        Ok(Group { child, id, log_tail, watchdog, _cleanup: PanicCleanup::new(move || kill(id)) })
     }
 
     /// Sends SIGTERM to the group, and SIGKILL after [`STOP_TIMEOUT`].
     fn stop(&mut self) {
-        let _ = kill_process_group(self.group, Signal::TERM);
+        let _ = kill_process_group(self.id, Signal::TERM);
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline {
             // The group leader stays in the group until it is reaped.
             let _ = self.child.try_wait();
-            if test_kill_process_group(self.group).is_err() {
+            if test_kill_process_group(self.id).is_err() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        let _ = kill_process_group(self.group, Signal::KILL);
+        let _ = kill_process_group(self.id, Signal::KILL);
         let _ = self.child.wait();
     }
 }
 
-impl Drop for Server {
+impl Drop for Group {
     fn drop(&mut self) {
         self.stop();
-        self.reaper.remove(self.group);
+        if let Some(watchdog) = &mut self.watchdog {
+            let _ = watchdog.kill();
+            let _ = watchdog.wait();
+        }
     }
-}
-
-fn start(command: &mut Command, flag: &str) -> Result<(Child, LogTail)> {
-    let mut child =
-        command.spawn().map_err(|error| Error::Usage(format!("{flag}: cannot be started: {error}")))?;
-    let log_tail = LogTail::default();
-    log_tail.capture(child.stdout.take());
-    log_tail.capture(child.stderr.take());
-    Ok((child, log_tail))
 }
 
 /// The program `name` next to this binary, or else on the PATH.
@@ -324,94 +308,5 @@ impl LogTail {
 
     fn lock(&self) -> MutexGuard<'_, LogLines> {
         self.shared.0.lock().expect("the lock is not poisoned")
-    }
-}
-
-/// The hidden subcommand that runs the reaper.
-pub(crate) const REAPER_COMMAND: &str = "compare-heir";
-
-/// The reaper: a helper process that kills the servers if `graven-bench` is killed.
-///
-/// The servers run in their own process groups, so a signal that stops `graven-bench` does not reach them. The reaper
-/// is the same binary, also in its own group. It reads the server groups from a pipe. The pipe closes when the parent
-/// exits for any reason, and the reaper then kills the remaining groups.
-///
-/// It also exits when this handle is dropped.
-pub(crate) struct Reaper {
-    child: Child,
-    /// `None` after it is closed.
-    pipe: Option<ChildStdin>,
-}
-
-impl Reaper {
-    pub(crate) fn start() -> Result<Reaper> {
-        let failed = |error: io::Error| Error::Wrong(format!("cannot start the reaper process: {error}"));
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-        command
-            .arg(REAPER_COMMAND)
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let mut child = command.spawn().map_err(failed)?;
-        let pipe = child.stdin.take();
-        Ok(Reaper { child, pipe })
-    }
-
-    fn add(&self, group: Pid) {
-        self.notify('+', group);
-    }
-
-    fn remove(&self, group: Pid) {
-        self.notify('-', group);
-    }
-
-    fn notify(&self, what: char, group: Pid) {
-        // Errors are ignored, because the measurement works without a reaper.
-        if let Some(mut pipe) = self.pipe.as_ref() {
-            let _ = pipe.write_all(format!("{what}{}\n", group.as_raw_pid()).as_bytes());
-        }
-    }
-}
-
-impl Drop for Reaper {
-    fn drop(&mut self) {
-        self.pipe = None;
-        let _ = self.child.wait();
-    }
-}
-
-pub(crate) fn run_reaper() {
-    for group in groups(io::stdin().lock()) {
-        // The group may have just exited.
-        let _ = kill_process_group(group, Signal::KILL);
-    }
-}
-
-/// Reads the pipe to its end and returns the groups that are still registered.
-fn groups(pipe: impl BufRead) -> Vec<Pid> {
-    let mut left = BTreeSet::new();
-    for line in pipe.lines().map_while(std::result::Result::ok) {
-        let (what, number) = line.split_at_checked(1).unwrap_or_default();
-        // Killing group 1 would signal every process.
-        let Some(number) = number.parse::<i32>().ok().filter(|number| *number > 1) else { continue };
-        match what {
-            "+" => left.insert(number),
-            _ => left.remove(&number),
-        };
-    }
-    left.into_iter().filter_map(Pid::from_raw).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn skips_removed_groups_and_group_1() {
-        let left =
-            |pipe: &str| -> Vec<i32> { groups(pipe.as_bytes()).into_iter().map(Pid::as_raw_pid).collect() };
-        assert_eq!(left("+70\n+80\n-70\n+90\n"), [80, 90]);
-        assert_eq!(left("+1\n+0\n+-5\n+x\n\n-9\n"), [0; 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Multi-member clusters, started by `cluster` and by `compare`.
+//! Multi-member clusters, started by `cluster` and by `graven-compare`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -8,13 +8,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::compare::{compare, graven_command};
+use crate::compare::{compare, graven_command, wait_for_exit};
 use crate::{command, entries, send_ctrl_c, text};
 
 /// Flags that prevent a leader election on a busy machine.
 const TOLERANT_FLAGS: &str = "--election-timeout=3000 --disk-stall-warning=0";
 
-/// A command for `compare` that starts a member of a cluster.
+/// A command for `graven-compare` that starts a member of a cluster.
 pub(crate) fn graven_member() -> String {
     format!("{} {{flags}} --wal-segment-bytes=4194304 {TOLERANT_FLAGS}", server_binary().display())
 }
@@ -66,6 +66,19 @@ fn a_killed_member_keeps_its_data_and_restarts_with_the_printed_command() {
     drop(member);
     assert!(cluster.terminate().unwrap().success(), "{}", cluster.log());
     assert_eq!(entries(&dir.path().join("it's here")).len(), 0);
+}
+
+#[test]
+fn the_members_exit_if_the_cluster_is_killed() {
+    let dir = memory_dir();
+    let mut cluster = cluster(&dir).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(cluster.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let pids: Vec<u32> =
+        lines.filter_map(|line| line.split_once(", process ")?.1.parse().ok()).take(3).collect();
+    cluster.kill().unwrap();
+    cluster.wait().unwrap();
+    assert_eq!(pids.len(), 3);
+    pids.into_iter().for_each(wait_for_exit);
 }
 
 #[test]

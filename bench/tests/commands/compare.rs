@@ -1,4 +1,4 @@
-//! `compare`, against Graven and against the fake.
+//! `graven-compare`, against Graven and against the fake.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
@@ -9,11 +9,11 @@ use harness::test_support::{TIMEOUT, memory_dir, poll, server_binary};
 use serde_json::Value;
 
 use crate::fake::process as fake_process;
-use crate::{assert_error, command, entries, in_parallel, pause, send_ctrl_c, text};
+use crate::{assert_error, entries, graven_compare, in_parallel, pause, send_ctrl_c, text};
 
 /// A comparison in `dir` whose loads each run for `duration`.
 pub(crate) fn compare_for(duration: &str, dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
-    let mut command = command(&["compare", "--a", a, "--b", b, "--warm-up", "0", "--probe", "50ms"]);
+    let mut command = graven_compare(&["--a", a, "--b", b, "--warm-up", "0", "--probe", "50ms"]);
     command.args(["--duration", duration, "--dir"]).arg(dir).args(more);
     command
 }
@@ -90,7 +90,7 @@ fn reports_the_last_log_lines_of_a_server_that_dies() {
     assert_eq!(output.status.code(), Some(2), "{stderr}");
     let last = stderr.lines().last().unwrap();
     let code = format!("exit code {}", fake_process::EXIT_CODE);
-    assert!(last.starts_with("graven-bench: mortal: the server exited during a round"), "{stderr}");
+    assert!(last.starts_with("graven-compare: mortal: the server exited during a round"), "{stderr}");
     assert!(last.contains(&code) && last.contains(fake_process::LAST_LOG_LINE), "{stderr}");
     assert_eq!(entries(dir.path()), Vec::<String>::new());
 }
@@ -121,7 +121,7 @@ pub(crate) fn wait_for(lines: &mut impl Iterator<Item = std::io::Result<String>>
 }
 
 /// Waits until a process has exited, whether or not it was reaped.
-fn wait_for_exit(pid: u32) {
+pub(crate) fn wait_for_exit(pid: u32) {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     use rustix::process::{Pid, PidfdFlags, pidfd_open};
     let pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
@@ -396,7 +396,7 @@ mod long {
         let dir = memory_dir();
         let server = format!("test $(nproc) = 1 && {}", graven_command());
         let more = "--cores 1 --name-a one --rounds 1 --retries 0 --loads put --clients 16 --key-space 100";
-        let mut command = command(&["compare", "--a", &server, "--warm-up", "0", "--probe", "50ms"]);
+        let mut command = graven_compare(&["--a", &server, "--warm-up", "0", "--probe", "50ms"]);
         command.args(more.split(' ')).args(["--duration", "200ms", "--dir"]).arg(dir.path());
         let (document, _) = crate::measured(command, 0);
         assert_eq!(document["servers"][0]["cores"], 1);

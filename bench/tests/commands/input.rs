@@ -208,7 +208,6 @@ fn rejects_conflicting_options() {
     for arguments in [
         &[][..],
         &["putt"],
-        &["compare"],
         &["put", "--total", "5", "--duration", "5s"],
         &["put", "--fixed"],
         &["put", "--rate", "0"],
@@ -228,5 +227,12 @@ fn rejects_conflicting_options() {
         let known = arguments.first().filter(|name| **name != "putt");
         let command = known.map_or("graven-bench".to_owned(), |name| format!("graven-bench {name}"));
         assert!(message.ends_with(&format!("see {command} --help\n")), "{arguments:?}: {message}");
+    }
+}
+
+#[test]
+fn has_no_commands_for_developers() {
+    for name in ["storage", "storage-child", "perf", "datascale", "compare", "compare-heir"] {
+        assert!(rejected(&[name]).contains(&format!("unrecognized subcommand '{name}'")), "{name}");
     }
 }

@@ -1,5 +1,5 @@
-//! Runs the commands of `graven-bench` as a user does, against Graven and against a fake etcd. Only the tests
-//! in modules named `timed` depend on the speed of the machine.
+//! Runs the commands of `graven-bench` and `graven-compare` as a user does, against Graven and against a fake etcd.
+//! Only the tests in modules named `timed` depend on the speed of the machine.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -38,6 +38,12 @@ use serde_json::Value;
 
 fn command(arguments: &[&str]) -> Command {
     let mut command = Command::for_test(env!("CARGO_BIN_EXE_graven-bench"));
+    command.args(arguments).stdin(Stdio::null());
+    command
+}
+
+fn graven_compare(arguments: &[&str]) -> Command {
+    let mut command = Command::for_test(env!("CARGO_BIN_EXE_graven-compare"));
     command.args(arguments).stdin(Stdio::null());
     command
 }
@@ -106,7 +112,8 @@ fn assert_error(output: &Output, expected: &str) {
     let stderr = text(&output.stderr);
     assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(2), ""), "{stderr}");
     let last = stderr.lines().last().unwrap_or_default();
-    assert!(last.starts_with("graven-bench: ") && last.contains(expected), "{expected}: {stderr}");
+    let has_name = last.starts_with("graven-bench: ") || last.starts_with("graven-compare: ");
+    assert!(has_name && last.contains(expected), "{expected}: {stderr}");
 }
 
 /// Runs a command that must be rejected with a single line, and returns that line.

@@ -1,4 +1,4 @@
-//! The loads of `compare` that run beside maintenance.
+//! The loads of `graven-compare` that run beside maintenance.
 
 use harness::test_support::memory_dir;
 

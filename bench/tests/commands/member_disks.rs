@@ -1,4 +1,4 @@
-//! `compare` with a disk for each member, and in an open loop. The simulated disks need root and /dev/fuse.
+//! `graven-compare` with a disk for each member, and in an open loop. The simulated disks need root and /dev/fuse.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::cluster::graven_member;
 use crate::compare::{compare, compare_for, wait_for};
 use crate::fake::process as fake_process;
-use crate::{assert_error, command, entries, in_parallel, send_ctrl_c, text};
+use crate::{assert_error, command, entries, graven_compare, in_parallel, send_ctrl_c, text};
 
 fn on_layers(mut command: Command, sync_latency: &str) -> Command {
     command.args(["--sync-latency", sync_latency, "--layer"]).arg(binary("graven-layer"));
@@ -79,7 +79,7 @@ fn rejects_flags_that_do_not_fit_the_members() {
         ("--sync-latency 1ms --layer /nonexistent/layer", "--layer /nonexistent/layer: cannot be started"),
         ("--sync-latency 1ms --layer false", "--layer false: exited before it mounted"),
     ] {
-        let mut run = command(&["compare", "--a", line, "--b", line]);
+        let mut run = graven_compare(&["--a", line, "--b", line]);
         assert_error(&run.args(flags.split(' ')).current_dir(dir.path()).output().unwrap(), expected);
         assert_eq!(entries(dir.path()).len(), 0, "{flags}");
     }
@@ -194,7 +194,7 @@ mod long {
         let line = format!("echo {{dir}} > {}/{{name}}; {}", out.path().display(), graven_member());
         let flags = "--members 3 --rounds 1 --retries 0 --loads put --clients 2 --clients-at 1,3 --key-space 100 \
                      --warm-up 0 --duration 200ms --probe 50ms";
-        let mut run = command(&["compare", "--a", &line, "--b", &line, "--member-dirs", &paths.join(",")]);
+        let mut run = graven_compare(&["--a", &line, "--b", &line, "--member-dirs", &paths.join(",")]);
         let output = run.args(flags.split_whitespace()).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
         assert!(text(&output.stdout).contains("on the members' disks"), "{}", text(&output.stdout));

@@ -1,4 +1,4 @@
-//! `record` and `replay`, and the loads of `compare` that restart members.
+//! `record` and `replay`, and the loads of `graven-compare` that restart members.
 
 use std::collections::HashSet;
 use std::fs;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::cluster::graven_member;
 use crate::fake::watch::Fault;
 use crate::fake::{Fake, Faults};
-use crate::{assert_error, command, measured, rejected, send_ctrl_c, text};
+use crate::{assert_error, command, graven_compare, measured, rejected, send_ctrl_c, text};
 
 /// A key and its value. `None` is a deletion.
 type Change = (String, Option<String>);
@@ -211,7 +211,7 @@ fn record_ends_at_a_compaction_and_keeps_the_earlier_changes() {
 /// Compares two clusters with a relay between their members. Returns the first turn and stdout.
 fn compare_clusters(line: &str, more: &[&str]) -> (Value, String) {
     let dir = memory_dir();
-    let mut compare = command(&["compare", "--a", line, "--b", line]);
+    let mut compare = graven_compare(&["--a", line, "--b", line]);
     compare.args("--members 3 --rounds 1 --retries 0 --probe 50ms --round-trip 2ms".split(' '));
     compare.args(more).arg("--dir").arg(dir.path());
     let (document, output) = measured(compare, 0);

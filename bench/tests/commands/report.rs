@@ -8,7 +8,7 @@ use harness::test_support::memory_dir;
 use serde_json::{Value, json};
 
 use crate::fake::{Fake, Faults};
-use crate::{command, golden, load, measured, text};
+use crate::{assert_error, command, golden, load, measured, text};
 
 fn report(file: &Path, more: &[&str]) -> Output {
     command(&["report", file.to_str().unwrap()]).args(more).output().unwrap()
@@ -93,6 +93,92 @@ fn a_report_with_only_failures_of_the_leader_counts_them() {
     fs::write(&file, document.to_string()).unwrap();
     let output = report(&file, &[]);
     assert!(text(&output.stdout).contains("measured failures of a leader: 1"), "{}", text(&output.stdout));
+}
+
+#[test]
+fn a_report_of_a_check_keeps_its_fields_and_its_result() {
+    let (dir, mut document) = (memory_dir(), golden::document("perf-1"));
+    document["kind"] = json!("datascale");
+    document["lines"] = json!(["FAIL: too many errors"]);
+    let file = dir.path().join("datascale.json");
+    fs::write(&file, document.to_string()).unwrap();
+    let (copy, output) = measured(command(&["report", file.to_str().unwrap()]), 0);
+    assert_eq!(golden::fields(&copy), golden::expected("perf-1"));
+    let shown = text(&output.stdout);
+    assert!(
+        shown.starts_with("check datascale (load s)") && shown.ends_with("FAIL: too many errors\n"),
+        "{shown}"
+    );
+}
+
+/// `report` on the recorded load as `a.json`, and on a changed copy as `b.json`.
+fn two_runs(dir: &Path, change: impl Fn(&mut Value), more: &[&str]) -> Output {
+    let mut document = golden::document("load-1");
+    fs::write(dir.join("a.json"), document.to_string()).unwrap();
+    change(&mut document);
+    fs::write(dir.join("b.json"), document.to_string()).unwrap();
+    command(&["report", "a.json", "b.json"]).args(more).current_dir(dir).output().unwrap()
+}
+
+#[test]
+fn shows_runs_side_by_side_with_ratios() {
+    let dir = memory_dir();
+    let on_the_engine = |run: &mut Value| {
+        run["server"] = json!({"endpoints": [], "version": "", "tls": false, "name": "the engine"});
+        run["results"]["per_second"] = json!(2.5 * run["results"]["per_second"].as_f64().unwrap());
+        run["results"]["process"] = Value::Null;
+        run["load"]["seed"] = json!(12345);
+    };
+    let output = two_runs(dir.path(), on_the_engine, &[]);
+    let shown = text(&output.stdout);
+    for fragment in [
+        "b.json: the engine; mixed: ",
+        " 2.50 |",
+        "| p99 ratio |",
+        "b.json: 2.5 times the requests/s of a.json",
+    ] {
+        assert!(shown.contains(fragment), "{fragment} in {shown}{}", text(&output.stderr));
+    }
+    assert!(!shown.contains("CAUTION") && !shown.contains("stable turns"), "{shown}");
+
+    let output = two_runs(dir.path(), on_the_engine, &["--html", "page"]);
+    assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
+    let page = fs::read_to_string(dir.path().join("page")).unwrap();
+    for fragment in ["2.50 x", "Latency by percentile", "Requests started per second", "p99 in each second"] {
+        assert!(page.contains(fragment), "{fragment}");
+    }
+    for option in ["--json", "--hdr"] {
+        assert_error(
+            &two_runs(dir.path(), on_the_engine, &[option, "out", "--html", "out2"]),
+            "give one file",
+        );
+    }
+    assert_eq!(crate::entries(dir.path()), ["a.json", "b.json", "page"]);
+}
+
+#[test]
+fn says_why_two_runs_are_not_comparable() {
+    let dir = memory_dir();
+    let change = |run: &mut Value| {
+        run["load"]["key_space"] = json!(7);
+        run["load"]["rate"] = json!(50);
+        run["ending"] = json!("interrupted");
+        run["results"]["kinds"] = json!([]);
+        for field in ["requests", "per_second", "seconds"] {
+            run["results"][field] = json!(0);
+        }
+    };
+    let shown = text(&two_runs(dir.path(), change, &[]).stdout);
+    assert!(two_runs(dir.path(), change, &["--html", "page"]).status.success());
+    let page = fs::read_to_string(dir.path().join("page")).unwrap();
+    for fragment in [
+        "the settings differ: key space is ",
+        " in a.json, 7 in b.json",
+        "rate is not set in a.json, 50.0 in b.json",
+        "b.json: the load was interrupted",
+    ] {
+        assert!(shown.contains(fragment) && page.contains(fragment), "{fragment} in {shown}");
+    }
 }
 
 /// The JSON file is enough to reproduce the printed output, the HTML page and the histogram log.

@@ -1,4 +1,4 @@
-//! Runs the fake as a process that `compare` can start: the test binary itself, switched by environment variables.
+//! Runs the fake as a process that `graven-compare` can start: the test binary itself, switched by environment variables.
 //!
 //! The fake stores nothing on disk, so it also serves as a server that acknowledges puts before they are durable.
 
@@ -43,7 +43,7 @@ fn serve() {
         thread::spawn(move || {
             let (mut from, mut to) = (server, client);
             forward(&mut from, &mut to);
-            // If the fake has died, exit before closing the connection, so that `compare` sees the exit in time.
+            // If the fake has died, exit before closing the connection, so that `graven-compare` sees the exit in time.
             if TcpStream::connect(address).is_err() {
                 die();
             }

@@ -21,6 +21,7 @@ from .processes import CommandFailed, ProcessGroup, temp_dir
 BUILDS = {
     "graven": "graven-server",
     "graven-bench": "graven-bench",
+    "graven-compare": "graven-bench",
     "graven-disk": "graven-tools",
     "gravenctl": "graven-tools",
     "gravenutl": "graven-tools",
@@ -53,6 +54,8 @@ def find(arguments: argparse.Namespace, programs: list[str]) -> dict[str, Path]:
 
 def build(name: str) -> Path:
     command = ["cargo", "build", "--quiet", "--locked", "--release", "--package", BUILDS[name], "--bin", name]
+    if name == "graven-compare":
+        command.append("--features=compare")
     print(f"building {name}", file=sys.stderr)
     subprocess.run(command, cwd=REPOSITORY, check=True)
     target = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))

@@ -1,36 +1,31 @@
 //! One server's turn in a round: probe, start, parity check, loads, stop, probe.
 
 use std::cell::Cell;
+use std::fmt::Display;
 use std::path::Path;
 use std::process;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::arguments::{Arguments, KEY_BYTES, Workload};
-use super::bytes::{Meter, ReplayBytes};
+use super::arguments::{Arguments, KEY_BYTES, Workload, all_except};
+use super::bytes::Meter;
 use super::command::{Command, Substitutions};
 use super::cores::Affinity;
 use super::disks::{Disks, quorum_probe};
-use super::document::{KindSample, Placement, RoundResult, Sample};
-use super::maintenance::{self, Beside, Task};
-use super::parity::{ParitySample, SequentialPuts};
-use super::placement::all_except;
-use super::{command, failover, sustained};
+use super::{command, failover, maintenance, parity};
 use crate::activity::ActivityMeter;
-use crate::calls::drive;
-use crate::client::{Client, Target, tls_config};
+use crate::client::{Target, tls_config};
+use crate::compare::{self, Placement, ReplayBytes, RoundResult, Sample};
 use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, Ending, KeyFormat, Kind, Pace, Plan, ReplayLoad};
-use crate::measure;
-use crate::measure::machine::Counters;
-use crate::measure::{Progress, Stop};
+use crate::measure::{self, Progress, Stop, units};
 use crate::process::{ContextSwitches, usage_of_all};
-use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
+use crate::put_load;
+use crate::server::{Cluster, MemberAddresses, Relay, Server};
 
-/// The length of each idle window and each put window of the parity check.
-const PARITY_WINDOW: Duration = Duration::from_millis(250);
-/// The samples in the first round. A verdict uses those of all rounds, so each later round adds only one.
+/// Enough for the keys and for the history between two compactions at a million puts a second.
+const QUOTA_BYTES: u64 = 64 << 30;
+/// The samples of the parity check in the first round. Each later round adds one.
 const PARITY_SAMPLES: usize = 3;
 /// A turn in which the host takes more of the CPU time is repeated.
 const MAX_STEAL_SHARE: f64 = 0.05;
@@ -38,30 +33,73 @@ const FILL_CLIENTS: usize = 256;
 const FILL_CONNECTIONS: usize = 32;
 
 pub(super) struct Rounds<'a> {
-    pub(super) arguments: &'a Arguments,
-    pub(super) disks: Disks,
-    pub(super) reaper: Rc<Reaper>,
-    pub(super) stop: &'a Stop,
-    pub(super) progress: Progress,
-    pub(super) replay: Option<&'a ReplayLoad>,
+    arguments: &'a Arguments,
+    disks: Disks,
+    stop: &'a Stop,
+    progress: Progress,
+    replay: Option<&'a ReplayLoad>,
+    /// The puts of one client, from which all loads are derived.
+    puts: Plan,
     /// The loads so far in this turn, including the fill and the warm-ups.
-    pub(super) load_count: Cell<u64>,
+    load_count: Cell<u64>,
     /// The most threads that a load may use in this turn.
-    pub(super) client_threads: usize,
+    client_threads: usize,
 }
 
-/// What a server reports about itself.
-#[derive(Clone, Default)]
-pub(super) struct Version {
-    /// The version of etcd in its status.
-    pub(super) api: String,
-    /// Such as `Graven 0.4.0`, if its metrics could be read.
-    pub(super) program: Option<String>,
-}
+impl<'a> Rounds<'a> {
+    pub(super) fn new(
+        arguments: &'a Arguments,
+        disks: Disks,
+        replay: Option<&'a ReplayLoad>,
+        stop: &'a Stop,
+    ) -> Result<Rounds<'a>> {
+        let puts = Plan {
+            end: End::After(arguments.duration),
+            warm_up: Duration::ZERO,
+            key_format: if arguments.value_size.are_pods { KeyFormat::Kubernetes } else { KeyFormat::Plain },
+            key_size: KEY_BYTES,
+            key_space: arguments.key_space,
+            value_sizes: arguments.value_size,
+            seed: arguments.seed,
+            ..put_load::plan(&[
+                "--clients=1",
+                "--connections=1",
+                "--distribution=uniform",
+                "--allow-other-keys",
+            ])?
+        };
+        let (progress, load_count) = (Progress::new(1), Cell::new(0));
+        Ok(Rounds { arguments, disks, stop, progress, replay, puts, load_count, client_threads: 1 })
+    }
 
-impl Rounds<'_> {
-    /// Measures one server in a new directory. Also returns the version that it reports.
-    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(RoundResult, Version)> {
+    /// Runs all rounds, and notes the versions in `servers`. After an error, `turns` holds the results so far.
+    pub(super) fn run(
+        mut self,
+        commands: &[Command],
+        servers: &mut [compare::Server],
+        turns: &mut Vec<RoundResult>,
+    ) -> Result<()> {
+        let mut order = Vec::from_iter(commands.iter().zip(servers));
+        for round in 1..=self.arguments.rounds {
+            for (command, server) in &mut order {
+                for retries in 0..=self.arguments.retries {
+                    let mut turn = self.turn(round, command, server)?;
+                    turn.dropped = turn.moved && retries < self.arguments.retries;
+                    let turn = turns.push_mut(turn);
+                    if !turn.dropped {
+                        break;
+                    }
+                    let (name, reason) = (&command.name, instability(turn));
+                    self.progress.note(&format!("round {round}, {name}: {reason}; repeating the turn"));
+                }
+            }
+            order.reverse();
+        }
+        Ok(())
+    }
+
+    /// Measures one server in a new directory, and notes its version in `results`.
+    fn turn(&mut self, round: u32, command: &Command, results: &mut compare::Server) -> Result<RoundResult> {
         self.client_threads = command.cores.as_ref().map_or(1, |cores| cores.client_threads);
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
@@ -79,8 +117,13 @@ impl Rounds<'_> {
         drop(affinity);
         let affinity = cores.map(|cores| Affinity::set(&cores.client)).transpose()?;
         let leader = self.leader(&mut server)?;
-        let program = ActivityMeter::start(&server.target(&[leader])).and_then(|meter| meter.server_name());
-        let parity = self.parity(&mut server, leader, if round == 1 { PARITY_SAMPLES } else { 1 })?;
+        let target = server.target(&[leader]);
+        results.version.clone_from(&server.first().version);
+        results.program = ActivityMeter::start(&target).and_then(|meter| meter.server_name());
+        let parity = (0..if round == 1 { PARITY_SAMPLES } else { 1 })
+            .map(|_| parity::sample(&target, &self.disks, self.stop))
+            .collect::<Result<_>>()
+            .map_err(|error| self.blame(&mut server, &error))?;
         let steal_share = measure::steal_meter();
         let (mut samples, mut failovers, mut bytes) = (Vec::new(), Vec::new(), None);
         let loads = if let Some(replay) = self.replay {
@@ -112,7 +155,6 @@ impl Rounds<'_> {
         }
         let steal_share = Some(steal_share()).filter(|share| *share > MAX_STEAL_SHARE);
         server.check()?;
-        let version = Version { api: server.first().version.clone(), program };
         drop(server);
         drop(affinity);
         self.disks.cool_down(self.stop)?;
@@ -120,10 +162,9 @@ impl Rounds<'_> {
         let after = quorum_probe(&self.disks.probe(self.arguments.probe, self.stop)?);
         let member_probes = if self.arguments.has_member_disks() { probes } else { Vec::new() };
         let moved = before.differs_from(&after) || steal_share.is_some();
-        let server = command.name.clone();
-        let result = RoundResult {
+        Ok(RoundResult {
             round,
-            server,
+            server: command.name.clone(),
             before,
             after,
             member_probes,
@@ -134,15 +175,14 @@ impl Rounds<'_> {
             samples,
             failovers,
             bytes,
-        };
-        Ok((result, version))
+        })
     }
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
         let files = command.uses_tls().then(|| command::make_certificates(certificates)).transpose()?;
         let tls = files.as_ref().map(tls_config).transpose()?;
-        let has_task = self.arguments.loads.iter().any(|load| load.task().is_some());
-        let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(sustained::QUOTA_BYTES);
+        let has_task = self.arguments.loads.iter().any(|load| load.has_task());
+        let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(QUOTA_BYTES);
         let mut members = Vec::new();
         for (member, addresses) in reserved.iter().cloned().enumerate() {
             let dir = self.disks.scratch_dir(member, &addresses.name)?;
@@ -154,36 +194,9 @@ impl Rounds<'_> {
                 addresses,
                 quota_bytes,
             }));
-            members.push(Server::spawn(shell, &command.flag, &command.name, target, dir, &self.reaper)?);
+            members.push(Server::spawn(shell, &command.flag, &command.name, target, dir)?);
         }
         Cluster::form(members, self.stop)
-    }
-
-    /// Alternates idle windows and put windows, and reads the device's counters between them.
-    fn parity(&self, server: &mut Cluster, leader: usize, samples: usize) -> Result<Vec<ParitySample>> {
-        let counters = || self.disks.counters();
-        let between = |before: Option<Counters>, after: Option<Counters>| Some(after?.since(before?));
-        let mut turns = Vec::new();
-        for _ in 0..samples {
-            let first = counters();
-            self.stop.sleep(PARITY_WINDOW)?;
-            let second = counters();
-            let mut client = Client::connect(&server.target(&[leader]), 1)?;
-            let mut puts = SequentialPuts::new(Instant::now() + PARITY_WINDOW);
-            drive(&mut client, 1, self.stop, None, &mut puts)?;
-            let third = counters();
-            if let Some(why) = puts.failed {
-                server.check_after_failure()?;
-                return Err(Error::Wrong(format!("{}: a put failed: {why}", server.first().name)));
-            }
-            turns.push(ParitySample {
-                puts: puts.latencies.count(),
-                p50_us: puts.latencies.micros(0.5),
-                during: between(second, third),
-                rest: between(first, second),
-            });
-        }
-        Ok(turns)
     }
 
     /// Puts every key once.
@@ -193,7 +206,7 @@ impl Rounds<'_> {
             end: End::Total(self.arguments.key_space),
             clients: FILL_CLIENTS,
             connections: FILL_CONNECTIONS,
-            ..self.plan(server.target(&[leader]), Kind::Put)
+            ..self.puts(server, &[leader])
         };
         self.measure(server, &plan).map(drop)
     }
@@ -223,8 +236,8 @@ impl Rounds<'_> {
         let set_latency = |latency| slow.map_or(Ok(()), |slow| self.disks.set_sync_latency(slow, latency));
         set_latency(Some(self.arguments.slow_sync_latency))?;
         let plan = self.paced_plan(server, workload.kind(self.arguments.key_space), clients, &members);
-        if let Some(task) = workload.task() {
-            self.prepare(server, task, leader)?;
+        if workload.has_task() {
+            self.prepare(server, workload, leader)?;
         }
         if !self.arguments.warm_up.is_zero() {
             // The warm-up is a separate load, so that the server's resource usage can be read after it.
@@ -232,7 +245,7 @@ impl Rounds<'_> {
         }
         let mut sample = match workload {
             Workload::Sustained => self.sustained(server, &plan)?,
-            _ if let Some(task) = workload.task() => self.beside(server, &workload.name(), task, &plan)?,
+            _ if workload.has_task() => self.beside(server, workload, &plan)?,
             _ => self.sample(server, &workload.name(), &plan)?.0,
         };
         sample.placement = self.placement(server, &members, leader, slow)?;
@@ -241,15 +254,15 @@ impl Rounds<'_> {
     }
 
     /// Gives a task its work.
-    fn prepare(&self, server: &mut Cluster, task: Task, leader: usize) -> Result<()> {
+    fn prepare(&self, server: &mut Cluster, workload: Workload, leader: usize) -> Result<()> {
         let follows_compaction = self
             .arguments
             .loads
             .windows(2)
             .any(|pair| pair == [Workload::BesideCompaction, Workload::BesideDefrag]);
-        match task {
-            Task::Compaction => self.fill(server, leader)?,
-            Task::Defrag if !follows_compaction => {
+        match workload {
+            Workload::BesideCompaction => self.fill(server, leader)?,
+            Workload::BesideDefrag if !follows_compaction => {
                 self.fill(server, leader)?;
                 maintenance::compact(&server.target(&[leader]), self.stop)?;
             }
@@ -258,18 +271,19 @@ impl Rounds<'_> {
         maintenance::wait_until_idle(server, self.stop)
     }
 
-    fn beside(&self, server: &mut Cluster, name: &str, task: Task, plan: &Plan) -> Result<Sample> {
+    fn beside(&self, server: &mut Cluster, workload: Workload, plan: &Plan) -> Result<Sample> {
+        let name = &workload.name();
         let (mut sample, alone) = self.sample(server, &name.replace("beside", "before"), plan)?;
         let leader = server.leader(self.stop)?;
-        let one_client = self.plan(server.target(&[leader]), Kind::Put);
+        let one_client = self.puts(server, &[leader]);
         let plan = Plan {
             warm_up: self.arguments.warm_up,
-            end: End::After(Task::TIMEOUT),
+            end: End::After(maintenance::TASK_TIMEOUT),
             ..self.with_new_seed(plan)
         };
         let (trace, mut finished) = (Arc::<load::Trace>::default(), Ok(None));
         let measured = load::measure_during(&plan, &trace, self.stop, &mut || {
-            finished = task.run(server, leader, one_client.clone(), self.stop);
+            finished = maintenance::run(workload, server, leader, one_client.clone(), self.stop);
         });
         self.stop.check()?;
         let during = match measured {
@@ -280,13 +294,13 @@ impl Rounds<'_> {
         let finished =
             finished.map_err(|error| Error::Wrong(format!("{}, {name}: {error}", server.first().name)))?;
         if finished.is_none() {
-            let hint = if task == Task::Backup { "; Graven needs --backup-url" } else { "" };
+            let hint = if workload == Workload::BesideBackup { "; Graven needs --backup-url" } else { "" };
             measure::note(format_args!(
                 "{}: {name} is left out, because this server has no such task{hint}",
                 server.first().name
             ));
         }
-        sample.beside = finished.map(|task| Beside::new(name, &alone, &trace, &task));
+        sample.beside = finished.map(|task| task.results(name, &alone, &trace));
         sample.failures.extend(during.failures);
         Ok(sample)
     }
@@ -294,13 +308,12 @@ impl Rounds<'_> {
     fn sustained(&self, server: &mut Cluster, plan: &Plan) -> Result<Sample> {
         let load = || self.sample(server, &Workload::Sustained.name(), plan);
         let (measured, compactions) =
-            sustained::with_compactions(&plan.target, self.arguments.compact_every, load);
+            maintenance::with_compactions(&plan.target, self.arguments.compact_every, self.stop, load);
         let (sample, results) = measured?;
-        let compactions =
-            compactions.map_err(|error| Error::Wrong(format!("{}: {error}", server.first().name)))?;
+        let compactions = compactions.map_err(|error| self.blame(server, &error))?;
         let puts = results.kinds.first().map(|kind| &kind.timeline);
         let (worst_fraction, worst_of_median) =
-            puts.and_then(|puts| sustained::worst_fractions(puts, self.arguments.duration)).unzip();
+            puts.and_then(|puts| maintenance::worst_fractions(puts, self.arguments.duration)).unzip();
         Ok(Sample { compactions: Some(compactions), worst_fraction, worst_of_median, ..sample })
     }
 
@@ -352,7 +365,8 @@ impl Rounds<'_> {
             connections,
             threads: if is_divisible { self.client_threads.min(connections) } else { 1 },
             pace: rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second, is_fixed: false }),
-            ..self.plan(server.target(members), kind)
+            kind,
+            ..self.puts(server, members)
         }
     }
 
@@ -364,34 +378,17 @@ impl Rounds<'_> {
         let mut found = self.measure(server, plan)?;
         let (after, switches) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
         found.explain(meter);
-        let results = found.results;
-        let puts = results.kinds.iter().find(|kind| kind.name == "put");
+        let written = after.written_bytes.zip(before.written_bytes);
         let sample = Sample {
             name: name.to_owned(),
-            clients: plan.clients as u32,
-            connections: plan.connections,
-            rate: self.arguments.rate,
-            per_second: results.per_second,
-            requests: results.requests,
-            puts: puts.map_or(0, |kind| kind.timeline.total().count()),
-            kinds: KindSample::all_of(&results),
-            latency: results.latency.clone(),
-            failures: results.failures.clone(),
-            stages: results.stages.clone(),
-            limit: results.limit.clone(),
-            member: results.member,
-            cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
+            cpu_seconds: Some((after.cpu_seconds - before.cpu_seconds).max(0.0)),
             context_switches: Some(switches.since(&switches_before)),
-            client_cpu_us: results.client_cpu_us,
-            written_bytes: after
-                .written_bytes
-                .zip(before.written_bytes)
-                .map(|(after, before)| after.saturating_sub(before)),
-            rss_anon_bytes: after.rss_anon_bytes,
-            rss_file_bytes: after.rss_file_bytes,
-            ..Sample::default()
+            written_bytes: written.map(|(after, before)| after.saturating_sub(before)),
+            rss_anon_bytes: Some(after.rss_anon_bytes),
+            rss_file_bytes: Some(after.rss_file_bytes),
+            ..Sample::of(&found)
         };
-        Ok((sample, results))
+        Ok((sample, found.results))
     }
 
     fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {
@@ -412,51 +409,32 @@ impl Rounds<'_> {
         measured: Result<load::Document>,
     ) -> Result<load::Document> {
         self.stop.check()?;
-        // If the server has exited, report that instead of the error it caused.
-        let error_text = match &measured {
-            Ok(document) => document.error_text(),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(error_text) = error_text {
-            server.check_after_failure()?;
-            return Err(Error::Wrong(format!("{}: {error_text}", server.first().name)));
+        let document = measured.map_err(|error| self.blame(server, &error))?;
+        if let Some(text) = document.error_text() {
+            return Err(self.blame(server, &text));
         }
-        if let Some(warning) = measured.as_ref().ok().and_then(load::Document::pause_warning) {
+        if let Some(warning) = document.pause_warning() {
             measure::note(format_args!("{}, {}: {warning}", server.first().name, plan.kind.name()));
         }
-        measured
+        Ok(document)
     }
 
-    fn plan(&self, target: Target, kind: Kind) -> Plan {
-        Plan {
-            kind,
-            target,
-            targets_leader: false,
-            credentials: None,
-            process: None,
-            threads: 1,
-            connections: 1,
-            clients: 1,
-            pace: Pace::Closed,
-            end: End::After(self.arguments.duration),
-            trace: None,
-            part: load::Part::WHOLE,
-            start_at: None,
-            max_p99: None,
-            warm_up: Duration::ZERO,
-            key_format: if self.arguments.value_size.are_pods {
-                KeyFormat::Kubernetes
-            } else {
-                KeyFormat::Plain
-            },
-            key_size: KEY_BYTES,
-            key_space: self.arguments.key_space,
-            distribution: Distribution::Uniform,
-            value_sizes: self.arguments.value_size,
-            seed: self.arguments.seed,
-            fills: false,
-            checks_other_keys: false,
-            files: load::Files::default(),
-        }
+    /// The cause of a failure: Ctrl-C, the exit of a member, or else `error` with the server's name.
+    fn blame(&self, server: &mut Cluster, error: &dyn Display) -> Error {
+        let cause = self.stop.check().and_then(|()| server.check_after_failure()).err();
+        cause.unwrap_or_else(|| Error::Wrong(format!("{}: {error}", server.first().name)))
+    }
+
+    fn puts(&self, server: &Cluster, members: &[usize]) -> Plan {
+        Plan { target: server.target(members), ..self.puts.clone() }
+    }
+}
+
+/// Why a turn is not stable, if it is not.
+fn instability(turn: &RoundResult) -> String {
+    let [before, after] = [turn.before, turn.after].map(|probe| units::rounded(probe.per_second));
+    match turn.steal_share {
+        Some(share) => format!("the host took {} of the CPU time (steal)", units::percent(share)),
+        None => format!("the disk's baseline changed from {before} to {after} durable writes/s"),
     }
 }

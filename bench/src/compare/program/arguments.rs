@@ -1,15 +1,15 @@
-//! The flags of `compare`.
+//! The flags of `graven-compare`.
 
+use std::fmt;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::builder::ArgPredicate;
-use clap::{Args, ValueEnum};
+use clap::{Parser, ValueEnum};
 
 use super::command::{Command, check_dir, make_names_unique};
 use super::cores::Cores;
-use super::maintenance::Task;
-use super::placement::ClientsAt;
 use crate::error::{Error, Result};
 use crate::load::{Kind, OPEN_CLIENTS, ReadOptions, STAMP_BYTES, ValueSizes, WatchOptions, rate};
 use crate::measure::{check_outputs_beside, parse_duration, parse_duration_or_zero, value_name};
@@ -23,9 +23,18 @@ const MAX_WATCHED_KEYS: u64 = 10_000;
 /// Like three API servers.
 const WATCHERS_PER_KEY: u32 = 3;
 
-/// `graven-bench compare`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Arguments {
+const HELP: &str = "The shell runs each command, with {dir} replaced by a new directory, {client-port} and {peer-port} by free ports, \
+and {endpoint} by 127.0.0.1:PORT:\n  --b 'etcd --data-dir {dir}/data --listen-client-urls http://{endpoint} --advertise-client-urls http://{endpoint} \
+--listen-peer-urls http://127.0.0.1:{peer-port}'\n\nWith --members the command runs once per member, with {name} and \
+{initial-cluster}. {flags} expands to all flags that a member without TLS needs:\n  --b 'etcd {flags}'\n\n\
+A command with https://{endpoint} is measured over TLS, with generated certificates: \
+{cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync or requests failed, 2 the request cannot be \
+carried out or a server exited midway, 130 interrupted.";
+
+/// Compares two or more servers in turns on one disk: requests/s, latency, CPU, memory, bytes written.
+#[derive(Parser, Clone, Debug)]
+#[command(name = "graven-compare", version, after_help = HELP)]
+pub(super) struct Arguments {
     /// The command that starts the first server. It must contain {flags}, or else {dir}, {client-port} or {endpoint},
     /// and {peer-port}.
     #[arg(long, value_name = "CMD")]
@@ -99,7 +108,7 @@ pub(crate) struct Arguments {
         default_value = "put,range,mixed"
     )]
     pub(super) loads: Vec<Workload>,
-    /// Instead of --loads, write this file from `record` to an empty store, without a warm-up, and report the bytes
+    /// Instead of --loads, write this file from `graven-bench record` to an empty store, without a warm-up, and report the bytes
     /// written, stored and sent. --clients takes one number, by default 64.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["loads", "key_space", "value_size"])]
     pub(super) replay: Option<PathBuf>,
@@ -210,18 +219,9 @@ impl Workload {
         value_name(self)
     }
 
-    pub(super) fn task(self) -> Option<Task> {
-        match self {
-            Workload::BesideCompaction => Some(Task::Compaction),
-            Workload::BesideDefrag => Some(Task::Defrag),
-            Workload::BesideCheckpoint => Some(Task::Checkpoint),
-            Workload::BesideBackup => Some(Task::Backup),
-            Workload::BesideSnapshot => Some(Task::Snapshot),
-            Workload::BesideLists => Some(Task::Lists),
-            Workload::BesideNewFollower => Some(Task::NewFollower),
-            Workload::BesideBusyThread => Some(Task::BusyThread),
-            _ => None,
-        }
+    /// Whether the load runs beside a task of maintenance.
+    pub(super) fn has_task(self) -> bool {
+        self.name().starts_with("beside-")
     }
 
     pub(super) fn is_failover(self) -> bool {
@@ -247,17 +247,7 @@ impl Workload {
             Workload::RangeSerializable => {
                 Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
             }
-            Workload::Mixed
-            | Workload::MixedSlowFollower
-            | Workload::MixedSlowLeader
-            | Workload::BesideCompaction
-            | Workload::BesideDefrag
-            | Workload::BesideCheckpoint
-            | Workload::BesideBackup
-            | Workload::BesideSnapshot
-            | Workload::BesideLists
-            | Workload::BesideNewFollower
-            | Workload::BesideBusyThread => Kind::Mixed { reads: 0.5, options: ReadOptions::default() },
+            _ => Kind::Mixed { reads: 0.5, options: ReadOptions::default() },
         }
     }
 }
@@ -287,50 +277,23 @@ impl Arguments {
             .map(|(letter, line, name)| Command::parse(letter, line, name.as_deref()))
             .collect::<Result<Vec<Command>>>()?;
         make_names_unique(&mut commands);
-        if let Some(command) = commands.iter().find(|command| self.members > 1 && !command.forms_cluster()) {
-            let what = "has neither {flags} nor {initial-cluster}: its members would not find each other";
-            return Err(Error::Usage(format!("{}: {what}", command.flag)));
+        for command in &commands {
+            let lacks =
+                |what: &str| Err(Error::Usage(format!("{}: has neither {{flags}} nor {what}", command.flag)));
+            if self.members > 1 && !command.has("{initial-cluster}") {
+                return lacks("{initial-cluster}: its members would not find each other");
+            }
+            if self.round_trip.is_some() && !command.has("{advertised-peer-port}") {
+                return lacks("{advertised-peer-port}, which --round-trip needs");
+            }
         }
-        if self.members == 1 && self.loads.contains(&Workload::RangeFollowers) {
-            return Err(Error::Usage("--loads range-followers needs followers: give --members 3".to_owned()));
-        }
-        if let Some(command) =
-            commands.iter().find(|one| self.round_trip.is_some() && !one.advertises_relay())
-        {
-            let what = "has neither {flags} nor {advertised-peer-port}, which --round-trip needs";
-            return Err(Error::Usage(format!("{}: {what}", command.flag)));
-        }
-        if self.replay.is_some() && self.clients.len() > 1 {
-            return Err(Error::Usage(
-                "--replay needs an empty store: give one number as --clients".to_owned(),
-            ));
-        }
-        if self.is_sustained() && (self.loads.len() > 1 || self.client_counts().len() > 1) {
-            return Err(Error::Usage(
-                "--loads sustained needs an empty store: give no other load, and one number as --clients"
-                    .to_owned(),
-            ));
-        }
-        if let Some(load) = self.loads.iter().find(|load| load.task().is_some() && self.rate.is_none()) {
-            return Err(Error::Usage(format!("--loads {} is an open loop: give --rate", load.name())));
-        }
-        if self.loads.contains(&Workload::Watch) && self.value_size.min < STAMP_BYTES {
-            let what = "to identify the put of an event";
-            return Err(Error::Usage(format!(
-                "--loads watch needs a --value-size of at least {STAMP_BYTES} {what}"
-            )));
-        }
-        self.check_members().map_err(Error::Usage)?;
+        self.check_loads().and_then(|()| self.check_members()).map_err(Error::Usage)?;
         self.dirs().1.iter().try_for_each(|dir| check_dir(self.dirs().0, dir))?;
         let requested = [("--json", &self.json), ("--html", &self.html)];
         check_outputs_beside(
             self.replay.as_deref(),
             requested.map(|(option, path)| (option, path.as_deref())),
         )?;
-        let twice = |clients: &u32| self.clients.iter().filter(|other| *other == clients).count() > 1;
-        if let Some(clients) = self.clients.iter().find(|clients| twice(clients)) {
-            return Err(Error::Usage(format!("--clients has {clients} twice; give each number once")));
-        }
         self.on_cores(commands)
     }
 
@@ -344,6 +307,27 @@ impl Arguments {
         }
         let all = Cores::for_counts(counts)?;
         Ok(commands.iter().flat_map(|command| all.iter().map(move |cores| command.on(cores))).collect())
+    }
+
+    fn check_loads(&self) -> Result<(), String> {
+        if self.replay.is_some() && self.clients.len() > 1 {
+            return Err("--replay needs an empty store: give one number as --clients".to_owned());
+        }
+        if self.is_sustained() && (self.loads.len() > 1 || self.client_counts().len() > 1) {
+            let remedy = "give no other load, and one number as --clients";
+            return Err(format!("--loads sustained needs an empty store: {remedy}"));
+        }
+        if let Some(load) = self.loads.iter().find(|load| load.has_task() && self.rate.is_none()) {
+            return Err(format!("--loads {} is an open loop: give --rate", load.name()));
+        }
+        if self.loads.contains(&Workload::Watch) && self.value_size.min < STAMP_BYTES {
+            let why = "to identify the put of an event";
+            return Err(format!("--loads watch needs a --value-size of at least {STAMP_BYTES} {why}"));
+        }
+        let twice = |clients: &&u32| self.clients.iter().filter(|other| other == clients).count() > 1;
+        let repeated = self.clients.iter().find(twice);
+        repeated
+            .map_or(Ok(()), |clients| Err(format!("--clients has {clients} twice; give each number once")))
     }
 
     /// Checks the flags that depend on the number of members.
@@ -363,6 +347,9 @@ impl Arguments {
         }
         if let Some(leader) = self.leader.filter(|leader| *leader > self.members) {
             return Err(format!("--leader {leader}: there is no such member with --members {members}"));
+        }
+        if members == 1 && self.loads.contains(&Workload::RangeFollowers) {
+            return Err("--loads range-followers needs followers: give --members 3".to_owned());
         }
         if self.round_trip.is_some() && members == 1 {
             return Err("--round-trip needs a cluster: give --members 3".to_owned());
@@ -437,5 +424,83 @@ impl Arguments {
             return OPEN_CONNECTIONS * members;
         }
         clients.div_ceil(self.clients_per_connection) as usize
+    }
+}
+
+/// The value of `--clients-at`. Members are numbered from 1 on the command line and in results, and indexed from 0
+/// in the code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ClientsAt {
+    Leader,
+    Followers,
+    All,
+    Members(Vec<usize>),
+}
+
+impl ClientsAt {
+    pub(super) fn members(&self, leader: usize, count: usize) -> Vec<usize> {
+        match self {
+            ClientsAt::Leader => vec![leader],
+            ClientsAt::Followers => all_except(leader, count),
+            ClientsAt::All => (0..count).collect(),
+            ClientsAt::Members(members) => members.clone(),
+        }
+    }
+}
+
+impl FromStr for ClientsAt {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<ClientsAt, &'static str> {
+        match text {
+            "leader" => Ok(ClientsAt::Leader),
+            "followers" => Ok(ClientsAt::Followers),
+            "all" => Ok(ClientsAt::All),
+            _ => text
+                .split(',')
+                .map(|number| number.parse::<usize>().ok()?.checked_sub(1))
+                .collect::<Option<_>>()
+                .map(ClientsAt::Members)
+                .ok_or("give leader, followers, all, or member numbers such as 1,2"),
+        }
+    }
+}
+
+impl fmt::Display for ClientsAt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ClientsAt::Leader => f.write_str("leader"),
+            ClientsAt::Followers => f.write_str("followers"),
+            ClientsAt::All => f.write_str("all"),
+            ClientsAt::Members(members) => {
+                let numbers: Vec<String> = members.iter().map(|member| (member + 1).to_string()).collect();
+                f.write_str(&numbers.join(","))
+            }
+        }
+    }
+}
+
+pub(super) fn all_except(member: usize, count: usize) -> Vec<usize> {
+    (0..count).filter(|other| *other != member).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_members_by_role_or_number() {
+        for (text, members) in
+            [("leader", &[1][..]), ("followers", &[0, 2]), ("all", &[0, 1, 2]), ("3,1", &[2, 0])]
+        {
+            let clients_at: ClientsAt = text.parse().unwrap();
+            assert_eq!(
+                (clients_at.members(1, 3).as_slice(), clients_at.to_string().as_str()),
+                (members, text)
+            );
+        }
+        for text in ["", "0", "1,", "-1", "some"] {
+            assert!(text.parse::<ClientsAt>().is_err(), "{text:?}");
+        }
     }
 }

@@ -10,18 +10,20 @@
 //! not counted, the verdict is "unknown". Without a block device (tmpfs, network storage), latency can only disprove
 //! durability: no server syncs faster than its storage.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
-use prost::Message;
-use serde::{Deserialize, Serialize};
 
-use crate::calls::{CallResult, CallSource, NextCall};
-use crate::client::Method;
+use super::disks::Disks;
+use super::maintenance::call_on;
+use crate::client::{Client, Method, Target};
+use crate::compare::{Durability, ParitySample, Verdict, median};
 use crate::error::Result;
-use crate::measure::Latencies;
 use crate::measure::machine::{Counters, WriteCache};
+use crate::measure::{Latencies, Stop};
 
+/// The length of each idle window and each put window.
+const WINDOW: Duration = Duration::from_millis(250);
 /// The device operations per put that count as durable. Less than 1, because the block layer merges concurrent flushes.
 const MIN_OPS_PER_PUT: f64 = 0.8;
 /// If the background operations per put vary by more than this, the counters cannot prove durability.
@@ -31,36 +33,22 @@ const MAX_BACKGROUND_OPS: f64 = 0.25;
 /// A put faster than this fraction of the fastest probe's write latency did not wait for a durable write.
 const MIN_LATENCY_RATIO: f64 = 0.25;
 
-/// An idle window and a put window of the same length.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct ParitySample {
-    pub(super) puts: u64,
-    /// The median put latency, in microseconds.
-    pub(super) p50_us: f64,
-    /// The device's operations during the puts. `None` without a device.
-    pub(super) during: Option<Counters>,
-    /// The device's operations during the idle window.
-    pub(super) rest: Option<Counters>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Verdict {
-    /// Every put waited for the device.
-    Syncs,
-    /// Puts are acknowledged before they are durable.
-    DoesNotSync,
-    Unknown,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Durability {
-    pub(super) verdict: Verdict,
-    /// The evidence, in one sentence.
-    pub(super) how: String,
-    /// Device operations per put, with the background subtracted. `None` without a device.
-    pub(super) writes_each: Option<f64>,
-    pub(super) flushes_each: Option<f64>,
+/// Measures an idle window and a put window, and reads the device's counters around them.
+pub(super) fn sample(leader: &Target, disks: &Disks, stop: &Stop) -> Result<ParitySample> {
+    let (key, value) = (b"graven-bench/parity".to_vec().into(), vec![b'v'; 256].into());
+    let (request, mut latencies) = (PutRequest { key, value, ..PutRequest::default() }, Latencies::new());
+    let first = disks.counters();
+    stop.sleep(WINDOW)?;
+    let second = disks.counters();
+    let mut client = Client::connect(leader, 1)?;
+    let until = Instant::now() + WINDOW;
+    while let Some(sent) = Some(Instant::now()).filter(|now| *now < until) {
+        call_on(&mut client, Method::Put, &request, stop)?;
+        latencies.record(sent.elapsed());
+    }
+    let between = |before: Option<Counters>, after: Option<Counters>| Some(after?.since(before?));
+    let (rest, during) = (between(first, second), between(second, disks.counters()));
+    Ok(ParitySample { puts: latencies.count(), p50_us: latencies.micros(0.5), during, rest })
 }
 
 /// Judges a server by its samples from all rounds. `fastest_us` is the write latency of the fastest baseline probe.
@@ -71,13 +59,10 @@ pub(super) fn judge(samples: &[ParitySample], cache: WriteCache, fastest_us: f64
         .filter_map(|sample| Some((sample.puts as f64, sample.during?, sample.rest?)))
         .collect();
     let each = |which: fn(&Counters) -> u64| {
-        let more =
-            counted.iter().map(|(puts, during, rest)| (which(during) as f64 - which(rest) as f64) / puts);
-        median(more.collect())
+        median(counted.iter().map(|(puts, during, rest)| (which(during) as f64 - which(rest) as f64) / puts))
     };
     let (writes, flushes) = (each(|counters| counters.writes), each(|counters| counters.flushes));
-    let put_us =
-        median(samples.iter().filter(|sample| sample.puts > 0).map(|sample| sample.p50_us).collect());
+    let put_us = median(samples.iter().filter(|sample| sample.puts > 0).map(|sample| sample.p50_us));
     let found = |verdict, how| Durability { verdict, how, writes_each: writes, flushes_each: flushes };
 
     let (seen, what, which): (_, _, fn(&Counters) -> u64) = match cache {
@@ -95,7 +80,7 @@ pub(super) fn judge(samples: &[ParitySample], cache: WriteCache, fastest_us: f64
         }
         // The block layer merges concurrent flushes, so a subtraction can remove the server's own. Only the total can
         // disprove durability.
-        let total = median(counted.iter().map(|(puts, during, _)| which(during) as f64 / puts).collect());
+        let total = median(counted.iter().map(|(puts, during, _)| which(during) as f64 / puts));
         if total.is_some_and(|total| total < MIN_OPS_PER_PUT)
             && median(others).is_some_and(|others| others <= MAX_BACKGROUND_OPS)
         {
@@ -138,51 +123,12 @@ pub(super) fn durability_warning(servers: &[(&str, &Durability)]) -> Option<(Ver
     Some((Verdict::Unknown, format!("{names}: {what}")))
 }
 
-fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
-}
-
 fn interquartile_range(values: &[f64]) -> f64 {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);
     let at =
         |share: f64| values.get(((values.len() - 1) as f64 * share) as usize).copied().unwrap_or(f64::MAX);
     if values.is_empty() { f64::MAX } else { at(0.75) - at(0.25) }
-}
-
-/// The puts of the durability check: one at a time, until a deadline.
-pub(super) struct SequentialPuts {
-    until: Instant,
-    request: Vec<u8>,
-    pub(super) latencies: Latencies,
-    pub(super) failed: Option<String>,
-}
-
-impl SequentialPuts {
-    pub(super) fn new(until: Instant) -> SequentialPuts {
-        let (key, value) = (b"graven-bench/parity".to_vec().into(), vec![b'v'; 256].into());
-        let request = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
-        SequentialPuts { until, request, latencies: Latencies::new(), failed: None }
-    }
-}
-
-impl CallSource for SequentialPuts {
-    fn next(&mut self, _: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        if now >= self.until || self.failed.is_some() {
-            return Ok(NextCall::End);
-        }
-        message.extend_from_slice(&self.request);
-        Ok(NextCall::Call(Method::Put))
-    }
-
-    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        match done.response {
-            Ok(_) => self.latencies.record(done.at.saturating_duration_since(done.sent)),
-            Err(failure) => self.failed = Some(failure.to_string()),
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

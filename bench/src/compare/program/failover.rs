@@ -5,16 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
+use api::etcdserverpb::PutRequest;
 use prost::Message;
-use serde::{Deserialize, Serialize};
+use rustix::process::Signal;
 
-use super::arguments::{Arguments, Workload};
-use super::document::Document;
-use super::placement::all_except;
-use crate::client::{Client, Events, Method, Outcome, call_unary};
+use super::arguments::{Arguments, Workload, all_except};
+use crate::client::{Client, Events, Method, Outcome};
+use crate::compare::Failover;
 use crate::error::{Error, Result};
-use crate::measure::{Stop, Table, median, units};
+use crate::measure::Stop;
 use crate::server::Cluster;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
@@ -28,19 +27,6 @@ const SETTLE_TIME: Duration = Duration::from_millis(500);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const KEY: &[u8] = b"graven-bench/failover";
 
-/// One failure of a leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Failover {
-    /// The name of the load.
-    pub(super) name: String,
-    pub(super) clients: u32,
-    /// The longest time between two acknowledged writes, from the last one before the failure on.
-    pub(super) gap_us: f64,
-    /// Of the clients' requests, including failed ones.
-    pub(super) longest_us: f64,
-    pub(super) failed: u64,
-}
-
 /// Makes the leader fail once, and waits until it is a member again.
 pub(super) fn run(
     cluster: &mut Cluster,
@@ -53,17 +39,12 @@ pub(super) fn run(
     let mut client = Client::connect(&cluster.target(&survivors), survivors.len())?;
     let is_kill = workload == Workload::LeaderKilled;
     let member = &cluster.members[leader];
-    let fail = || if is_kill { member.kill() } else { member.freeze() };
-    let mut failover = Failover {
-        name: workload.name(),
-        clients: arguments.failover_clients,
-        gap_us: 0.0,
-        longest_us: 0.0,
-        failed: 0,
-    };
+    let fail = || member.signal(if is_kill { Signal::KILL } else { Signal::STOP });
+    let mut failover =
+        Failover { name: workload.name(), clients: arguments.failover_clients, ..Failover::default() };
     let measured = measure(&mut client, &mut failover, arguments.request_timeout, fail, stop);
     // Also after an error, because a frozen process does not react to SIGTERM.
-    member.resume();
+    member.signal(Signal::CONT);
     measured.map_err(|error| match error {
         Error::Wrong(text) => Error::Wrong(format!("{}: {text}", member.name)),
         error => error,
@@ -71,7 +52,7 @@ pub(super) fn run(
     if is_kill {
         cluster.members[leader].restart()?;
     }
-    wait_until_caught_up(cluster, leader, stop)?;
+    cluster.wait_until_caught_up(leader, stop)?;
     stop.sleep(SETTLE_TIME)?;
     Ok(failover)
 }
@@ -176,63 +157,4 @@ impl Failover {
 
 fn micros(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e6
-}
-
-/// Waits until a member serves a linearizable read.
-pub(super) fn wait_until_caught_up(cluster: &mut Cluster, member: usize, stop: &Stop) -> Result<()> {
-    let (request, begun) = (RangeRequest { key: KEY.into(), ..RangeRequest::default() }, Instant::now());
-    loop {
-        if let Ok(mut client) = Client::connect(&cluster.target(&[member]), 1)
-            && call_unary::<RangeResponse>(&mut client, 0, Method::Range, &request).is_ok()
-        {
-            return Ok(());
-        }
-        cluster.check()?;
-        if begun.elapsed() > RECOVERY_TIMEOUT {
-            let (name, seconds) = (&cluster.first().name, RECOVERY_TIMEOUT.as_secs());
-            return Err(Error::Wrong(format!(
-                "{name}: member {} serves no read after {seconds} s",
-                member + 1
-            )));
-        }
-        stop.sleep(BACKOFF)?;
-    }
-}
-
-/// One row for each load and server, over all failures of all rounds. `None` without these loads.
-pub(super) fn table(document: &Document) -> Option<Table> {
-    let right = [
-        "failures",
-        "time without a write",
-        "min",
-        "max",
-        "longest request",
-        "max",
-        "failed requests",
-        "max",
-    ];
-    let mut table = Table::labeled(2, ["load", "server"].into_iter().chain(right));
-    for name in [Workload::LeaderKilled, Workload::LeaderFrozen].map(Workload::name) {
-        for server in &document.servers {
-            let all = document.turns_of(server).flat_map(|turn| &turn.failovers);
-            let all: Vec<&Failover> = all.filter(|failover| failover.name == name).collect();
-            let Some(first) = all.first() else { continue };
-            let spread = |of: fn(&Failover) -> f64| {
-                let values: Vec<f64> = all.iter().map(|failover| of(failover)).collect();
-                let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().reduce(pick);
-                [median(&values), extreme(f64::min), extreme(f64::max)].map(Option::unwrap_or_default)
-            };
-            let mut cells = vec![
-                format!("{name}, {} clients", first.clients),
-                server.name.clone(),
-                all.len().to_string(),
-            ];
-            cells.extend(spread(|failover| failover.gap_us).map(units::micros));
-            let [longest, _, max_longest] = spread(|failover| failover.longest_us).map(units::micros);
-            let [failed, _, max_failed] = spread(|failover| failover.failed as f64).map(units::number);
-            cells.extend([longest, max_longest, failed, max_failed]);
-            table.row(cells);
-        }
-    }
-    (!table.is_empty()).then_some(table)
 }

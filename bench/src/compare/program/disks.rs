@@ -2,15 +2,20 @@
 //! `--sync-latency`). They are set up once, and all turns use them.
 
 use std::fs::{self, File};
+use std::io::{Read, Write};
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::arguments::Arguments;
-use super::layer::Layer;
 use crate::error::{Error, Result};
 use crate::measure::machine::{Counters, Device, Machine, WriteCache};
-use crate::measure::{DiskBaseline, Probe, ScratchDir, Stop, WorkDir, guard};
+use crate::measure::{DiskBaseline, PanicCleanup, Probe, ScratchDir, Stop, WorkDir, guard};
 use crate::server::find_program;
 
 /// The size of the file for baseline probes.
@@ -45,9 +50,9 @@ impl Disks {
         let mount = |(member, latency): (usize, Duration)| {
             let path = dirs[0].path().join(format!("disk{}", member + 1));
             let layer = Layer::mount(&program, path, latency, stop)?;
-            let disk = disk(layer.path().to_owned(), Some((layer, latency)))?;
+            let disk = disk(layer.path.clone(), Some((layer, latency)))?;
             if let (Some((layer, _)), Some(rate)) = (&disk.layer, arguments.byte_rate) {
-                layer.set_byte_rate(rate)?;
+                layer.set(&format!("byte-rate {}KiB/s\n", rate >> 10))?;
             }
             Ok(disk)
         };
@@ -95,7 +100,7 @@ impl Disks {
     /// Changes the sync latency of a member's layer. `None` restores the usual one.
     pub(super) fn set_sync_latency(&self, member: usize, latency: Option<Duration>) -> Result<()> {
         let (layer, usual) = self.disks[member].layer.as_ref().expect("slow members require --sync-latency");
-        layer.set_sync_latency(latency.unwrap_or(*usual))
+        layer.set(&format!("sync-latency {}ns\n", latency.unwrap_or(*usual).as_nanos()))
     }
 
     /// Waits until the disks have finished a server's I/O, so that the next probe measures only the disks.
@@ -124,7 +129,7 @@ impl Disks {
 
     /// The bytes written to all simulated disks. `None` for real disks, which other processes use too.
     pub(super) fn written_bytes(&self) -> Option<u64> {
-        self.disks.iter().map(|disk| disk.layer.as_ref()?.0.written_bytes()).sum()
+        self.disks.iter().map(|disk| disk.layer.as_ref()?.0.count("bytes")).sum()
     }
 
     /// Determines which of the [`Disks::counters`] show a durable write.
@@ -161,6 +166,118 @@ fn devices<'a>(paths: impl Iterator<Item = &'a Path>) -> Option<Vec<Device>> {
         }
     }
     Some(devices)
+}
+
+/// The file in the root of a mount that takes settings and shows counters.
+const CONTROL_FILE: &str = ".layer";
+/// How long the layer may take to mount, and to exit.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A disk with a chosen sync latency: a mount of `graven-layer`, which runs as a child process.
+///
+/// The layer unmounts on SIGTERM, which it also gets when its parent dies. If the layer dies instead, dropping the
+/// handle removes its mount.
+struct Layer {
+    child: Child,
+    path: PathBuf,
+    /// Unmounts after a panic.
+    _cleanup: PanicCleanup,
+}
+
+impl Layer {
+    /// Creates the mount point `path` and a backing directory next to it, and mounts. Syncs do not reach the disk below,
+    /// so they take only `sync_latency` and the layer's own time.
+    fn mount(program: &Path, path: PathBuf, sync_latency: Duration, stop: &Stop) -> Result<Layer> {
+        let rejected = |what: String| Error::Usage(format!("--layer {}: {what}", program.display()));
+        let backing = path.with_extension("backing");
+        for dir in [&path, &backing] {
+            fs::create_dir(dir).map_err(Error::io("create", dir))?;
+        }
+        // With its own group, the layer does not get the terminal's Ctrl-C and outlives the servers.
+        let child = Command::new(program)
+            .arg("mount")
+            .args([&backing, &path])
+            .args(["--backing-sync", "no", "--sync-latency", &format!("{}ns", sync_latency.as_nanos())])
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|error| {
+                rejected(format!("cannot be started: {error}; build it with cargo build -p graven-layer"))
+            })?;
+        let mount_point = path.clone();
+        let mut layer = Layer { child, path, _cleanup: PanicCleanup::new(move || detach(&mount_point)) };
+        let begun = Instant::now();
+        while !layer.path.join(CONTROL_FILE).exists() {
+            if let Ok(Some(status)) = layer.child.try_wait() {
+                return Err(rejected(format!(
+                    "exited before it mounted the disk ({status}): {}",
+                    layer.last_error()
+                )));
+            }
+            if begun.elapsed() > TIMEOUT {
+                return Err(rejected(format!("did not mount the disk within {} s", TIMEOUT.as_secs())));
+            }
+            stop.sleep(POLL_INTERVAL)?;
+        }
+        Ok(layer)
+    }
+
+    /// A counter of the layer, since the mount.
+    fn count(&self, name: &str) -> Option<u64> {
+        let status = fs::read_to_string(self.path.join(CONTROL_FILE)).ok()?;
+        status.lines().find_map(|line| line.strip_prefix(&format!("# {name} "))?.parse().ok())
+    }
+
+    fn set(&self, line: &str) -> Result<()> {
+        let control = self.path.join(CONTROL_FILE);
+        let file = fs::OpenOptions::new().write(true).open(&control);
+        let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
+        written.map_err(Error::io("write", &control))
+    }
+
+    /// Syncs and durable writes both count as flushes.
+    fn counters(&self) -> Option<Counters> {
+        Some(Counters {
+            writes: self.count("writes")?,
+            flushes: self.count("syncs")? + self.count("durable-writes")?,
+        })
+    }
+
+    /// The last line of stderr, after the layer has exited.
+    fn last_error(&mut self) -> String {
+        let mut text = String::new();
+        if let Some(mut stderr) = self.child.stderr.take() {
+            let _ = stderr.read_to_string(&mut text);
+        }
+        text.lines().last().unwrap_or("no message").to_owned()
+    }
+
+    fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+}
+
+impl Drop for Layer {
+    fn drop(&mut self) {
+        if self.is_running() {
+            let _ = kill_process(Pid::from_child(&self.child), Signal::TERM);
+        }
+        let begun = Instant::now();
+        while self.is_running() && begun.elapsed() < TIMEOUT {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        detach(&self.path);
+    }
+}
+
+fn detach(path: &Path) {
+    // This fails if the layer has already unmounted.
+    let _ = unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
 }
 
 #[cfg(test)]

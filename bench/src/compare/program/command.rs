@@ -61,29 +61,25 @@ impl Command {
                 "with {found}, a power cut loses acknowledged puts; compare servers that sync"
             ));
         }
-        let lacks = |placeholder| !line.contains(placeholder) && !line.contains("{flags}");
-        if lacks("{dir}") {
+        let name = name.map(str::to_owned).or_else(|| program(line)).unwrap_or_else(|| letter.to_string());
+        let command = Command { flag: flag.clone(), name, line: line.to_owned(), cores: None };
+        if !command.has("{dir}") {
             return wrong("has no {dir}: say where its data goes, as in --data-dir {dir}/data");
         }
-        if lacks("{client-port}") && lacks("{endpoint}") {
+        if !command.has("{client-port}") && !command.has("{endpoint}") {
             return wrong("has neither {client-port} nor {endpoint}: say where it listens for clients");
         }
         if let Some(other) = unknown_placeholder(line) {
             let known = PLACEHOLDERS.map(|placeholder| format!("{{{placeholder}}}")).join(", ");
             return wrong(&format!("{{{other}}} is not a placeholder; the placeholders are {known}"));
         }
-        if uses_tls(line) && !line.contains("{cert}") {
+        if command.uses_tls() && !line.contains("{cert}") {
             return wrong(
                 "listens at https:// and has no {cert}: pass it the generated certificate, as in --cert-file {cert} \
                  --key-file {key}",
             );
         }
-        let name = match name {
-            Some(name) if name.trim().is_empty() => return wrong("its name is empty"),
-            Some(name) => name.to_owned(),
-            None => program(line).unwrap_or_else(|| letter.to_string()),
-        };
-        Ok(Command { flag, name, line: line.to_owned(), cores: None })
+        if command.name.trim().is_empty() { wrong("its name is empty") } else { Ok(command) }
     }
 
     /// The same command, confined to some cores.
@@ -95,18 +91,16 @@ impl Command {
         }
     }
 
-    /// Whether several members started with this command form a cluster.
-    pub(super) fn forms_cluster(&self) -> bool {
-        self.line.contains("{flags}") || self.line.contains("{initial-cluster}")
+    /// Whether the command has this placeholder, or `{flags}`, which includes it.
+    pub(super) fn has(&self, placeholder: &str) -> bool {
+        self.line.contains(placeholder) || self.line.contains("{flags}")
     }
 
-    /// Whether the member tells the others the port of its relay.
-    pub(super) fn advertises_relay(&self) -> bool {
-        self.line.contains("{flags}") || self.line.contains("{advertised-peer-port}")
-    }
-
+    /// Whether an https URL contains the client port's placeholder.
     pub(super) fn uses_tls(&self) -> bool {
-        uses_tls(&self.line)
+        let ends = |c: char| c.is_whitespace() || "\"',".contains(c);
+        let mut urls = self.line.split("https://").skip(1).filter_map(|rest| rest.split(ends).next());
+        urls.any(|url| url.contains("{endpoint}") || url.contains("{client-port}"))
     }
 
     /// The shell command, with all placeholders replaced.
@@ -145,34 +139,13 @@ pub(super) fn check_dir(flag: &str, dir: &Path) -> Result<()> {
     }
 }
 
-/// Whether an https URL contains the client port's placeholder.
-fn uses_tls(line: &str) -> bool {
-    let ends = |c: char| c.is_whitespace() || "\"',".contains(c);
-    let urls = line.split("https://").skip(1).filter_map(|rest| rest.split(ends).next());
-    urls.into_iter().any(|url| url.contains("{endpoint}") || url.contains("{client-port}"))
-}
-
 /// Finds a word in braces that is neither a placeholder nor shell syntax (`${word}`, `{a,b}`).
 fn unknown_placeholder(line: &str) -> Option<&str> {
-    let mut rest = line;
-    let mut before = None;
-    while let Some(at) = rest.find('{') {
-        if at > 0 {
-            before = rest[..at].chars().next_back();
-        }
-        rest = &rest[at + 1..];
-        let end = rest.find(|c: char| !c.is_ascii_lowercase() && c != '-').unwrap_or(rest.len());
-        let word = &rest[..end];
-        if rest[end..].starts_with('}')
-            && !word.is_empty()
-            && before != Some('$')
-            && !PLACEHOLDERS.contains(&word)
-        {
-            return Some(word);
-        }
-        before = None;
-    }
-    None
+    line.match_indices('{').find_map(|(at, _)| {
+        let (word, _) = line[at + 1..].split_once('}')?;
+        let is_word = !word.is_empty() && word.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+        (is_word && !line[..at].ends_with('$') && !PLACEHOLDERS.contains(&word)).then_some(word)
+    })
 }
 
 /// The file name of the command's binary.
