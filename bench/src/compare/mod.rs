@@ -514,7 +514,7 @@ mod tests {
 
     use super::*;
 
-    fn sample(per_second: f64, ms: u64, cpu_seconds: Option<f64>) -> Sample {
+    fn sample(per_second: f64, ms: u64, cpu_seconds: f64) -> Sample {
         let mut latency = Latencies::new();
         latency.record_many(Duration::from_millis(ms), 100);
         let kind = |name: &str, us: u64| KindSample {

@@ -74,6 +74,8 @@ fn bytes(value: f64) -> String {
 fn loads(servers: &[Server], rounds: Option<u32>) -> Table {
     let row = |(server, load): (&Server, &Load)| {
         let stable = rounds.map(|rounds| format!("{} of {rounds}", server.quiet_rounds)).unwrap_or_default();
+        let is_first = std::ptr::eq(server, &servers[0]);
+        let relative = cell(load.ratio, |value| ratio(servers, server, value));
         let failed = (load.failed > 0).then_some(load.failed as f64);
         [
             ("load", name_of(load).into()),
@@ -82,7 +84,7 @@ fn loads(servers: &[Server], rounds: Option<u32>) -> Table {
             ("requests/s", Cell::new(rounded(load.per_second), Tone::Strong)),
             ("min", cell(rounds.and(Some(load.least_per_second)), rounded)),
             ("max", cell(rounds.and(Some(load.most_per_second)), rounded)),
-            ("ratio", cell(load.ratio, |value| ratio(servers, server, value))),
+            ("ratio", if is_first { Cell::new("1", Tone::Faint) } else { relative }),
             ("p50", cell(load.p50_us, micros)),
             ("p99", cell(load.p99_us, micros)),
             ("p99.9", cell(load.p999_us, micros)),

@@ -177,7 +177,10 @@ mod timed {
             ["--rounds", "1", "--retries", "0", "--loads", "put", "--clients", "1", "--name-b", "liar"];
         let output = on_layers(compare(dir.path(), &graven_member(), &fake, &flags), "1ms").output().unwrap();
         let stderr = text(&output.stderr);
-        assert!(stderr.contains("graven-bench: liar: acknowledges puts before they are durable"), "{stderr}");
+        assert!(
+            stderr.contains("graven-compare: liar: acknowledges puts before they are durable"),
+            "{stderr}"
+        );
         assert_eq!((output.status.code(), mounts(dir.path())), (Some(1), 0));
     }
 }

@@ -1,4 +1,5 @@
-//! Runs the fake as a process that `graven-compare` can start: the test binary itself, switched by environment variables.
+//! Runs the fake as a process that `graven-compare` can start: the test binary itself, switched by environment
+//! variables.
 //!
 //! The fake stores nothing on disk, so it also serves as a server that acknowledges puts before they are durable.
 
