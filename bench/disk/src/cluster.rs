@@ -107,6 +107,7 @@ fn read_member(path: &Path, doubts: &mut Vec<String>) -> Result<Member> {
     let request_us = one_client.map(|puts| puts.mean_us - puts.sync_us).filter(|us| *us > 0.0);
     let findings = time.iter().flat_map(|time| &time.findings);
     let reasons = [
+        document.check.as_ref().and_then(|check| check.lost_writes.clone()),
         document.quick.then(|| "a quick run is not reliable".to_owned()),
         (sync.count() < MIN_SYNCS).then(|| format!("{} syncs are too few for a p99", sync.count())),
         request_us

@@ -131,7 +131,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         Plausibility::CannotTell | Plausibility::Doubtful => {
             print_line(format_args!("Syncs are not verified. {reason}"));
         }
-        Plausibility::InMemory | Plausibility::Suspicious => {
+        Plausibility::InMemory | Plausibility::Suspicious | Plausibility::NoJournal => {
             print_line(format_args!("unfit: a power cut can lose acknowledged writes. {reason}"));
             return Ok(Outcome::Unfit);
         }

@@ -299,7 +299,7 @@ fn parse(stat: &str) -> Option<Counts> {
 /// Where a file system keeps its journal. If it is on another device, synced metadata also depends on that device.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Journal {
-    /// On its own device, or it has none.
+    /// On no other device. [`base::host::Journaling`] tells whether there is one at all.
     Inside,
     /// The `/sys` path of another device.
     On(PathBuf),

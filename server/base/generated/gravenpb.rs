@@ -195,6 +195,9 @@ pub struct MemberDetails {
     /// Within `RecentFacts.window_ms`.
     #[prost(message, repeated, tag = "109")]
     pub failed_requests: ::prost::alloc::vec::Vec<FailedRequests>,
+    /// The type, if the data directory or the log is on one at any layer.
+    #[prost(string, tag = "110")]
+    pub file_system_without_journal: ::prost::alloc::string::String,
     /// The snapshots that the member sends or receives now.
     #[prost(message, repeated, tag = "201")]
     pub transfers: ::prost::alloc::vec::Vec<Finding>,

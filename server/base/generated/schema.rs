@@ -635,6 +635,7 @@ Field { number: 106, name: "paused_ms", json_name: "pausedMs", kind: Kind::Uint6
 Field { number: 107, name: "leader_losses", json_name: "leaderLosses", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 108, name: "rejected_connections", json_name: "rejectedConnections", kind: Kind::Message(&GRAVENPB__REJECTEDCONNECTIONS), repeated: true, oneof: None },
 Field { number: 109, name: "failed_requests", json_name: "failedRequests", kind: Kind::Message(&GRAVENPB__FAILEDREQUESTS), repeated: true, oneof: None },
+Field { number: 110, name: "file_system_without_journal", json_name: "fileSystemWithoutJournal", kind: Kind::String, repeated: false, oneof: None },
 Field { number: 201, name: "transfers", json_name: "transfers", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
 Field { number: 203, name: "throttling", json_name: "throttling", kind: Kind::Message(&GRAVENPB__THROTTLING), repeated: true, oneof: None },
 ] };

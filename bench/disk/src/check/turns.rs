@@ -94,6 +94,7 @@ impl Plan {
         let (durability, reason) = crate::honesty::examine(dir, Duration::from_millis(400), stop)?;
         let mut disk = Measurement {
             in_memory: durability == Plausibility::InMemory,
+            lacks_journal: durability == Plausibility::NoJournal,
             syncs_doubted: durability == Plausibility::Doubtful,
             refused_call,
             ..Measurement::default()
@@ -101,7 +102,9 @@ impl Plan {
         match durability {
             Plausibility::Plausible => {}
             Plausibility::CannotTell | Plausibility::Doubtful => disk.unknown_durability = Some(reason),
-            Plausibility::InMemory | Plausibility::Suspicious => disk.lost_writes = Some(reason),
+            Plausibility::InMemory | Plausibility::Suspicious | Plausibility::NoJournal => {
+                disk.lost_writes = Some(reason)
+            }
         }
         let method = match self.method {
             Method::Auto => wal::probe(dir, &wal::OsIo::new(), Instant::now).picked,
@@ -212,6 +215,7 @@ impl Run<'_> {
             seconds: self.clock.now() - load_from,
             lost_writes: disk.lost_writes.clone(),
             in_memory: disk.in_memory,
+            lacks_journal: disk.lacks_journal,
             unknown_durability: disk.unknown_durability.clone(),
             syncs_doubted: disk.syncs_doubted,
             refused_call: disk.refused_call.clone(),

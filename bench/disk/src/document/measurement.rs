@@ -30,6 +30,9 @@ pub(crate) struct Measurement {
     /// Whether the reason for `lost_writes` is that the directory is in memory. Older reports lack this and the rest.
     #[serde(default)]
     pub(crate) in_memory: bool,
+    /// Whether that reason is a file system without a journal.
+    #[serde(default)]
+    pub(crate) lacks_journal: bool,
     /// Why it is unknown whether syncs reach the medium.
     pub(crate) unknown_durability: Option<String>,
     /// Whether `unknown_durability` has a sign that synced data can be lost.

@@ -81,6 +81,7 @@ fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
         })
     }));
     facts.extend(storage.mount.iter().flat_map(mount_facts));
+    facts.extend(storage.missing_journal.iter().map(|why| Fact::new("journal", "none", Level::Warning, why)));
     facts.extend(machine_facts(root, virtualized));
     facts.extend(limit_facts(root, &stack));
     facts

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use bench::measure::{Error, HOST, Result, Setup, guard, note, print_line, public_command, write_json};
+use bench::measure::{
+    Error, HOST, Result, Setup, Storage, guard, note, print_line, public_command, write_json,
+};
 use clap::Args;
 
 use super::cut::record::{self, RecordedRun, Runs};
@@ -87,15 +89,20 @@ fn judge(dir: &Path, runs: &Runs, options: &Arguments) -> Result<Outcome> {
     // With `--run`, the user has confirmed that later runs do not matter.
     let later: Vec<&RecordedRun> = runs.later(recorded).filter(|_| options.run.is_none()).collect();
     let conclusion = Conclusion::of(&verdict, &later, was_up);
-    let outcome = conclusion.outcome();
+    // Such a file system survives most cuts, so one that it has survived proves nothing.
+    let missing_journal = Storage::of(dir).missing_journal;
+    let outcome = if missing_journal.is_some() { Outcome::Unfit } else { conclusion.outcome() };
     let setup = Setup::of(dir);
     print_findings(&verdict, recorded, exists);
     print_line(setup.line());
     print_line(conclusion.text(&verdict));
+    missing_journal.iter().for_each(|reason| print_line(format_args!("unfit: {reason}")));
     if let Some(json) = &options.json {
-        write_json(&document(&verdict, recorded, &conclusion, &setup), json)?;
+        let mut document = document(&verdict, recorded, &conclusion, &setup);
+        document["missing_journal"] = missing_journal.into();
+        write_json(&document, json)?;
     }
-    if outcome == Outcome::Fit && options.clean && exists {
+    if conclusion.outcome() == Outcome::Fit && options.clean && exists {
         RunDir::open(&run_dir)?.remove()?;
     }
     Ok(outcome)

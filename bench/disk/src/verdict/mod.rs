@@ -62,7 +62,7 @@ pub(crate) fn conclude(
 fn unmet_basics(measurement: &Measurement) -> Vec<Requirement> {
     let missed = |what| requirement(what, "no".into(), "yes".into(), false);
     let mut unmet = Vec::from_iter(measurement.refused_call.as_ref().map(|_| missed("a member can start")));
-    let syncs = missed("syncs reach the medium");
+    let syncs = missed(if measurement.lacks_journal { "a journal" } else { "syncs reach the medium" });
     if measurement.lost_writes.is_some() {
         unmet.push(syncs);
     } else if measurement.syncs_doubted {

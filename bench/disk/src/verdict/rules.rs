@@ -62,6 +62,8 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
         let remedy = if measurement.in_memory {
             "give a directory on a disk"
+        } else if measurement.lacks_journal {
+            "use XFS, or ext4 with a journal, at every layer; `tune2fs -O has_journal` adds one"
         } else {
             "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do"
         };

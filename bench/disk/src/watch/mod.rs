@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::micros;
 use bench::measure::{
-    AlignedBuffer, DirOwner, Error, Latencies, Result, Stop, WalMethod, WorkDir, guard, note, parse_duration,
-    print_line,
+    AlignedBuffer, DirOwner, Error, Latencies, Result, Stop, Storage, WalMethod, WorkDir, guard, note,
+    parse_duration, print_line,
 };
 use clap::{ArgGroup, Args};
 use metrics::{Metrics, TextFile};
@@ -91,6 +91,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     if let Some(file) = &arguments.textfile {
         print_line(format_args!("writing to {}", file.display()));
+    }
+    if let Some(reason) = Storage::of(&arguments.dir).missing_journal {
+        note(format_args!("graven-disk: unfit: {reason}"));
     }
     let latencies = watch(arguments, dir.path().join("watch"), &metrics, textfile.as_ref(), &stop);
     drop(textfile);

@@ -17,6 +17,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use base::host::Journaling;
 use rustix::fs::{major, minor};
 
 use super::disks::{DeviceStack, Disk, Journal};
@@ -42,6 +43,8 @@ pub struct Storage {
     pub memory: Option<String>,
     /// A sentence on the layer that drops syncs.
     pub dropped_syncs: Option<String>,
+    /// A sentence on the file system that has no journal.
+    pub missing_journal: Option<String>,
     /// A sentence on the layer that cannot be followed.
     pub unknown: Option<String>,
     /// A sentence on a journal, a cache or an image that may lose synced data, and that this process cannot examine.
@@ -120,6 +123,7 @@ impl Storage {
             Some(mount) => self.note_dropped(flushes::disabled_by_option(root, mount, &devices)),
             None => self.note_unknown(&kind, "its mount is not visible here"),
         }
+        self.note_journaling(root, &kind, mount.as_ref(), devices.top.as_deref());
         if let Some(reason) = opaque_reason(&kind) {
             self.note_unknown(&kind, reason);
         }
@@ -131,7 +135,7 @@ impl Storage {
             };
         };
         if let Some(mount) = &mount {
-            self.note_journal(&kind, Journal::of(root, mount, device));
+            self.note_outer_journal(&kind, Journal::of(root, mount, device));
         }
         format!("{kind} on {}", self.follow_devices(root, &devices, depth))
     }
@@ -240,7 +244,28 @@ impl Storage {
         text
     }
 
-    fn note_journal(&mut self, kind: &str, journal: Journal) {
+    fn note_journaling(&mut self, root: &Path, kind: &str, mount: Option<&Mount>, device: Option<&Path>) {
+        // Without `/sys`, only the mount names the device.
+        let node = device.or(mount.and_then(Mount::public_source).map(Path::new));
+        let name = node.and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+        let layer = if name.is_empty() { kind.to_owned() } else { format!("{kind} on {name}") };
+        match Journaling::of(root, kind, mount.map_or(&[], |mount| &mount.options), &name) {
+            Journaling::Off => {
+                self.missing_journal.get_or_insert(format!(
+                    "The file system ({layer}) has no journal, so its repair after a power cut can drop synced files."
+                ));
+            }
+            // The records of other file systems are those of a server or a process, which is unknown storage.
+            Journaling::Unknown if device.is_some() || kind.starts_with("ext") => {
+                self.doubt.get_or_insert(format!(
+                    "The kernel does not tell whether the file system ({layer}) has a journal."
+                ));
+            }
+            Journaling::On | Journaling::Unknown => {}
+        }
+    }
+
+    fn note_outer_journal(&mut self, kind: &str, journal: Journal) {
         self.has_outer_journal |= journal != Journal::Inside;
         match journal {
             Journal::Inside => {}

@@ -18,6 +18,7 @@ impl Tree {
         tree.put("dm-0/dm/name", "SECRET-root");
         tree.put("dm-0/dm/uuid", "LVM-SECRET");
         tree.put("md0/md/level", "raid0");
+        fs::write(tree.path("proc/fs/ext4/dm-0/options"), "rw\ndata=ordered\n").unwrap();
         tree.link("sys/dev/block/253:0", "dm-0");
         tree.link("sys/block/dm-0/slaves/md0", "md0");
         for disk in disks {
@@ -101,6 +102,24 @@ fn finds_a_cache_that_the_kernel_was_told_not_to_flush() {
         tree.put(&format!("{disk}/{file}"), value);
         assert!(tree.storage("rw").dropped_syncs.unwrap().starts_with(disk));
     }
+}
+
+#[test]
+fn a_missing_journal_is_named_and_an_unknown_one_is_a_doubt() {
+    let tree = Tree::volume_on(&["sda"]);
+    let found = |kind| {
+        let storage = tree.storage_of(kind, "rw");
+        (
+            storage.missing_journal.is_some_and(|text| text.contains(" on dm-0) has no")),
+            storage.doubt.is_some(),
+        )
+    };
+    assert_eq!(found("ext4"), (false, false));
+    fs::remove_file(tree.path("proc/fs/ext4/dm-0/options")).unwrap();
+    assert_eq!(["ext4", "fuseblk"].map(found), [(false, true); 2]);
+    assert_eq!(["exfat", "xfs"].map(found), [(true, false), (false, false)]);
+    fs::write(tree.path("sys/fs/ext4/dm-0/journal_task"), "<none>\n").unwrap();
+    assert_eq!(found("ext4"), (true, false));
 }
 
 #[test]

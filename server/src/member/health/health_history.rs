@@ -288,15 +288,29 @@ impl Member {
 /// The details that do not change while the member runs.
 fn fixed_details(config: &Config) -> MemberDetails {
     let directories = config.storage.wal_dir.iter().cloned().chain([config.storage.data_dir.join("member")]);
+    let without_journal = directories.clone().find_map(|directory| warn_without_journal(&directory));
     let mut risks = directories.filter_map(|directory| Risk::of(&directory, &directory).ok().flatten());
     let ports = config.clients.listeners.iter().filter_map(|listener| listener.url.rsplit_once(':'));
     MemberDetails {
         settings: compared_settings(config),
         forces_new_cluster: config.cluster.force_new,
         temporary_file_system: risks.find(|risk| *risk != Risk::Data).map_or("", Risk::name).to_owned(),
+        file_system_without_journal: without_journal.unwrap_or_default(),
         client_ports: ports.filter_map(|(_, port)| Some(format!(":{}", port.parse::<u16>().ok()?))).collect(),
         ..MemberDetails::default()
     }
+}
+
+/// Returns the type of the file system. The line is routine for `doctor`, which has a finding of its own for it.
+fn warn_without_journal(directory: &Path) -> Option<String> {
+    let kind = base::host::file_system_without_journal(Path::new("/"), directory)?;
+    tracing::warn!(
+        name: "routine",
+        path = %base::files::shown(directory),
+        file_system = kind,
+        "the file system has no journal, so a power cut can lose all data; use XFS, or ext4 with a journal"
+    );
+    Some(kind)
 }
 
 /// Members of different releases compare these texts, so their form must not change.

@@ -69,7 +69,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(settings: &[(&str, &str)]) -> Fixture {
-        let (backing, mountpoint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        // `verify` also judges the file system, and that of the machine may have no journal.
+        let (backing, mountpoint) = (harness::test_support::memory_dir(), tempfile::tempdir().unwrap());
         let witness_dir = tempfile::tempdir().unwrap();
         let (_port, address) = reserve_port();
         let mut fixture =

@@ -41,9 +41,11 @@ fn run_to_the_verdict() -> anyhow::Result<()> {
     ]);
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure_puts_were_measured(&errors)?;
-    // No sync takes an hour, but on a busy machine there may be too few samples for a verdict.
+    // No sync takes an hour, but on a busy machine there may be too few samples for a verdict. The machine's file
+    // system may be unfit at any speed.
     let outcome = match output.status.code() {
         Some(0) => "fit",
+        Some(1) if text.contains("has no journal") => "unfit",
         Some(2) => "could not tell",
         other => panic!("{other:?}: {errors}\n{text}"),
     };

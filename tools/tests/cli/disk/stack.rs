@@ -9,15 +9,27 @@ mod timed {
 
     /// `overlay UPPER POINT [,OPTIONS]` and `image DIR POINT [,OPTIONS]` each mount a layer, as do `fuse COMMAND...
     /// POINT`, `fuse_overlay` and `journaled TYPE JOURNAL_DIR POINT`. The loop devices detach themselves when the mount
-    /// namespace ends.
+    /// namespace ends. `bare POINT [,OPTIONS] [FLAGS]` mounts an image that is made with these flags, by default
+    /// without a journal.
+    ///
+    /// The machine's own ext4 may have no journal, which would be the cause of every verdict. So the first lines make
+    /// the kernel's files show one, in this namespace.
     const FUNCTIONS: &str = r#"
+        echo data=ordered >options
+        for task in $(grep -ls '<none>' /sys/fs/ext4/[!l]*/journal_task); do
+            mount --bind /dev/null $task; mount --bind options /proc/fs/ext4/$(basename $(dirname $task))/options
+        done
+        bare() {
+            mkdir "$1"; truncate -s 400M bare; mkfs.ext4 -q ${3--O ^has_journal} bare
+            mount -o "loop,noinit_itable${2:-}" bare "$1"
+        }
         memory() { mkdir -p "$1"; mount -t tmpfs -o size=700m none "$1"; }
         overlay() {
             mkdir -p lower "$1/upper" "$1/work" "$2"
             mount -t overlay none -o "lowerdir=lower,upperdir=$1/upper,workdir=$1/work${3:-}" "$2"
         }
         image() {
-            mkdir -p "$1" "$2"; truncate -s 400M "$1/image"; mkfs.ext4 -q -O ^has_journal "$1/image"
+            mkdir -p "$1" "$2"; truncate -s 400M "$1/image"; mkfs.ext4 -q -E lazy_journal_init "$1/image"
             mount -o "loop,noinit_itable${3:-}" "$1/image" "$2"
         }
         fuse() { mkdir -p "${@: -1}"; "$@"; points="${@: -1} ${points:-}"; trap 'umount -l $points' EXIT; }
@@ -38,6 +50,8 @@ mod timed {
             trap 'echo "write back" >$cache' EXIT; echo "write through" >$cache
         }
     "#;
+    const ANY_PORTS: &str = "--listen-client-urls http://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0 \
+        --advertise-client-urls http://127.0.0.1:0";
     const SIZE: &str = "size --store-gib 1 --memory-gib 2 --copy-time 24h --file-mib 1 --duration 10ms";
     const CHECK: &str = "check --nodes 100 --duration 1s";
     const ENDURE: &str =
@@ -138,6 +152,64 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_file_system_without_a_journal_is_unfit_in_every_command_and_at_any_layer() {
+        let cause = "has no journal";
+        for command in [SIZE, QUALIFY, ENDURE, "honesty check", "check --find-nodes --duration 1s"] {
+            expect("bare d", command, 1, cause);
+        }
+        expect("bare d", CHECK, 1, "remedy: use XFS, or ext4 with a journal");
+        expect("bare d", "qualify --phases environment", 0, "!journal none");
+        for script in [
+            "bare d ,noload ''",
+            "mkdir d; truncate -s 100M i; mkfs.ext2 -q i; mount -t ext2 -o loop i d",
+            "bare a; image a d",
+            "bare a; overlay $PWD/a d",
+            "bare a; fuse bindfs a d",
+            // `/proc` tells it too.
+            "bare d; mount -t tmpfs none /sys",
+        ] {
+            expect(script, SIZE, 1, cause);
+        }
+        let as_user = r#"bare d; chmod 777 d; cp "$0" program; mount --bind . /mnt; mount --bind d /mnt/d; chmod 755 .
+            exec setpriv --reuid=65534 --regid=65534 --clear-groups /mnt/program honesty check /mnt/d"#;
+        expect(as_user, "", 1, cause);
+        expect_doubt(
+            "image . d; mount -t tmpfs none /sys/fs; mount -t tmpfs none /proc/fs",
+            CHECK,
+            "has a journal",
+        );
+
+        let watch = r#"bare d; "$0" watch d --textfile a.prom 2>notes & until [ -s notes ]; do sleep 0.01; done
+            kill $!; wait; cat notes; exit"#;
+        expect(watch, "", 0, cause);
+        let cut = r#"bare d; "$0" honesty witness --listen 127.0.0.1:0 --record record >said 2>&1 & trap "kill $!" EXIT
+            until address=$(grep -so '127.0.0.1:[0-9]*' said); do kill -0 $!; sleep 0.01; done
+            "$0" honesty write d --witness $address --size 32MiB --duration 1s"#;
+        expect(cut, "honesty verify --record record --no-reboot", 1, "are present unfit: The file system");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_member_and_doctor_warn_of_a_missing_journal() {
+        let (server, ctl) = (harness::test_support::server_binary(), env!("CARGO_BIN_EXE_gravenctl"));
+        for (stack, is_at_risk) in [("bare d", true), ("bare a; image a d", true), ("image . d", false)] {
+            let script = format!(
+                r#"{stack}; {server:?} --data-dir d/data {ANY_PORTS} 2>log & trap "kill -9 $!; wait" EXIT
+                until line=$(grep -s 'serving client traffic' log); do kill -0 $!; sleep 0.01; done
+                address=$(grep -o '127.0.0.1:[1-9][0-9]*' <<<$line); grep '"warn"' log || true
+                {ctl:?} doctor -w json --command-timeout 2m --dial-timeout 2m --endpoints $address; exit"#
+            );
+            let (_, text) = run(&script, "");
+            assert!(text.contains("\"findings\""), "{stack}: {text}");
+            for part in ["so a power cut can lose all data", "data-at-risk", "is on ext4 without a journal"] {
+                assert_eq!(text.contains(part), is_at_risk, "{stack}: {part} in {text}");
+            }
+            assert!(!text.contains(r#"the log has \"the file system has no journal"#), "{text}");
+        }
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn memory_beside_the_stack_does_not_count() {
         for script in [
             "memory lower; overlay $PWD d",
@@ -224,7 +296,7 @@ mod timed {
     #[ignore = "timed: run by .ci/run timed"]
     fn a_size_is_not_fit_by_the_page_cache_of_a_lower_layer() {
         let large =
-            "mkdir a; truncate -s 5G i; mkfs.ext4 -q -O ^has_journal i; mount -o loop,noinit_itable i a";
+            "mkdir a; truncate -s 5G i; mkfs.ext4 -q -E lazy_journal_init i; mount -o loop,noinit_itable i a";
         let direct = format!("{large}; losetup --direct-io=on $(device a)");
         expect(&format!("{large}; ln -s a d"), SIZE, 2, "could not tell whether the disk reads");
         expect(&format!("{direct}; fuse bindfs a d"), SIZE, 2, "the FUSE process writes and reads");
@@ -293,10 +365,8 @@ mod timed {
         let (_, text) = run(&mergerfs("partial"), CHECK);
         assert!(text.contains("Graven: ") && !text.contains("cannot start"), "{text}");
 
-        let urls = "--listen-client-urls http://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0 \
-            --advertise-client-urls http://127.0.0.1:0";
         let member =
-            format!("{script}; {:?} --data-dir d/data {urls}", harness::test_support::server_binary());
+            format!("{script}; {:?} --data-dir d/data {ANY_PORTS}", harness::test_support::server_binary());
         let (_, text) = run(&member, "--version");
         assert!(text.contains(cause) && !text.contains("ulimit"), "{text}");
     }

@@ -227,7 +227,7 @@ fn mounts(root: &Path) -> Option<Arc<[MountInfo]>> {
 }
 
 /// The kernel writes these characters of a path in octal. The names of systemd's groups often have a backslash.
-fn unescape(path: &str) -> String {
+pub(super) fn unescape(path: &str) -> String {
     path.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 

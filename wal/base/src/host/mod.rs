@@ -5,6 +5,7 @@
 
 mod cgroups;
 mod io_limits;
+mod journals;
 
 use std::io::Read as _;
 use std::path::Path;
@@ -20,6 +21,7 @@ use crate::files::open_to_read;
 
 pub use cgroups::{Cgroups, CpuQuota};
 pub use io_limits::{IoLimit, IoResource};
+pub use journals::{Journaling, file_system_without_journal};
 
 /// Parses a file of `/proc`: `read::<Stat>("/proc/self/stat")`.
 pub fn read<T: FromRead>(path: impl AsRef<Path>) -> Option<T> {

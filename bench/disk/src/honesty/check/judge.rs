@@ -14,6 +14,8 @@ pub(crate) enum Plausibility {
     /// Syncs do not reach the medium.
     Suspicious,
     InMemory,
+    /// The syncs may arrive, but the file system cannot find its files again.
+    NoJournal,
     /// The storage cannot be followed to a disk, or the evidence is inconclusive.
     CannotTell,
     /// As `CannotTell`, but there is a sign that synced data can be lost.
@@ -68,14 +70,16 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
 
 type RuleResult = Option<(Plausibility, String)>;
 
-/// A layer that is known to keep the data in memory, or to drop syncs.
-fn unsafe_layer(evidence: &Evidence) -> RuleResult {
-    match &evidence.storage.memory {
-        Some(memory) => {
-            Some((Plausibility::InMemory, format!("The data is on {memory}, which is in memory.")))
-        }
-        None => Some((Plausibility::Suspicious, evidence.storage.dropped_syncs.clone()?)),
-    }
+/// A layer that is known to keep the data in memory, to drop syncs, or to have no journal.
+fn unsafe_layer(Evidence { storage, .. }: &Evidence) -> RuleResult {
+    let memory =
+        storage.memory.as_ref().map(|memory| format!("The data is on {memory}, which is in memory."));
+    let causes = [
+        (Plausibility::InMemory, memory),
+        (Plausibility::Suspicious, storage.dropped_syncs.clone()),
+        (Plausibility::NoJournal, storage.missing_journal.clone()),
+    ];
+    causes.into_iter().find_map(|(result, reason)| Some((result, reason?)))
 }
 
 /// Where the kernel's counters are missing or meaningless, only the syncs themselves are evidence.

@@ -60,7 +60,9 @@ pub(super) fn run(dir: &Path) -> Result<Outcome> {
         Plausibility::Plausible => {
             (Outcome::Fit, "plausible: no problem found; only a power cut can prove durability")
         }
-        Plausibility::Suspicious | Plausibility::InMemory => (Outcome::Unfit, "suspicious: see above"),
+        Plausibility::Suspicious | Plausibility::InMemory | Plausibility::NoJournal => {
+            (Outcome::Unfit, "suspicious: see above")
+        }
         Plausibility::CannotTell | Plausibility::Doubtful => (
             Outcome::CouldNotTell,
             "cannot tell: see above; test with a power cut (graven-disk honesty write --help)",

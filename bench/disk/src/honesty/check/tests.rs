@@ -129,6 +129,7 @@ impl Machine {
         let mount =
             format!("30 1 8:1 / / {} shared:1 - {} {} rw", self.options, self.file_system, self.source);
         write(&root.join("proc/self/mountinfo"), &mount);
+        write(&root.join("sys/fs/ext4").join(place.file_name().unwrap()).join("journal_task"), "7");
         let flags = if self.virtualized { "flags : fpu hypervisor" } else { "flags : fpu" };
         write(&root.join("proc/cpuinfo"), &format!("processor : 0\n{flags}"));
         self.stat(&disk, 0, 0.0);

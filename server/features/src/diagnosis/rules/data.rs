@@ -51,10 +51,17 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
 }
 
 pub(super) fn at_risk(details: &MemberDetails) -> Option<Problem> {
-    let place =
-        Risk::from_name(&details.temporary_file_system).filter(|risk| *risk != Risk::Data)?.description();
-    let remedy = "Save a snapshot before you stop the member, then put --data-dir and --wal-dir on a \
-                  persistent volume.";
+    let temporary = Risk::from_name(&details.temporary_file_system).filter(|risk| *risk != Risk::Data);
+    let (place, volume) = match (temporary, details.file_system_without_journal.as_str()) {
+        (Some(risk), _) => (risk.description().to_owned(), "a persistent volume"),
+        (None, "") => return None,
+        (None, kind) => (
+            format!("{kind} without a journal, and a power cut can lose it"),
+            "XFS, or on ext4 with a journal",
+        ),
+    };
+    let remedy =
+        format!("Save a snapshot before you stop the member, then put --data-dir and --wal-dir on {volume}.");
     let cause = format!("the data directory or the log is on {place}");
     Some(Problem::new(Warning, "data-at-risk", cause, remedy))
 }

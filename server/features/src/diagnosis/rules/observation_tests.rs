@@ -61,6 +61,7 @@ fn thresholds() {
         }),
         ("Note data-not-compared [1]", |o| _ = o.data.insert(1, Err("timeout".into()))),
         ("Warning data-at-risk [1]", |o| o.details[0].temporary_file_system = "overlay".into()),
+        ("Warning data-at-risk [1]", |o| o.details[0].file_system_without_journal = "ext4".into()),
         ("Critical force-new-cluster [1]", |o| o.details[0].forces_new_cluster = true),
         ("Warning settings-differ [2]", |o| o.details[1].settings[0].value = "2".into()),
         ("Note settings-differ [2]", |o| o.details[1].settings[1].value = "2".into()),
