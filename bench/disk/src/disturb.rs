@@ -8,10 +8,9 @@
 //! | neighbor | appends and syncs 4 KiB as fast as possible, like another process on the same disk |
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,6 +23,8 @@ use wal::{Access, Io, Method, OsIo};
 
 use crate::commit::{Knee, Load, TestLog, load_cost};
 use crate::phase::{Context, Cost, Settings};
+use crate::runner::Runner;
+use BackgroundLoad::{Checkpoint, Neighbor, Reader};
 
 const SLICE: Duration = Duration::from_secs(2);
 const MIN_TIME: Duration = Duration::from_millis(300);
@@ -57,7 +58,7 @@ pub(crate) struct Slices {
 impl Disturbance {
     /// The mean time to write and sync [`CHECKPOINT_BYTES`].
     pub(crate) fn checkpoint_seconds(&self) -> Option<f64> {
-        let slices = self.beside.iter().find(|slices| slices.name == Kind::Checkpoint.name())?;
+        let slices = self.beside.iter().find(|slices| slices.name == Checkpoint.name())?;
         (slices.companion_bytes > 0.0).then(|| CHECKPOINT_BYTES as f64 / slices.companion_bytes)
     }
 }
@@ -94,7 +95,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
     let dir = context.dir.scratch_dir("companions")?;
     let mut progress = Progress::new(ROUNDS as usize * (1 + BackgroundLoad::ALL.len()));
-    let mut loads = BackgroundLoad::prepare(dir.path(), stop)?;
+    BackgroundLoad::prepare(dir.path(), stop)?;
 
     log.series.phase("disturbance");
     let mut alone = Slices::named("alone");
@@ -105,12 +106,13 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         let result = log.run_load(Load::PerSecond(rate), time, stop, &mut progress)?;
         alone.latency.merge(&result.latency);
         alone.sync.merge(&result.sync);
-        for (load, slices) in loads.iter_mut().zip(&mut beside) {
-            progress.stage(&format!("with the {}, round {round}", load.kind.name()));
+        for (load, slices) in BackgroundLoad::ALL.into_iter().zip(&mut beside) {
+            progress.stage(&format!("with the {}, round {round}", load.name()));
             log.wait_until_idle()?;
             log.series.disturb(true);
-            let (result, moved) =
-                load.beside(|_| log.run_load(Load::PerSecond(rate), time, stop, &mut progress))?;
+            let (result, moved) = load.beside(dir.path(), &Runner::endless(stop), || {
+                log.run_load(Load::PerSecond(rate), time, stop, &mut progress)
+            })?;
             log.series.disturb(false);
             let result = result?;
             slices.latency.merge(&result.latency);
@@ -195,6 +197,7 @@ const CHECKPOINT_RATE: f64 = 100e6;
 const READ_RATE: f64 = 500e6;
 /// The most that this phase writes between two syncs.
 pub(crate) const CHECKPOINT_BYTES: u64 = 16 << 20;
+const CHECKPOINT_CHUNKS: u64 = CHECKPOINT_BYTES / CHUNK_BYTES as u64;
 /// After a delay by the disk, the pacer catches up by at most this much.
 const MAX_CATCH_UP: Duration = Duration::from_millis(50);
 const READ_FILE_BYTES: u64 = 8 * CHECKPOINT_BYTES;
@@ -209,102 +212,84 @@ fn written(time: Duration) -> u64 {
     READ_FILE_BYTES + (time.as_secs_f64() * (CHECKPOINT_RATE + 50e6)) as u64
 }
 
+/// A background load has a file with its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum BackgroundLoad {
     Checkpoint,
     Reader,
     Neighbor,
 }
 
-impl Kind {
-    fn name(self) -> &'static str {
-        match self {
-            Kind::Checkpoint => "checkpoint",
-            Kind::Reader => "reader",
-            Kind::Neighbor => "neighbor",
-        }
-    }
-}
-
-struct BackgroundLoad {
-    kind: Kind,
-    path: PathBuf,
-}
-
 impl BackgroundLoad {
-    const ALL: [Kind; 3] = [Kind::Checkpoint, Kind::Reader, Kind::Neighbor];
+    const ALL: [BackgroundLoad; 3] = [Checkpoint, Reader, Neighbor];
 
-    fn prepare(dir: &Path, stop: &Stop) -> Result<Vec<BackgroundLoad>> {
-        let all = BackgroundLoad::ALL.map(|kind| BackgroundLoad { kind, path: dir.join(kind.name()) });
-        let sizes = [CHECKPOINT_BYTES, READ_FILE_BYTES, 0];
-        let io = OsIo::new();
+    fn name(self) -> &'static str {
+        ["checkpoint", "reader", "neighbor"][self as usize]
+    }
+
+    fn prepare(dir: &Path, stop: &Stop) -> Result<()> {
         let chunk = AlignedBuffer::new(CHUNK_BYTES);
-        for (load, size) in all.iter().zip(sizes).filter(|(_, size)| *size > 0) {
-            let failed = |error| Error::io("write", &load.path)(error);
-            let mut file = io.open(&load.path, Access::Create, Method::Auto).map_err(failed)?;
-            file.allocate(size).map_err(failed)?;
-            for offset in (0..size).step_by(CHUNK_BYTES) {
-                stop.check()?;
-                file.write(offset, chunk.as_slice()).map_err(failed)?;
-                if (offset + CHUNK_BYTES as u64).is_multiple_of(CHECKPOINT_BYTES) {
-                    file.sync().map_err(failed)?;
-                }
+        for (load, size) in [(Checkpoint, CHECKPOINT_BYTES), (Reader, READ_FILE_BYTES)] {
+            let path = &dir.join(load.name());
+            let mut file =
+                OsIo::new().open(path, Access::Create, Method::Auto).map_err(Error::io("write", path))?;
+            file.allocate(size).map_err(Error::io("write", path))?;
+            let runner = Runner::new(stop, size / CHUNK_BYTES as u64, Duration::MAX);
+            runner.measure("write", path, |number| write_chunk(&mut *file, number, &chunk))?;
+        }
+        Ok(())
+    }
+
+    /// Calls `own` while the load is running. Also returns the load's bytes per second.
+    fn beside<T>(self, dir: &Path, runner: &Runner<'_>, own: impl FnOnce() -> T) -> Result<(T, f64)> {
+        let path = &dir.join(self.name());
+        let (result, bytes) = runner.beside(|| self.run(path, runner), own);
+        Ok((result, bytes.map_err(Error::io("use", path))? as f64 / runner.elapsed().as_secs_f64()))
+    }
+
+    /// Returns the bytes that it has read or written.
+    fn run(self, path: &Path, runner: &Runner<'_>) -> io::Result<u64> {
+        let (mut chunk, mut due) = (AlignedBuffer::new(CHUNK_BYTES), Instant::now());
+        chunk.as_mut_slice().fill(0x5a);
+        let operations = match self {
+            Checkpoint => {
+                let mut file = OsIo::new().open(path, Access::Write, Method::Auto)?;
+                runner.repeat(|number| {
+                    write_chunk(&mut *file, number % CHECKPOINT_CHUNKS, &chunk)
+                        .map(|()| pace(&mut due, CHECKPOINT_RATE))
+                })
             }
-        }
-        Ok(all.into())
-    }
-
-    /// Calls `run` with the load's byte counter while the load is running. Also returns its bytes per second.
-    fn beside<T>(&mut self, run: impl FnOnce(&AtomicU64) -> T) -> Result<(T, f64)> {
-        let work = LoadState::default();
-        let started = Instant::now();
-        let (result, worked) = thread::scope(|scope| {
-            let working = scope.spawn(|| match self.kind {
-                Kind::Checkpoint => checkpoint(&self.path, &work),
-                Kind::Reader => read(&self.path, &work),
-                Kind::Neighbor => append_and_sync(&self.path, &work),
-            });
-            let result = run(&work.moved);
-            work.ended.store(true, Ordering::Relaxed);
-            (result, working.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        });
-        worked.map_err(Error::io("use", &self.path))?;
-        Ok((result, work.moved.into_inner() as f64 / started.elapsed().as_secs_f64()))
-    }
-}
-
-#[derive(Default)]
-struct LoadState {
-    ended: AtomicBool,
-    /// Bytes read or written.
-    moved: AtomicU64,
-}
-
-impl LoadState {
-    fn is_running(&self) -> bool {
-        !self.ended.load(Ordering::Relaxed)
-    }
-
-    /// Adds `bytes` and returns the previous total.
-    fn moved(&self, bytes: usize) -> u64 {
-        self.moved.fetch_add(bytes as u64, Ordering::Relaxed)
+            Reader => {
+                let file = File::open(path)?;
+                runner.repeat(|number| {
+                    let offset = number * CHUNK_BYTES as u64 % READ_FILE_BYTES;
+                    if offset == 0 {
+                        // Evict the file, so that reads reach the disk. If it stays cached, the load is only lighter.
+                        let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
+                    }
+                    file.read_exact_at(chunk.as_mut_slice(), offset).map(|()| pace(&mut due, READ_RATE))
+                })
+            }
+            Neighbor => {
+                let file = File::create(path)?;
+                runner.repeat(|number| {
+                    let offset = number * APPEND_BYTES as u64 % NEIGHBOR_FILE_BYTES;
+                    if offset == 0 {
+                        file.set_len(0)?;
+                    }
+                    file.write_all_at(&chunk.as_slice()[..APPEND_BYTES], offset)
+                        .and_then(|()| file.sync_all())
+                })
+            }
+        };
+        Ok(operations? * if self == Neighbor { APPEND_BYTES } else { CHUNK_BYTES } as u64)
     }
 }
 
-fn checkpoint(path: &Path, work: &LoadState) -> io::Result<()> {
-    let mut file = OsIo::new().open(path, Access::Write, Method::Auto)?;
-    let mut chunk = AlignedBuffer::new(CHUNK_BYTES);
-    chunk.as_mut_slice().fill(0x5a);
-    let (mut written, mut due) = (0, Instant::now());
-    while work.is_running() {
-        file.write(written % CHECKPOINT_BYTES, chunk.as_slice())?;
-        written = work.moved(CHUNK_BYTES) + CHUNK_BYTES as u64;
-        if written.is_multiple_of(CHECKPOINT_BYTES) {
-            file.sync()?;
-        }
-        pace(&mut due, CHECKPOINT_RATE);
-    }
-    Ok(())
+/// Syncs after the last chunk of each checkpoint.
+fn write_chunk(file: &mut dyn wal::File, number: u64, chunk: &AlignedBuffer) -> io::Result<()> {
+    file.write(number * CHUNK_BYTES as u64, chunk.as_slice())?;
+    if (number + 1).is_multiple_of(CHECKPOINT_CHUNKS) { file.sync() } else { Ok(()) }
 }
 
 /// Sleeps between chunks to keep to `rate` bytes per second.
@@ -315,65 +300,27 @@ fn pace(due: &mut Instant, rate: f64) {
     thread::sleep(due.saturating_duration_since(now));
 }
 
-fn read(path: &Path, work: &LoadState) -> io::Result<()> {
-    let file = File::open(path)?;
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let (mut read, mut due) = (0, Instant::now());
-    while work.is_running() {
-        if read % READ_FILE_BYTES == 0 {
-            // Evict the file, so that reads reach the disk. If the kernel keeps it cached, the load is only lighter.
-            let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
-        }
-        match file.read_at(&mut chunk, read % READ_FILE_BYTES)? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            bytes => read = work.moved(bytes) + bytes as u64,
-        }
-        pace(&mut due, READ_RATE);
-    }
-    Ok(())
-}
-
-fn append_and_sync(path: &Path, work: &LoadState) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    let chunk = [0x5a; APPEND_BYTES];
-    let mut length = 0;
-    while work.is_running() {
-        file.write_all(&chunk)?;
-        file.sync_all()?;
-        work.moved(APPEND_BYTES);
-        length += APPEND_BYTES as u64;
-        if length >= NEIGHBOR_FILE_BYTES {
-            file = File::create(path)?;
-            length = 0;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use harness::test_support::{memory_dir, wait_until};
+
     use super::*;
 
     #[test]
     fn each_load_runs_until_stopped() {
-        let dir = harness::test_support::memory_dir();
-        for mut load in BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap() {
-            let first = |moved: &AtomicU64| {
-                harness::test_support::wait_until("the load makes progress", || {
-                    moved.load(Ordering::Relaxed) > 0
-                });
-            };
-            let ((), moved) = load.beside(first).unwrap();
-            assert!(moved > 0.0, "{:?}", load.kind);
+        let (dir, stop) = (memory_dir(), Stop::default());
+        BackgroundLoad::prepare(dir.path(), &stop).unwrap();
+        for load in BackgroundLoad::ALL {
+            let runner = Runner::endless(&stop);
+            let first = || wait_until("the load makes progress", || runner.begun() > 1);
+            assert!(load.beside(dir.path(), &runner, first).unwrap().1 > 0.0, "{load:?}");
         }
     }
 
     #[test]
     fn the_error_names_a_missing_file() {
-        let dir = harness::test_support::memory_dir();
-        let mut loads = BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap();
-        std::fs::remove_file(dir.path().join("reader")).unwrap();
-        let error = loads[1].beside(|_| ()).unwrap_err().to_string();
+        let (dir, stop) = (memory_dir(), Stop::default());
+        let error = Reader.beside(dir.path(), &Runner::endless(&stop), || ()).unwrap_err().to_string();
         assert!(error.contains("reader"), "{error}");
     }
 }

@@ -32,6 +32,7 @@ mod predict;
 mod qualify;
 mod recipes;
 mod report;
+mod runner;
 mod saved;
 mod size;
 mod stall_monitor;
@@ -90,18 +91,15 @@ enum Command {
     Cluster(cluster::Arguments),
     /// Shows a saved report as tables or as an HTML page.
     Report(report::Arguments),
-    /// Runs the known recipes alternately with fio and shows the differences.
-    #[command(hide = true)]
-    BesideFio(recipes::BesideFioArguments),
-    /// Runs the member that `qualify` puts under load.
-    #[command(hide = true)]
-    ServeMember(predict::ServeArguments),
 }
 
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     measure::install_cleanup_hook();
     let args = measure::attach_negative_values(args);
+    if let Some(exit_code) = predict::serve_if_member(&args) {
+        return exit_code;
+    }
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
         Err(error) => return measure::print_usage(&definition(), &error, args.get(1..).unwrap_or_default()),
@@ -116,8 +114,6 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
-        Command::BesideFio(arguments) => recipes::run_beside_fio(&arguments),
-        Command::ServeMember(arguments) => predict::serve(&arguments),
     };
     let outcome = result.unwrap_or_else(|error| {
         note(format_args!("graven-disk: {error}"));

@@ -5,12 +5,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bench::measure::report::{Block, Fact, Page, Section, Verdict as Banner};
 use bench::measure::units::{bytes, micros, rounded};
-use bench::measure::{Error, Result, Tone, check_outputs_beside, hdr_log, print_line, write_output};
+use bench::measure::{
+    Error, Result, Tone, check_outputs_beside, hdr_log, print_line, write_json, write_output,
+};
 use clap::Args;
 
 use crate::document::{Document, Verdict};
 use crate::endurance::{self, AMPLIFICATION_NOTE, Endurance, LoadResult, years_text};
 use crate::phase::Program;
+use crate::stall_monitor::StallMonitor;
 use crate::{Outcome, commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
 
 /// Options of `graven-disk report`.
@@ -32,11 +35,39 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     check_outputs_beside([arguments.file.as_path()], outputs)?;
     let document = Document::read(&arguments.file)?;
     match (&arguments.html, &arguments.hdr) {
-        (Some(path), _) => write_page(&document, path)?,
+        (Some(path), _) => write_output(path, page(&document).html())?,
         (_, Some(path)) => write_log(&document, path)?,
         _ => show(&document),
     }
     Ok(Outcome::Fit)
+}
+
+/// The files that a measuring command writes.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Outputs {
+    /// Write the measurements and the verdict to FILE as JSON.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) json: Option<PathBuf>,
+    /// Write a self-contained HTML page with charts to FILE.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+}
+
+impl Outputs {
+    /// Checks in advance that they and `hdr` can be written, and that none is `measured`: the directory, or a result.
+    pub(crate) fn check(&self, measured: &Path, hdr: &Option<PathBuf>, stalls: &StallMonitor) -> Result<()> {
+        let named = [("--json", &self.json), ("--html", &self.html), ("--hdr", hdr)];
+        let check = || check_outputs_beside([measured], named.map(|(flag, path)| (flag, path.as_deref())));
+        stalls.time_if_on_disk(measured, named.map(|(_, path)| path), check)
+    }
+
+    /// Prints the report, and writes the files. Returns their paths.
+    pub(crate) fn publish(&self, document: &Document) -> Result<Vec<&PathBuf>> {
+        show(document);
+        self.json.iter().try_for_each(|path| write_json(document, path))?;
+        self.html.iter().try_for_each(|path| write_output(path, page(document).html()))?;
+        Ok(self.json.iter().chain(&self.html).collect())
+    }
 }
 
 /// The error for `--hdr` without the `time` phase.
@@ -59,14 +90,15 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
     write_output(path, log)
 }
 
+fn warnings(document: &Document) -> impl Iterator<Item = &'static str> {
+    let quick =
+        document.quick.then_some("A quick run: this is a smoke test, and its results are not reliable.");
+    document.ending.warning().into_iter().chain(quick)
+}
+
 /// Prints the report as tables.
-pub(crate) fn show(document: &Document) {
-    if let Some(warning) = document.ending.warning() {
-        print_line(format_args!("{warning}\n"));
-    }
-    if document.quick {
-        print_line("A quick run: this is a smoke test, and its results are not reliable.\n");
-    }
+fn show(document: &Document) {
+    warnings(document).for_each(|warning| print_line(format_args!("{warning}\n")));
     document.setup_line().into_iter().for_each(print_line);
     let tables = [
         document.endurance.as_ref().map(endurance::lines),
@@ -82,19 +114,12 @@ pub(crate) fn show(document: &Document) {
     tables.into_iter().flatten().for_each(print_line);
 }
 
-/// Writes the report as an HTML page.
-pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
-    write_output(path, page(document).html())
-}
-
 /// The whole report as one HTML page.
 fn page(document: &Document) -> Page {
-    let quick = "A quick run: this is a smoke test, and its results are not reliable.";
-    let setup = document.setup_line();
-    let notes = [document.ending.warning(), document.quick.then_some(quick), setup.as_deref()];
+    let notes = warnings(document).map(str::to_owned).chain(document.setup_line());
     let mut page = Page {
         title: format!("Is {} fit for a control plane?", drive(document)),
-        subtitle: notes.into_iter().flatten().collect::<Vec<_>>().join(" "),
+        subtitle: Vec::from_iter(notes).join(" "),
         verdict: document.verdict.as_ref().map(|found| verdict::headline(document, found)),
         footer: format!("Made by graven-disk {}.", document.program),
         ..Page::default()

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bench::measure::{
     Align, AlignedBuffer, DeviceCounter, DirectIo, Error, Result, Setup, Stop, Storage, Table, WorkDir,
@@ -14,6 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::honesty::Plausibility;
+use crate::runner::{Data, Runner};
 use crate::{OWNER, Outcome, member_calls};
 
 const GIB: f64 = (1 << 30) as f64;
@@ -153,46 +154,27 @@ fn measure_rates(dir: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -
     let path = &dir.join("reads");
     let file = File::create_new(path).map_err(Error::io("create", path))?;
     DirectIo::enable(&file).map_err(|reason| without_direct_io(&reason))?;
-    let mut chunk = AlignedBuffer::new(CHUNK_BYTES);
-    ChaCha8Rng::seed_from_u64(0).fill(chunk.as_mut_slice());
+    let (mut data, mut chunk) = (Data::new(CHUNK_BYTES, CHUNK_BYTES)?, AlignedBuffer::new(CHUNK_BYTES));
+    let whole_file = || Runner::new(stop, file_bytes / CHUNK_BYTES as u64, Duration::MAX);
 
-    let started = Instant::now();
-    for offset in (0..file_bytes).step_by(CHUNK_BYTES) {
-        stop.check()?;
-        // No two blocks are equal, in case the device deduplicates.
-        for block in chunk.as_mut_slice().chunks_mut(bench::measure::BLOCK) {
-            block[..8].copy_from_slice(&offset.to_le_bytes());
-        }
-        file.write_all_at(chunk.as_slice(), offset).map_err(Error::io("write", path))?;
-    }
+    let runner = whole_file();
+    runner.measure("write", path, |at| file.write_all_at(data.next_write(), at * CHUNK_BYTES as u64))?;
     file.sync_all().map_err(Error::io("sync", path))?;
-    let written_bytes = file_bytes as f64 / started.elapsed().as_secs_f64();
+    let written_bytes = file_bytes as f64 / runner.elapsed().as_secs_f64();
 
-    let counter = DeviceCounter::start(dir);
-    let started = Instant::now();
-    for offset in (0..file_bytes).step_by(CHUNK_BYTES) {
-        stop.check()?;
-        file.read_exact_at(chunk.as_mut_slice(), offset).map_err(Error::io("read", path))?;
-    }
-    let read_bytes = file_bytes as f64 / started.elapsed().as_secs_f64();
+    let (counter, runner) = (DeviceCounter::start(dir), whole_file());
+    runner.measure("read", path, |at| file.read_exact_at(chunk.as_mut_slice(), at * CHUNK_BYTES as u64))?;
+    let read_bytes = file_bytes as f64 / runner.elapsed().as_secs_f64();
 
-    let started = Instant::now();
-    let read_randomly = |seed| -> Result<u64> {
-        let (mut random, mut buffer, mut reads) =
-            (ChaCha8Rng::seed_from_u64(seed), AlignedBuffer::new(READ_BYTES), 0);
-        while started.elapsed() < duration {
-            stop.check()?;
-            let offset = random.random_range(0..file_bytes / READ_BYTES as u64) * READ_BYTES as u64;
-            file.read_exact_at(buffer.as_mut_slice(), offset).map_err(Error::io("read", path))?;
-            reads += 1;
-        }
-        Ok(reads)
+    let runner = Runner::new(stop, u64::MAX, duration);
+    let read_randomly = |seed| {
+        let (mut random, mut buffer) = (ChaCha8Rng::seed_from_u64(seed), AlignedBuffer::new(READ_BYTES));
+        let mut offset = || random.random_range(0..file_bytes / READ_BYTES as u64) * READ_BYTES as u64;
+        runner.repeat(|_| file.read_exact_at(buffer.as_mut_slice(), offset()))
     };
-    let reads = std::thread::scope(|scope| {
-        let readers: Vec<_> = (0..READERS).map(|seed| scope.spawn(move || read_randomly(seed))).collect();
-        readers.into_iter().map(|reader| reader.join().expect("a reader does not panic")).sum::<Result<u64>>()
-    })?;
-    let random_reads = reads as f64 / started.elapsed().as_secs_f64();
+    let reads = runner.in_threads(0..READERS, read_randomly).map_err(Error::io("read", path))?;
+    stop.check()?;
+    let random_reads = reads as f64 / runner.elapsed().as_secs_f64();
     if counter.were_reads_cached(file_bytes + reads * READ_BYTES as u64) == Some(true) {
         return Err(without_direct_io("the device got only a part of them"));
     }

@@ -14,10 +14,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bench::measure::{AlignedBuffer, BLOCK};
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, fallocate};
 use wal::{Access, Io, Method, OsIo, Overwriting};
+
+use crate::runner::{check_full_write, scramble};
 
 /// It is named like a segment, because the simulated disk overlaps syncs only for such files.
 const GRAVEN_LOG: &str = "log.wal";
@@ -53,13 +53,15 @@ impl Files {
     /// etcd's files get at most `etcd_bytes` each.
     pub(super) fn create(dir: &Path, method: Method, etcd_bytes: u64) -> io::Result<Files> {
         let mut noise = AlignedBuffer::new(RECYCLED_BYTES);
-        ChaCha8Rng::seed_from_u64(1).fill(noise.as_mut_slice());
+        scramble(noise.as_mut_slice(), 1);
         let mut log = OsIo::new().open(&dir.join(GRAVEN_LOG), Access::Create, Method::DirectDsync)?;
         log.allocate(RECYCLED_BYTES as u64)?;
         // On a copy-on-write file system, Graven neither fills nor recycles its segments.
         let graven_log_bytes = match log.keep_space(0)? {
             Overwriting::Elsewhere => log.allocate(SEGMENT_BYTES as u64).map(|()| SEGMENT_BYTES)?,
-            _ => whole(log.write(0, noise.as_slice())?, RECYCLED_BYTES).map(|()| RECYCLED_BYTES)?,
+            _ => {
+                check_full_write(log.write(0, noise.as_slice())?, RECYCLED_BYTES).map(|()| RECYCLED_BYTES)?
+            }
         };
         log.sync()?;
         File::create_new(dir.join("db"))?.set_len(etcd_bytes)?;
@@ -103,7 +105,7 @@ impl Files {
             let start = self.log_ends[0].fetch_add(bytes, Relaxed) % self.graven_log_bytes;
             let length = if is_padded { bytes } else { (start % BLOCK + bytes).next_multiple_of(BLOCK) };
             let offset = (start - start % BLOCK).min(self.graven_log_bytes - length);
-            whole(file.write_durable(offset as u64, self.data(offset, length))?, length)
+            check_full_write(file.write_durable(offset as u64, self.data(offset, length))?, length)
         }))
     }
 
@@ -119,12 +121,12 @@ impl Files {
             for done in (0..bytes).step_by(chunk).take_while(|_| go_on()) {
                 let length = chunk.min(bytes - done).next_multiple_of(BLOCK);
                 let offset = self.database_ends[0].fetch_add(length, Relaxed);
-                whole(file.write(offset as u64, self.data(offset, length))?, length)?;
+                check_full_write(file.write(offset as u64, self.data(offset, length))?, length)?;
             }
         }
         if checkpoint.is_some() {
             file.sync()?;
-            whole(file.write(0, self.data(0, BLOCK))?, BLOCK)?;
+            check_full_write(file.write(0, self.data(0, BLOCK))?, BLOCK)?;
             file.sync()?;
         }
         Ok(())
@@ -160,8 +162,4 @@ impl Files {
         let before = self.written_bytes.fetch_add((offset % BLOCK + length).next_multiple_of(BLOCK), Relaxed);
         &self.noise.as_slice()[(before % RECYCLED_BYTES).min(RECYCLED_BYTES - length)..][..length]
     }
-}
-
-fn whole(written: usize, length: usize) -> io::Result<()> {
-    if written == length { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }

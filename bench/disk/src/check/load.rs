@@ -1,11 +1,9 @@
 //! Sends requests to the writers of a log, with group commit, and records the times.
 
 use std::io;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Condvar, Mutex, PoisonError};
-use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
@@ -14,6 +12,7 @@ use wal::{DepthPolicy, Overlap, WriteDepth};
 
 use super::files::{Files, MAX_BATCH_BYTES, Writer};
 use super::summary::Span;
+use crate::runner::Runner;
 
 /// etcd's `--backend-batch-interval`, in seconds. It counts from the end of the previous commit.
 pub(super) const COMMIT_INTERVAL: f64 = 0.1;
@@ -50,19 +49,15 @@ impl Clock<'_> {
         work: impl FnOnce() -> T + Send,
     ) -> T {
         let (from, mut progress) = (self.now(), Progress::new(1));
-        let (running, ended) = channel::<()>();
-        thread::scope(|scope| {
-            // A blocked terminal must not delay the work, where it would look like a slow disk.
-            let run = scope.spawn(move || {
-                let _running = running;
-                work()
-            });
+        let runner = Runner::endless(self.stop);
+        // A blocked terminal must not delay the work, where it would look like a slow disk.
+        let show = || {
             progress.stage(stage);
-            while ended.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
+            while runner.sleep(Duration::from_millis(50)) {
                 progress.update_text((self.now() - from) / seconds, String::new);
             }
-            join(run)
-        })
+        };
+        runner.beside(work, show).1
     }
 
     /// The span that ends now. A pause of the machine that explains most of it does not count against the disk.
@@ -80,14 +75,13 @@ impl Clock<'_> {
         count: usize,
         end: f64,
     ) -> io::Result<Vec<Span>> {
-        let (begun, spans) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-        in_parallel(writers, |write| {
-            while begun.fetch_add(1, Relaxed) < count && self.is_before(end) {
+        let time = Duration::try_from_secs_f64((end - self.now()).max(0.0)).unwrap_or(Duration::MAX);
+        let (runner, spans) = (Runner::new(self.stop, count as u64, time), Mutex::new(Vec::new()));
+        runner.in_threads(writers, |mut write| {
+            runner.repeat(|_| {
                 let from = self.now();
-                write(bytes)?;
-                lock(&spans).push(self.since(from, bytes));
-            }
-            Ok(())
+                write(bytes).map(|()| lock(&spans).push(self.since(from, bytes)))
+            })
         })?;
         Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
@@ -119,7 +113,7 @@ impl Clock<'_> {
         let record = |batch: &[(f64, usize)]| {
             lock(&spans).0.extend(batch.iter().map(|&(due, bytes)| self.since(due, bytes)))
         };
-        in_parallel(writers, |write| {
+        Runner::endless(self.stop).in_threads(writers, |mut write| {
             while let Some((batch, slot)) = next_batch() {
                 let (from, bytes) = (self.now(), batch.iter().map(|(_, bytes)| bytes).sum());
                 write(bytes)?;
@@ -128,7 +122,7 @@ impl Clock<'_> {
                 lock(&spans).1.push(sync);
                 record(batch);
             }
-            Ok(())
+            Ok(0)
         })?;
         record(*lock(&pending));
         Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
@@ -140,47 +134,22 @@ impl Clock<'_> {
         files: &Files,
         load: impl FnOnce(Writer<'_>, &Mutex<()>) -> io::Result<T>,
     ) -> io::Result<(T, Vec<Span>)> {
-        let (uncommitted, committing, has_ended) =
-            (AtomicUsize::new(0), Mutex::new(()), AtomicBool::new(false));
-        let mut append = files.etcd_log();
-        thread::scope(|scope| {
-            let backend = scope.spawn(|| -> io::Result<_> {
-                let mut commits = Vec::new();
-                loop {
-                    thread::park_timeout(Duration::from_secs_f64(COMMIT_INTERVAL));
-                    if has_ended.load(Relaxed) {
-                        return Ok(commits);
-                    }
-                    if let bytes @ 1.. = uncommitted.swap(0, Relaxed) {
-                        let (_held, from) = (lock(&committing), self.now());
-                        files.etcd_commit(commits.len(), bytes)?;
-                        commits.push(self.since(from, bytes));
-                    }
+        let (uncommitted, committing) = (AtomicUsize::new(0), Mutex::new(()));
+        let (runner, mut append, mut commits) = (Runner::endless(self.stop), files.etcd_log(), Vec::new());
+        let backend = || -> io::Result<()> {
+            while runner.sleep(Duration::from_secs_f64(COMMIT_INTERVAL)) {
+                if let bytes @ 1.. = uncommitted.swap(0, Relaxed) {
+                    let (_held, from) = (lock(&committing), self.now());
+                    files.etcd_commit(commits.len(), bytes)?;
+                    commits.push(self.since(from, bytes));
                 }
-            });
-            let writer = |bytes| append(bytes).map(|()| _ = uncommitted.fetch_add(bytes, Relaxed));
-            let result = load(Box::new(writer), &committing);
-            has_ended.store(true, Relaxed);
-            backend.thread().unpark();
-            Ok((result?, join(backend)?))
-        })
+            }
+            Ok(())
+        };
+        let writer = |bytes| append(bytes).map(|()| _ = uncommitted.fetch_add(bytes, Relaxed));
+        let (result, committed) = runner.beside(backend, || load(Box::new(writer), &committing));
+        Ok((result?, committed.map(|()| commits)?))
     }
-}
-
-fn in_parallel(
-    writers: Vec<Writer<'_>>,
-    work: impl Fn(&mut Writer<'_>) -> io::Result<()> + Sync,
-) -> io::Result<()> {
-    let work = &work;
-    thread::scope(|scope| {
-        let threads: Vec<_> =
-            writers.into_iter().map(|mut writer| scope.spawn(move || work(&mut writer))).collect();
-        threads.into_iter().try_for_each(join)
-    })
-}
-
-pub(super) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 // Limits the writes in flight by the policy of Graven's log, which follows the disk's latencies.
@@ -257,7 +226,7 @@ mod tests {
         let clock = Clock { started: Instant::now(), pauses: PauseMonitor::start(), stop: &Stop::default() };
         let writer = |_| -> Writer<'_> {
             Box::new(|_| {
-                thread::sleep(Duration::from_millis(2));
+                std::thread::sleep(Duration::from_millis(2));
                 Ok(())
             })
         };

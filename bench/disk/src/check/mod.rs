@@ -13,21 +13,18 @@ mod turns;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bench::measure::{
-    Error, Result, Setup, Stop, check_outputs_beside, free_bytes, guard, note, parse_duration, units,
-    write_json,
-};
+use bench::measure::{Error, Result, Setup, Stop, free_bytes, guard, note, parse_duration, units};
 use clap::Args;
 use find_nodes::Finder;
 use turns::MIN_NODES;
 pub(crate) use turns::Plan;
 
 use crate::document::{Document, Ending, Kind, Verdict};
-pub(crate) use crate::phase::Target;
-use crate::phase::Thresholds;
+use crate::phase::{Target, Thresholds};
+use crate::report::Outputs;
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
-use crate::{Outcome, report, saved, verdict};
+use crate::{Outcome, saved, verdict};
 
 const DEFAULT_TIME: Duration = Duration::from_secs(60);
 const DEFAULT_SEARCH_TIME: Duration = Duration::from_secs(720);
@@ -59,12 +56,8 @@ pub(crate) struct Arguments {
     /// Total time. A longer run finds rarer stalls [default: 60s, or up to 12m with --find-nodes].
     #[arg(long, value_name = "TIME", value_parser = total_time, allow_hyphen_values = true)]
     duration: Option<Duration>,
-    /// Write the measurements and the verdict to FILE as JSON.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
-    /// Write a self-contained HTML page to FILE.
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
+    #[command(flatten)]
+    outputs: Outputs,
     /// Allow DIR to be on a tmpfs.
     #[arg(long)]
     allow_tmpfs: bool,
@@ -76,15 +69,10 @@ fn total_time(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let Arguments { dir, from, target, json, html, .. } = arguments;
+    let Arguments { dir, from, target, outputs, .. } = arguments;
     let stalls = StallMonitor::start();
-    let outputs = [("--json", json.as_deref()), ("--html", html.as_deref())];
-    let check_outputs = || check_outputs_beside(from.as_deref(), outputs);
-    match dir {
-        Some(dir) => stalls.time_if_on_disk(dir, [json, html], check_outputs)?,
-        None => check_outputs()?,
-    }
     let path = from.as_ref().or(dir.as_ref()).expect("clap requires one of them");
+    outputs.check(path, &None, &stalls)?;
     let mut document = Document { kind: Kind::Check, ending: Ending::Complete, ..Document::new(path, false) };
     let verdict = if from.is_some() {
         saved::judge(path, target.program())?
@@ -93,9 +81,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         stalls.with_doubts(verdict, document.kind)
     };
     let outcome = document.verdict.insert(verdict).outcome;
-    report::show(&document);
-    json.iter().try_for_each(|path| write_json(&document, path))?;
-    html.iter().try_for_each(|path| report::write_page(&document, path))?;
+    outputs.publish(&document)?;
     Ok(outcome.into())
 }
 

@@ -3,11 +3,11 @@
 //! A turn begins with a single client, which also spends the credit that the other program has left. The load of the
 //! control plane follows. Each turn takes its share of the remaining time, so a slow disk takes no longer.
 
+use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use base::host::{Cgroups, IoLimit};
 use base::threads::lock;
@@ -16,7 +16,7 @@ use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, Storage
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
 use super::files::{Files, SEGMENT_BYTES};
-use super::load::{COMMIT_INTERVAL, Clock, WriteSlots, join};
+use super::load::{COMMIT_INTERVAL, Clock, WriteSlots};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
@@ -24,6 +24,7 @@ use crate::honesty::Plausibility;
 use crate::member_calls;
 use crate::neighbors::Neighbors;
 use crate::phase::Cost;
+use crate::runner::Runner;
 
 /// The multiple of the normal load, as headroom for a rollout, a failing rack or a starting API server.
 const SPEED: f64 = 2.0;
@@ -266,23 +267,25 @@ impl Run<'_> {
                 let slots = WriteSlots::new(WriteDepth::Fixed(1));
                 clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &slots, &requests))
             }
-            Program::Graven => thread::scope(|scope| -> io::Result<_> {
+            Program::Graven => {
                 let slots = &self.graven_slots;
                 let writer = |_| files.graven_writer(|| slots.wants_padding());
                 let writers = (0..MAX_WRITES_IN_FLIGHT).map(writer).collect::<io::Result<_>>()?;
-                let log = scope.spawn(|| clock.open_loop(writers, slots, &requests));
                 let count = (turn.seconds / DATABASE_INTERVAL).round().max(1.0) as usize;
                 let recent = requests.iter().map(|(_, bytes)| bytes).sum::<usize>() / count;
                 let checkpoint = checkpoint.map(|size| size.bytes(recent, turn.seconds / count as f64));
-                let (go_on, mut commits) = (|| clock.is_before(from + turn.seconds), Vec::new());
-                for at in (0..count).take_while(|_| go_on()) {
+                let go_on = || clock.is_before(from + turn.seconds);
+                let commit = |at: usize| {
                     clock.sleep_until(from + turn.seconds * (at as f64 + 0.5) / count as f64);
                     let began = clock.now();
                     files.graven_database(recent, checkpoint, &go_on)?;
-                    commits.push(clock.since(began, recent + checkpoint.unwrap_or(0)));
-                }
-                Ok((join(log)?, commits))
-            }),
+                    Ok(clock.since(began, recent + checkpoint.unwrap_or(0)))
+                };
+                let database = || (0..count).take_while(|_| go_on()).map(commit).collect::<io::Result<_>>();
+                let (commits, log) = Runner::endless(clock.stop)
+                    .beside(|| clock.open_loop(writers, slots, &requests), database);
+                Ok((log?, commits?))
+            }
         })?;
         turn.bytes = (files.written_bytes.load(Relaxed) - before) as u64;
         turn.device_bytes =

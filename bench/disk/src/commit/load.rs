@@ -1,13 +1,13 @@
 //! Generates closed-loop or open-loop load on the log.
 
 use std::num::NonZeroU64;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bench::measure::{Arrivals, Latencies, Mailbox, Progress, Received, Result, Stop, Timeline};
 
 use super::series::CpuWait;
 use super::{MAX_BATCH_RECORDS, MAX_BYTES_PER_SECOND, TestLog};
+use crate::runner::Runner;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Load {
@@ -95,26 +95,25 @@ impl TestLog {
         self.series.resume();
         let (bytes, syncs) = self.written();
         let mut sync = Latencies::new();
-        let observed = thread::scope(|scope| {
-            let (to, from) = (&requests, &completions);
-            let writers = scope.spawn(move || {
-                // Keep the kernel from coalescing timers, which would delay arrivals.
-                let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
-                from.register_receiver();
-                let mut log = CommitThread { requests: to, completions: from };
-                let observed = match load {
-                    Load::Writers(count) => closed_loop(count, time, &mut log),
-                    Load::PerSecond(rate) => open_loop(rate, time, &mut log),
-                };
-                to.close();
-                observed
-            });
-            let result = self.commit_all(time, stop, progress, (to, from), &mut sync);
+        let writers = || {
+            // Keep the kernel from coalescing timers, which would delay arrivals.
+            let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+            completions.register_receiver();
+            let mut log = CommitThread { requests: &requests, completions: &completions };
+            let observed = match load {
+                Load::Writers(count) => closed_loop(count, time, &mut log),
+                Load::PerSecond(rate) => open_loop(rate, time, &mut log),
+            };
+            requests.close();
+            observed
+        };
+        let (committed, observed) = Runner::endless(stop).beside(writers, || {
+            let result = self.commit_all(time, stop, progress, (&requests, &completions), &mut sync);
             completions.close();
             requests.close();
-            let observed = writers.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            result.map(|()| observed)
-        })?;
+            result
+        });
+        committed?;
         self.series.pause();
         let (bytes_after, syncs_after) = self.written();
         let syncs = syncs_after - syncs;

@@ -9,20 +9,17 @@ mod load;
 mod series;
 mod show;
 
-use std::fs::File;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bench::measure::units::{counted, rounded};
 use bench::measure::{Error, Latencies, Progress, Result, ScratchDir, WalMethod};
 use bytes::{BufMut, BytesMut};
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use crate::phase::{Context, Cost, Settings};
+use crate::runner::{scramble, sync_file_system};
 use series::{CpuWait, Series};
 
 pub(crate) use load::{Load, LoadResult};
@@ -285,7 +282,7 @@ impl TestLog {
         // Wait for preallocation, which is not part of the measurement.
         log.await_segment()?;
         let mut noise = vec![0; NOISE_BYTES];
-        ChaCha8Rng::seed_from_u64(1).fill(&mut noise[..]);
+        scramble(&mut noise, 1);
         let series = Series::new(started);
         Ok(TestLog { log, index: 0, unreleased: 0, noise, cursor: 0, series, dir })
     }
@@ -343,11 +340,6 @@ impl TestLog {
         }
         data.freeze()
     }
-}
-
-pub(crate) fn sync_file_system(dir: &Path) -> Result<()> {
-    let opened = File::open(dir).map_err(Error::io("open", dir))?;
-    rustix::fs::syncfs(opened).map_err(|error| Error::io("sync the file system of", dir)(error.into()))
 }
 
 fn failed(error: wal::Error) -> Error {

@@ -1,47 +1,62 @@
 //! Compares reports of `graven-bench ssd`.
 
-use bench::measure::report::{Bar, Bars, Block, Fact, Figure, Line, Lines, Page, Section, Verdict};
+use bench::measure::report::{Bar, Bars, Fact, Figure, Line, Lines, Page, Section, Verdict};
 use bench::measure::units::{bytes, micros, percent, rounded};
-use bench::measure::{Table, Tone, printable};
+use bench::measure::{Setup, Table, Tone, printable};
 use bench::ssd::report::{
     Ceiling, DeviceLoad, Ending, Limit, Load, MIN_RELIABLE_SECONDS, Report, Row as Measured,
 };
 
 use super::STAR;
-use super::ranking::{self, Better, Row, Value};
+use super::ranking::Better::Higher;
+use super::ranking::{Column, Compared, Row, Value, difference, file_system_difference, row, table};
 
-/// A report and its column heading.
-pub(super) struct Drive {
-    pub(super) name: String,
-    pub(super) report: Report,
-}
+type Drive = Column<Report>;
 
-impl Drive {
-    fn title(&self) -> String {
-        format!("{}: {}", self.name, self.report.drive_name())
+impl Compared for Report {
+    fn setup(&self) -> Option<&Setup> {
+        Some(&self.setup)
     }
 
-    /// Why the drive is not ranked.
+    fn drive_name(&self) -> String {
+        self.drive_name()
+    }
+
+    fn facts(&self) -> Vec<Fact> {
+        bench::ssd::page::facts(self)
+    }
+
     fn unreliability(&self) -> Option<&'static str> {
-        let has_failed = self.report.ending == Ending::Failed;
-        has_failed.then_some("failed").or(self.report.loses_writes.then_some("can lose acknowledged writes"))
+        let has_failed = self.ending == Ending::Failed;
+        has_failed.then_some("failed").or(self.loses_writes.then_some("can lose acknowledged writes"))
     }
-}
 
-pub(super) fn tables(drives: &[Drive]) -> Vec<Table> {
-    let all = [commits(drives), reads(drives), ceilings(drives)];
-    all.into_iter().filter_map(|rows| table(drives, rows)).collect()
-}
+    fn tables(drives: &[Drive]) -> Vec<Table> {
+        let all = [commits(drives), reads(drives), ceilings(drives)];
+        all.into_iter().filter(|rows| !rows.is_empty()).map(|rows| table(drives, rows)).collect()
+    }
 
-fn table(drives: &[Drive], rows: Vec<Row>) -> Option<Table> {
-    (!rows.is_empty()).then(|| ranking::table(drives.iter().map(|drive| drive.name.as_str()), rows))
-}
+    fn remarks(drives: &[Drive]) -> Vec<String> {
+        warnings(drives)
+    }
 
-/// The sentences below the tables.
-pub(super) fn lines(drives: &[Drive]) -> Vec<String> {
-    let setup =
-        |drive: &Drive| format!("{}: {}", drive.name, drive.report.setup.line().trim_start_matches("Disk: "));
-    drives.iter().map(setup).chain(warnings(drives)).collect()
+    fn page(drives: &[Drive]) -> Page {
+        let commit_charts = kinds(drives, Load::Commit).into_iter().map(|kind| commit_chart(drives, kind));
+        let read_charts = kinds(drives, Load::Read).into_iter().map(|kind| read_chart(drives, kind));
+        let results = [
+            ("commits", "Durable commits", commit_charts.collect(), commits(drives)),
+            ("reads", "Reads of uncached keys", read_charts.collect(), reads(drives)),
+            ("ceilings", "The devices' ceilings", Vec::new(), ceilings(drives)),
+        ];
+        let sections =
+            results.into_iter().filter(|(.., rows)| !rows.is_empty()).map(|(id, title, charts, rows)| {
+                charts
+                    .into_iter()
+                    .fold(Section::new(id, title).with(table(drives, rows)).with(STAR), Section::with)
+            });
+        let (verdict, sections) = (Some(banner(drives)), sections.collect());
+        Page { title: "Drives side by side".to_owned(), verdict, sections, ..Page::default() }
+    }
 }
 
 fn warnings(drives: &[Drive]) -> Vec<String> {
@@ -49,19 +64,15 @@ fn warnings(drives: &[Drive]) -> Vec<String> {
     for drive in drives {
         let Drive { name, report } = drive;
         lines.extend(bench::ssd::page::warnings(report).iter().map(|line| format!("{name}: {line}")));
-        lines.extend(drive.unreliability().map(|why| format!("{name} {why}, so it is not ranked.")));
+        lines.extend(drive.unranked());
     }
-    let callers = difference(drives, fixed_callers);
+    let callers = difference(drives, |report| Some(fixed_callers(report)));
     lines.extend(
         callers.map(|flags| format!("The flags differ, so the store's rates get no star ({flags}).")),
     );
-    let cpus = difference(drives, |report| report.settings.cpus.to_string());
+    let cpus = difference(drives, |report| Some(report.settings.cpus.to_string()));
     lines.extend(cpus.map(|counts| format!("The numbers of CPUs differ ({counts}).")));
-    let systems = difference(drives, file_system);
-    lines.extend(
-        systems
-            .map(|names| format!("The file systems differ, and the figures include their work ({names}).")),
-    );
+    lines.extend(file_system_difference(drives));
     if drives.iter().any(|drive| drive.report.best_rows().any(|row| is_of_machine(row.limit))) {
         lines.push(
             "Where the CPU or a cgroup is the limit, that drive's own speed is unknown, so no other drive gets a star."
@@ -71,22 +82,12 @@ fn warnings(drives: &[Drive]) -> Vec<String> {
     lines.iter().map(|line| printable(line)).collect()
 }
 
-/// The value of each drive, unless all are the same.
-fn difference(drives: &[Drive], setting: impl Fn(&Report) -> String) -> Option<String> {
-    ranking::difference(drives.iter().map(|drive| (drive.name.as_str(), setting(&drive.report))))
-}
-
 /// `--stores` and `--threads`, which keep a run from finding its highest rate.
 fn fixed_callers(report: &Report) -> String {
     let flags = [("--stores", report.settings.stores), ("--threads", report.settings.threads)];
     let given =
         Vec::from_iter(flags.iter().filter_map(|(flag, count)| Some(format!("{flag} {}", (*count)?))));
     if given.is_empty() { "no --stores or --threads".to_owned() } else { given.join(" ") }
-}
-
-fn file_system(report: &Report) -> String {
-    let fact = report.setup.facts().into_iter().find(|fact| fact.name == "file system");
-    fact.map(|fact| fact.value).unwrap_or_default()
 }
 
 /// A rate comes from a few seconds, so it is uncertain by this share.
@@ -122,7 +123,7 @@ fn of_store(drives: &[Drive], loads: &[Load]) -> Vec<Row> {
     let mut rows = Vec::new();
     for kind in loads.iter().flat_map(|load| kinds(drives, *load)) {
         let detail = |name: &str, text: fn(&Measured) -> Option<String>| {
-            row(drives, format!("- {name}"), |report| {
+            row(drives, &format!("- {name}"), Higher, |report| {
                 let unknown = || Value::Text("unknown".to_owned(), Tone::Faint);
                 Some(text(result(report, kind)?).map_or_else(unknown, Value::plain))
             })
@@ -143,7 +144,7 @@ fn of_store(drives: &[Drive], loads: &[Load]) -> Vec<Row> {
 }
 
 fn rate(drives: &[Drive], kind: &Measured) -> Row {
-    let rates = row(drives, kind.name(), |report| {
+    let rates = row(drives, &kind.name(), Higher, |report| {
         let result = result(report, kind)?;
         let is_write = kind.load == Load::Commit;
         let text = if is_write {
@@ -155,7 +156,7 @@ fn rate(drives: &[Drive], kind: &Measured) -> Row {
             if is_write { may_lead_by_its_cache(drives, report) } else { report.may_read_a_cache };
         Some(Value::Figure(text, range(result.bytes_per_second, result.seconds, result.limit, may_be_cached)))
     });
-    rates.ranked_if(difference(drives, fixed_callers).is_none())
+    rates.ranked_if(difference(drives, |report| Some(fixed_callers(report))).is_none())
 }
 
 fn ceilings(drives: &[Drive]) -> Vec<Row> {
@@ -165,7 +166,7 @@ fn ceilings(drives: &[Drive]) -> Vec<Row> {
     kinds.sort_by_key(|ceiling| key(ceiling));
     kinds.dedup_by_key(|ceiling| key(ceiling));
     let of_kind = |kind: &Ceiling| {
-        row(drives, format!("device: {}, depth {}", kind.name(), kind.depth), |report| {
+        row(drives, &format!("device: {}, depth {}", kind.name(), kind.depth), Higher, |report| {
             let ceiling = report.ceilings.iter().find(|ceiling| key(ceiling) == key(kind))?;
             let text = if kind.block_bytes <= bench::measure::BLOCK as u64 {
                 rounded(ceiling.operations_per_second) + " IOPS"
@@ -196,43 +197,7 @@ fn range(rate: f64, seconds: f64, limit: Limit, may_be_cached: bool) -> [f64; 2]
     [low, high]
 }
 
-fn row(drives: &[Drive], name: String, value: impl Fn(&Report) -> Option<Value>) -> Row {
-    let values = drives.iter().map(|drive| match value(&drive.report) {
-        Some(Value::Figure(text, _)) if drive.unreliability().is_some() => Value::plain(text),
-        value => value.unwrap_or(Value::None),
-    });
-    Row { name, values: values.collect(), better: Some(Better::Higher) }
-}
-
 const MIB: f64 = (1 << 20) as f64;
-
-/// Renders a comparison of drives as an HTML page.
-pub(super) fn page(drives: &[Drive]) -> Page {
-    let commit_charts = kinds(drives, Load::Commit).into_iter().map(|kind| commit_chart(drives, kind));
-    let read_charts = kinds(drives, Load::Read).into_iter().map(|kind| read_chart(drives, kind));
-    let section = |id: &str, title: &str, charts: Vec<Figure>, rows: Vec<Row>| {
-        let mut section = Section::new(id, title).with(table(drives, rows)?).with(STAR);
-        section.blocks.extend(charts.into_iter().map(Block::from));
-        Some(section)
-    };
-    let results = [
-        section("commits", "Durable commits", commit_charts.collect(), commits(drives)),
-        section("reads", "Reads of uncached keys", read_charts.collect(), reads(drives)),
-        section("ceilings", "The devices' ceilings", Vec::new(), ceilings(drives)),
-    ];
-    let setups = drives.iter().enumerate().map(|(number, drive)| {
-        Section::new(format!("setup-{number}"), format!("What was measured: {}", drive.name))
-            .with(bench::ssd::page::facts(&drive.report))
-    });
-    Page {
-        title: "Drives side by side".to_owned(),
-        subtitle: Vec::from_iter(drives.iter().map(Drive::title)).join(", "),
-        verdict: Some(banner(drives)),
-        sections: results.into_iter().flatten().chain(setups).collect(),
-        footer: format!("Made by graven-disk {} compare.", env!("CARGO_PKG_VERSION")),
-        ..Page::default()
-    }
-}
 
 /// Leads with the commits of the largest values that all drives have measured.
 fn banner(drives: &[Drive]) -> Verdict {

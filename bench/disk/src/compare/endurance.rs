@@ -2,11 +2,11 @@
 
 use bench::measure::Tone;
 use bench::measure::report::{Block, Curve, Figure, Line, Lines, Percentiles, Section};
-use bench::measure::units::{bytes, rounded};
+use bench::measure::units::{bytes, number, rounded};
 
+use super::Disk;
 use super::ranking::Better::{Higher, Lower};
-use super::ranking::{Row, Value};
-use super::{Disk, difference, endure_settings, node_difference, row, text_row};
+use super::ranking::{Row, Value, difference, row, text_row};
 use crate::document::{Document, Program};
 use crate::endurance::{AMPLIFICATION_NOTE, Endurance, Load, LoadResult, written_axis, years_text};
 
@@ -18,6 +18,23 @@ const AMOUNT_ERROR: f64 = 0.15;
 
 fn result(document: &Document, load: Load) -> Option<&LoadResult> {
     document.endurance.as_ref()?.loads.iter().find(|result| result.load == load && !result.samples.is_empty())
+}
+
+/// The nodes of each verdict, unless all are the same.
+pub(super) fn node_difference(disks: &[Disk]) -> Option<String> {
+    difference(disks, |document| Some(number(f64::from(document.check.as_ref()?.nodes))))
+}
+
+/// What decides the rates of `endure`, beside the drive.
+pub(super) fn endure_settings(document: &Document) -> Option<String> {
+    let endurance = document.endurance.as_ref()?;
+    let load = endurance.main_load()?;
+    let files = endurance.files.map_or(String::new(), |files| match files.fill_percent {
+        Some(percent) => format!(", {} % full", number(percent.round())),
+        None => format!(", in {}", bytes(files.bytes)),
+    });
+    let cached = if load.direct == Some(false) { ", without O_DIRECT" } else { "" };
+    Some(format!("{}{files}{cached}", load.title()))
 }
 
 /// The steady IOPS and rate, the cache and the years.
@@ -60,13 +77,13 @@ pub(super) fn key_rows(disks: &[Disk]) -> [Row; 4] {
 
 /// What the reader must know about the years, if there are any.
 pub(super) fn note(disks: &[Disk]) -> Option<String> {
-    let mut results = disks.iter().filter_map(|disk| disk.document.endurance.as_ref());
+    let mut results = disks.iter().filter_map(|disk| disk.report.endurance.as_ref());
     results.any(Endurance::has_years).then(|| AMPLIFICATION_NOTE.to_owned())
 }
 
 /// More nodes write more. With slower syncs, more writes share a block, so the slower disk would have less wear.
 fn is_wear_comparable(disks: &[Disk]) -> bool {
-    let medians = || disks.iter().filter_map(|disk| Some(disk.document.check.as_ref()?.graven.sync_p50_us));
+    let medians = || disks.iter().filter_map(|disk| Some(disk.report.check.as_ref()?.graven.sync_p50_us));
     node_difference(disks).is_none() && medians().all(|one| medians().all(|other| one <= 2.0 * other))
 }
 
@@ -120,7 +137,7 @@ pub(super) fn with_charts(mut section: Section, disks: &[Disk]) -> Section {
     let curve = |disk: &Disk| {
         Some(Curve {
             name: disk.title(),
-            latencies: result(&disk.document, Load::Random)?.last_latencies.clone()?,
+            latencies: result(&disk.report, Load::Random)?.last_latencies.clone()?,
         })
     };
     match disks.iter().map(curve).collect() {
@@ -134,7 +151,7 @@ pub(super) fn with_charts(mut section: Section, disks: &[Disk]) -> Section {
 
 fn curves(disks: &[Disk], title: &str, loads: &[Load]) -> Option<Figure> {
     let results =
-        Vec::from_iter(disks.iter().map(|disk| loads.iter().find_map(|load| result(&disk.document, *load))));
+        Vec::from_iter(disks.iter().map(|disk| loads.iter().find_map(|load| result(&disk.report, *load))));
     let first = results.iter().flatten().next()?;
     let (x, unit_bytes) =
         written_axis(results.iter().flatten().map(|one| one.written_bytes()).fold(MIB, f64::max));

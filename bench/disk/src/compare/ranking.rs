@@ -1,10 +1,48 @@
-//! A row of figures, each with its error, and which of them is the best.
+//! The table of a comparison: a column for each report, rows of figures with their errors, and which is the best.
 
 use bench::measure;
-use bench::measure::{Cell, Latencies, Table, Tone, printable};
+use bench::measure::report::{Fact, Page};
+use bench::measure::{Cell, Latencies, Setup, Table, Tone, printable};
 
 /// Repeated runs on one disk differ by less than this factor, beyond the error of their samples.
 const NOISE: f64 = 1.1;
+
+/// A kind of report that can be compared.
+pub(super) trait Compared: Sized {
+    fn setup(&self) -> Option<&Setup>;
+    fn drive_name(&self) -> String;
+    /// What was measured, when and how.
+    fn facts(&self) -> Vec<Fact>;
+    /// Why the report is not ranked.
+    fn unreliability(&self) -> Option<&'static str>;
+    /// The share of the time without a CPU, if it is too large.
+    fn starved_share(&self) -> Option<f64> {
+        None
+    }
+    fn tables(columns: &[Column<Self>]) -> Vec<Table>;
+    /// The sentences below the tables.
+    fn remarks(columns: &[Column<Self>]) -> Vec<String>;
+    /// Without the parts that all comparisons have.
+    fn page(columns: &[Column<Self>]) -> Page;
+}
+
+/// A report and its heading.
+pub(super) struct Column<R> {
+    pub(super) name: String,
+    pub(super) report: R,
+}
+
+impl<R: Compared> Column<R> {
+    /// The heading, with the drive if the report names it.
+    pub(super) fn title(&self) -> String {
+        let Column { name, report } = self;
+        if report.setup().is_some() { format!("{name}: {}", report.drive_name()) } else { name.clone() }
+    }
+
+    pub(super) fn unranked(&self) -> Option<String> {
+        Some(format!("{} {}, so it is not ranked.", self.name, self.report.unreliability()?))
+    }
+}
 
 /// One metric for all disks.
 pub(super) struct Row {
@@ -77,16 +115,51 @@ impl Value {
     }
 }
 
-/// Lists the named settings, unless all are the same.
-pub(super) fn difference<'a>(settings: impl Iterator<Item = (&'a str, String)>) -> Option<String> {
-    let settings = Vec::from_iter(settings);
+pub(super) fn row<R: Compared>(
+    columns: &[Column<R>],
+    name: &str,
+    better: Better,
+    value: impl Fn(&R) -> Option<Value>,
+) -> Row {
+    let values = columns.iter().map(|Column { report, .. }| match value(report) {
+        Some(Value::Figure(text, _)) if report.unreliability().is_some() => Value::plain(text),
+        Some(Value::Figure(text, [low, high])) if report.starved_share().is_some() => {
+            Value::Figure(text, if better == Better::Higher { [low, f64::INFINITY] } else { [0.0, high] })
+        }
+        value => value.unwrap_or(Value::None),
+    });
+    Row { name: name.to_owned(), values: values.collect(), better: Some(better) }
+}
+
+/// A row that is not ranked.
+pub(super) fn text_row<R: Compared>(
+    columns: &[Column<R>],
+    name: &str,
+    text: impl Fn(&R) -> Option<String>,
+) -> Row {
+    row(columns, name, Better::Higher, |report| text(report).map(Value::plain))
+}
+
+/// Lists the setting of each report that has one, unless all are the same.
+pub(super) fn difference<R>(columns: &[Column<R>], setting: impl Fn(&R) -> Option<String>) -> Option<String> {
+    let settings = Vec::from_iter(columns.iter().filter_map(|one| Some((&one.name, setting(&one.report)?))));
     let listed = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name}: {value}")));
     settings.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| listed.join("; "))
 }
 
-/// One column for each name, with a star at the best figure of a row.
-pub(super) fn table<'a>(names: impl Iterator<Item = &'a str>, rows: impl IntoIterator<Item = Row>) -> Table {
-    let mut table = Table::labeled(1, [""].into_iter().chain(names));
+pub(super) fn file_system(report: &impl Compared) -> Option<String> {
+    report.facts().into_iter().find(|fact| fact.name == "file system").map(|fact| fact.value)
+}
+
+pub(super) fn file_system_difference<R: Compared>(columns: &[Column<R>]) -> Option<String> {
+    let names = difference(columns, file_system)?;
+    Some(format!("The file systems differ, and the figures include their work ({names})."))
+}
+
+/// With a star at the best figure of each row.
+pub(super) fn table<R>(columns: &[Column<R>], rows: impl IntoIterator<Item = Row>) -> Table {
+    let mut table =
+        Table::labeled(1, [""].into_iter().chain(columns.iter().map(|column| column.name.as_str())));
     for row in rows {
         let best = row.best();
         let cells = row.values.iter().enumerate().map(|(number, value)| cell(value, best == Some(number)));

@@ -3,9 +3,10 @@
 use bench::measure::Tone;
 use bench::measure::units::{counted, micros, rounded};
 
+use super::endurance::node_difference;
 use super::ranking::Better::{Higher, Lower};
-use super::ranking::{Row, Value, error_of_mean};
-use super::{Disk, difference, endurance, fact, node_difference, row, text_row};
+use super::ranking::{Row, Value, difference, error_of_mean, file_system, row, text_row};
+use super::{Disk, endurance};
 use crate::commit::{Commit, MIN_ACHIEVED, Point, at_least};
 use crate::document::{Document, Ending, Kind};
 use crate::predict::CLIENTS;
@@ -19,7 +20,7 @@ const CHECK_ERROR: f64 = 1.3;
 
 pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     let mut rows = verdict_rows(disks);
-    if disks.iter().any(|disk| disk.document.ending != Ending::Complete) {
+    if disks.iter().any(|disk| disk.report.ending != Ending::Complete) {
         rows.push(row(disks, "run", Higher, |document| {
             Some(match document.ending {
                 Ending::Complete => Value::plain("complete"),
@@ -33,7 +34,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     };
     rows.push(text_row(disks, "device", |document| environment(document, "device")));
     rows.push(text_row(disks, "file system", |document| {
-        environment(document, "file_system").or(fact(document, "file system"))
+        environment(document, "file_system").or(file_system(document))
     }));
     rows.extend(log_rows(disks));
     rows.extend(CLIENTS.map(|clients| puts(disks, clients)));
@@ -46,7 +47,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
         })
     }));
     rows.extend(endurance::rows(disks));
-    if disks.iter().all(|disk| disk.document.kind != Kind::Qualify) {
+    if disks.iter().all(|disk| disk.report.kind != Kind::Qualify) {
         rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
     }
     rows
@@ -154,7 +155,7 @@ fn disturbance(disks: &[Disk]) -> Row {
         let worst = beside.max_by_key(|slices| slices.latency.quantile(0.99))?;
         Some(Value::percentile(&worst.latency, 0.99, worst.sync.count()))
     });
-    let rate = |disk: &Disk| disk.document.disturbance.as_ref().map(|disturbance| disturbance.rate);
+    let rate = |disk: &Disk| disk.report.disturbance.as_ref().map(|disturbance| disturbance.rate);
     let is_fair = p99.best().is_some_and(|best| disks.iter().all(|other| rate(other) <= rate(&disks[best])));
     p99.ranked_if(is_fair)
 }

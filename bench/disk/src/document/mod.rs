@@ -6,8 +6,10 @@ use std::path::Path;
 
 use bench::measure::report::Fact;
 use bench::measure::{
-    Error, Format, Result, Setup, Tone, printable, public_command, public_path, read_text, run_facts,
+    Error, Format, Result, SavedReport, Setup, Tone, printable, public_command, public_path, read_text,
+    run_facts,
 };
+use bench::ssd;
 use serde::{Deserialize, Serialize};
 
 use crate::commit::Commit;
@@ -140,14 +142,17 @@ impl Document {
         first && disturbance.is_none() && over_time.is_none() && prediction.is_none() && verdict.is_none()
     }
 
-    /// Reads a file written by [`bench::measure::write_json`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
-        Document::parse(path, read_text(path)?)
+        match Saved::read(path)? {
+            Saved::Disk(document) => Ok(*document),
+            Saved::Drive(_) => Err(Error::Usage(format!(
+                "{} is not a report of graven-disk: show it with graven-bench report",
+                path.display()
+            ))),
+        }
     }
 
-    /// `text` is the content of the file at `path`.
-    pub(crate) fn parse(path: &Path, text: String) -> Result<Document> {
-        let saved = FORMAT.head(path, text)?;
+    fn parse(path: &Path, saved: &SavedReport) -> Result<Document> {
         if let Some(kind) = saved.kind().filter(|kind| !["qualify", "check", "endure"].contains(kind)) {
             let name = path.display();
             return Err(Error::Usage(format!("{name} is a report of {kind}: give one of qualify --json")));
@@ -158,6 +163,50 @@ impl Document {
         let prediction = document.prediction.iter_mut().map(|prediction| &mut prediction.method);
         commit.chain(prediction).for_each(normalize_method);
         Ok(document)
+    }
+}
+
+/// A file that `--json` has written, as `report`, `compare` and `cluster` read it.
+pub(crate) enum Saved {
+    Disk(Box<Document>),
+    /// Of `graven-bench ssd`.
+    Drive(Box<ssd::report::Report>),
+}
+
+/// The fields that tell which command wrote a report.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Origin {
+    format: String,
+    kind: String,
+}
+
+impl Saved {
+    pub(crate) fn read(path: &Path) -> Result<Saved> {
+        let (text, advice) =
+            (read_text(path)?, "give a file that graven-disk or graven-bench ssd wrote with --json");
+        let problem = match serde_json::from_str::<Origin>(&text) {
+            Ok(origin) if origin.format == FORMAT.program => {
+                return Ok(Saved::Disk(Document::parse(path, &FORMAT.head(path, text)?)?.into()));
+            }
+            Ok(origin)
+                if origin.format == ssd::report::FORMAT.program && origin.kind == ssd::report::KIND =>
+            {
+                let report: ssd::report::Report = ssd::report::FORMAT.head(path, text)?.parse()?;
+                if !report.rows.is_empty() || !report.ceilings.is_empty() {
+                    return Ok(Saved::Drive(report.into()));
+                }
+                "has no measurement: run graven-bench ssd again".to_owned()
+            }
+            Ok(origin) if origin.format == ssd::report::FORMAT.program => {
+                format!("is not a report of a disk: {advice}")
+            }
+            Err(error) if text.contains("\"format\"") && text.contains("\"graven-") => {
+                format!("is a corrupt report: {error}; give the whole file as --json wrote it")
+            }
+            _ => format!("is not a report: {advice}"),
+        };
+        Err(Error::Usage(format!("{} {problem}", path.display())))
     }
 }
 

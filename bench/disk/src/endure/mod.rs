@@ -13,28 +13,27 @@ use std::time::Duration;
 
 use bench::measure::disks::{DeviceStack, WriteCache};
 use bench::measure::{
-    BLOCK, DeviceCounter, Error, Result, Setup, check_outputs, guard, number_and_unit, parse_bytes,
-    parse_duration, write_json,
+    BLOCK, DeviceCounter, Error, Result, Setup, guard, number_and_unit, parse_bytes, parse_duration,
 };
 use clap::Args;
 
 use crate::document::{Document, Ending, Fitness, Kind, Measurement, Program};
 use crate::endurance::{EndedBy, Endurance, Load, LoadResult, Recovery, Sample, Wear, is_at_rate, last};
 use crate::phase::{Target, Thresholds};
+use crate::report::Outputs;
 use crate::stall_monitor::StallMonitor;
-use crate::{Outcome, report, verdict};
+use crate::{Outcome, verdict};
 use budget::SYNCS_SPACE_BYTES;
 use session::{AFTER_VERDICT, REST_SYNC_SECONDS, Session, unless_interrupted};
 use writers::{Files, Recording, Writers};
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let Arguments { dir, target, json, html, .. } = arguments;
+    let Arguments { dir, target, outputs, .. } = arguments;
     arguments.validate()?;
     let stalls = StallMonitor::start();
     stalls.time(|| guard::check_dir(dir, arguments.allow_tmpfs))?;
     stalls.time(|| guard::check_no_member(dir))?;
-    let outputs = [("--json", json.as_deref()), ("--html", html.as_deref())];
-    stalls.time_if_on_disk(dir, [json, html], || check_outputs(outputs))?;
+    outputs.check(dir, &None, &stalls)?;
     let session = Session::begin(arguments, stalls.clone())?;
     let mut document = Document { kind: Kind::Endure, ..Document::new(dir, false) };
     document.setup = Some(Setup::of(dir));
@@ -62,9 +61,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         document.verdict.insert(verdict).outcome.into()
     });
     document.endurance = Some(endurance);
-    report::show(&document);
-    json.iter().try_for_each(|path| write_json(&document, path))?;
-    html.iter().try_for_each(|path| report::write_page(&document, path))?;
+    outputs.publish(&document)?;
     if document.ending == Ending::Interrupted { Err(Error::Interrupted) } else { outcome }
 }
 
@@ -201,12 +198,8 @@ pub(crate) struct Arguments {
     /// The idle time between the loads, and before the recovery is measured.
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration)]
     rest: Duration,
-    /// Write the results to FILE as JSON.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
-    /// Write an HTML page with the plots to FILE.
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
+    #[command(flatten)]
+    outputs: Outputs,
     /// Allow DIR to be on a tmpfs.
     #[arg(long)]
     allow_tmpfs: bool,

@@ -1,9 +1,8 @@
 //! The fill, the random overwrites of its files, and reads beside those overwrites.
 
+use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
-use std::{io, thread};
 
 use bench::measure::{
     AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage,
@@ -16,6 +15,7 @@ use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_spa
 use super::writers::{Files, Recording, Writers};
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Endurance, Load, Reads, TestFiles, is_at_rate, last};
+use crate::runner::Runner;
 use crate::stall_monitor::StallMonitor;
 
 const FILL_WRITERS: usize = 4;
@@ -138,20 +138,16 @@ fn measure_reads(
         }
         // Beside writes, a read may wait in a long queue, and the writes show a stall.
         let stalls = (share == 0.0).then_some(&session.stalls);
-        let (mut recording, ended) = (Recording::new(round), AtomicBool::new(false));
-        let latencies = thread::scope(|scope| {
-            let reader = thread::Builder::new()
-                .spawn_scoped(scope, || read_until(files, share.to_bits(), stalls, &ended));
-            let written = if share > 0.0 {
-                let name = format!("reads beside {} % of the writes", share * 100.0);
-                session.write(&name, writers, round, &mut recording, |_| false).map(drop)
-            } else {
-                session.wait("reading without writes", round, || Ok(()))
-            };
-            ended.store(true, Ordering::Relaxed);
-            let read = reader.and_then(|reader| reader.join().expect("the reader does not panic"));
-            written.and(read.map_err(Error::io("read in", session.work.path())))
-        })?;
+        let (mut recording, runner) = (Recording::new(round), Runner::endless(&session.stop));
+        let write = || {
+            if share == 0.0 {
+                return session.wait("reading without writes", round, || Ok(()));
+            }
+            let name = format!("reads beside {} % of the writes", share * 100.0);
+            session.write(&name, writers, round, &mut recording, |_| false).map(drop)
+        };
+        let (written, read) = runner.beside(|| read_randomly(files, share.to_bits(), stalls, &runner), write);
+        let latencies = written.and(read.map_err(Error::io("read in", session.work.path())))?;
         let end = last(&recording.samples);
         let written_bytes_per_second =
             if end.writes > 0.0 { end.writes * write_bytes as f64 / end.seconds } else { 0.0 };
@@ -162,11 +158,11 @@ fn measure_reads(
 }
 
 /// Reads random blocks, one at a time and at least one.
-fn read_until(
+fn read_randomly(
     files: &Files,
     seed: u64,
     stalls: Option<&StallMonitor>,
-    ended: &AtomicBool,
+    runner: &Runner<'_>,
 ) -> io::Result<Latencies> {
     let (mut buffer, mut latencies) = (AlignedBuffer::new(BLOCK), Latencies::new());
     let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -179,7 +175,7 @@ fn read_until(
         if let Some(stalls) = stalls {
             stalls.add_wait(latency);
         }
-        if ended.load(Ordering::Relaxed) {
+        if !runner.is_running() {
             break;
         }
     }

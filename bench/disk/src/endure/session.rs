@@ -1,6 +1,6 @@
 //! What all loads of a run use: the work directory, the limits that end a load, and the display of progress.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use crate::OWNER;
 use crate::check::Plan;
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Level, Load, LoadResult, Sample, cache_end, last, rate};
+use crate::runner::sync_file_system;
 use crate::stall_monitor::StallMonitor;
 
 pub(super) const AFTER_VERDICT: &str = "using up what came back during the verdict";
@@ -43,7 +44,7 @@ pub(super) struct Session<'a> {
     pub(super) direct_io: DirectIo,
     guard: SpaceGuard,
     check: Plan,
-    stop: Stop,
+    pub(super) stop: Stop,
 }
 
 impl Session<'_> {
@@ -210,7 +211,7 @@ impl Session<'_> {
         let (mut progress, mut judged_samples, mut temperature_due) = (Progress::new(1), 0, Duration::ZERO);
         progress.stage(name);
         let began = Instant::now();
-        let ended_by = writers.run(recording, |recording, now| {
+        let ended_by = writers.run(&self.stop, recording, |recording, now| {
             self.ensure_may_take(0)?;
             if now >= temperature_due {
                 temperature_due = now + TEMPERATURE_INTERVAL;
@@ -254,8 +255,7 @@ pub(super) fn unless_interrupted<T>(result: Result<T>) -> Result<Option<T>> {
 
 /// btrfs reports a change of its free space only after a sync of the file system.
 pub(super) fn update_free_space(dir: &Path, stalls: &StallMonitor) -> Result<()> {
-    let sync = || File::open(dir).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
-    stalls.time_bulk("syncing the whole file system", sync).map_err(Error::io("sync", dir))
+    stalls.time_bulk("syncing the whole file system", || sync_file_system(dir))
 }
 
 /// XFS, btrfs and ZFS free the space of a removed file in the background.

@@ -1,32 +1,28 @@
 //! The writes of a load, within a budget of bytes.
 //!
-//! Each write in flight has a thread. The threads share only a counter, so that they do not wait for each other. The
-//! calling thread collects their latencies, and decides when the load ends.
+//! Each write in flight has a thread. The calling thread collects their latencies, and decides when the load ends.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use base::files::DirectAccess;
 use base::threads::lock;
-use bench::measure::{AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result};
+use bench::measure::{DeviceCounter, DirectIo, Error, Latencies, Result, Stop};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 
 use crate::endurance::{EndedBy, Load, MIN_SAMPLE_SHARE, Sample, last};
+use crate::runner::{Data, POLL_INTERVAL, Runner};
 
 /// The random bytes of all writers of a load. Those of small writes should fit into the CPU's cache.
 const DATA_BYTES: u64 = 1 << 20;
 const FILL_DATA_BYTES: u64 = 64 << 20;
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) struct Writers<'a> {
     dir: &'a Path,
@@ -46,18 +42,6 @@ struct Writer<'a> {
     data: Data,
     random: ChaCha8Rng,
     writes: u64,
-}
-
-/// What the threads of a run share.
-struct Run<'a> {
-    files: &'a Files,
-    load: Load,
-    write_bytes: u64,
-    writes_per_second: Option<f64>,
-    started: Instant,
-    next_write: AtomicU64,
-    max_writes: AtomicU64,
-    ended: AtomicBool,
 }
 
 impl<'a> Writers<'a> {
@@ -90,6 +74,7 @@ impl<'a> Writers<'a> {
     /// start, and is also called while no write completes.
     pub(super) fn run(
         &mut self,
+        stop: &Stop,
         recording: &mut Recording,
         mut poll: impl FnMut(&mut Recording, Duration) -> Result<Option<EndedBy>>,
     ) -> Result<EndedBy> {
@@ -97,40 +82,32 @@ impl<'a> Writers<'a> {
         let all_writes = if load == Load::Fill { files.bytes() / write_bytes } else { u64::MAX };
         // What the device gets counts against the budget: on btrfs, the metadata is many times a small write.
         let counter = DeviceCounter::start(dir);
-        let run = &Run {
-            files,
-            load,
-            write_bytes,
-            writes_per_second,
-            started: Instant::now(),
-            next_write: AtomicU64::new(0),
-            max_writes: AtomicU64::new(all_writes.min(budget_bytes / write_bytes)),
-            ended: AtomicBool::new(false),
-        };
+        let mut runner = Runner::new(stop, all_writes.min(budget_bytes / write_bytes), Duration::MAX);
+        runner.rate = writes_per_second;
         let completions: Vec<Mutex<Completions>> = self.writers.iter().map(|_| Mutex::default()).collect();
         let collect = || completions.iter().map(|one| std::mem::take(&mut *lock(one))).collect();
-        let (ended_by, writes) = thread::scope(|scope| {
-            let (mut threads, mut ended_by) = (Vec::new(), Ok(None));
-            for (writer, completions) in self.writers.iter_mut().zip(&completions) {
-                let write =
-                    move || writer.run(run, completions).inspect_err(|_| run.ended.store(true, Relaxed));
-                match thread::Builder::new().spawn_scoped(scope, write) {
-                    Ok(thread) => threads.push(thread),
-                    Err(error) => ended_by = Err(Error::io("start a thread to write in", dir)(error)),
+        let write = |(writer, completions): (&mut Writer<'_>, &Mutex<Completions>)| {
+            runner.repeat(|number| {
+                let latency = writer.write(files, load, write_bytes, number)?;
+                let mut completions = lock(completions);
+                completions.latencies.push(latency);
+                completions.last = runner.elapsed();
+                Ok(())
+            })
+        };
+        let supervise = || {
+            while runner.sleep((runner.elapsed() / 50).clamp(MIN_POLL_INTERVAL, POLL_INTERVAL)) {
+                recording.add(collect());
+                let other_bytes = counter.max_written_bytes().saturating_sub(runner.begun() * write_bytes);
+                runner.lower_limit(budget_bytes.saturating_sub(other_bytes) / write_bytes);
+                if let ended_by @ Some(_) = poll(recording, runner.elapsed())? {
+                    return Ok(ended_by);
                 }
             }
-            while matches!(ended_by, Ok(None)) && !threads.iter().all(|thread| thread.is_finished()) {
-                thread::sleep((run.started.elapsed() / 50).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
-                recording.add(collect());
-                let other_bytes =
-                    counter.max_written_bytes().saturating_sub(run.next_write.load(Relaxed) * write_bytes);
-                run.max_writes.fetch_min(budget_bytes.saturating_sub(other_bytes) / write_bytes, Relaxed);
-                ended_by = poll(recording, run.started.elapsed());
-            }
-            run.ended.store(true, Relaxed);
-            let writes = threads.into_iter().map(|thread| thread.join().expect("a writer does not panic"));
-            (ended_by, writes.sum::<io::Result<u64>>())
-        });
+            stop.check().map(|()| None)
+        };
+        let writers = self.writers.iter_mut().zip(&completions);
+        let (ended_by, writes) = runner.beside(|| runner.in_threads(writers, write), supervise);
         // Another sample could change the level that has ended the load.
         if !matches!(ended_by, Ok(Some(EndedBy::Done))) {
             recording.add(collect());
@@ -143,48 +120,23 @@ impl<'a> Writers<'a> {
     }
 }
 
-impl Run<'_> {
-    /// Waits until the next write is due, and returns its number. `None` at the end of the run.
-    fn next(&self) -> Option<u64> {
-        let number = self.next_write.fetch_add(1, Relaxed);
-        while !self.ended.load(Relaxed) && number < self.max_writes.load(Relaxed) {
-            let wait = |rate: f64| number as f64 / rate - self.started.elapsed().as_secs_f64();
-            let Some(seconds) = self.writes_per_second.map(wait).filter(|seconds| *seconds > 0.0) else {
-                return Some(number);
-            };
-            thread::sleep(Duration::from_secs_f64(seconds.min(MAX_POLL_INTERVAL.as_secs_f64())));
-        }
-        None
-    }
-}
-
 impl Writer<'_> {
-    /// Returns the number of its writes.
-    fn run(&mut self, run: &Run<'_>, completions: &Mutex<Completions>) -> io::Result<u64> {
-        let Run { files, load, write_bytes, .. } = *run;
+    /// Makes the write with this `number` among all writers, and returns its latency.
+    fn write(&mut self, files: &Files, load: Load, write_bytes: u64, number: u64) -> io::Result<Duration> {
+        let (own, count) = (self.files[self.writes as usize % self.files.len()], files.all.len() as u64);
+        let (TestFile { file, .. }, offset) = match load {
+            Load::Bytes | Load::Syncs => (own, self.writes * write_bytes % own.bytes),
+            Load::Fill => (&files.all[(number % count) as usize], number / count * write_bytes),
+            Load::Random => (own, own.random_offset(write_bytes, &mut self.random)),
+        };
+        let (bytes, started) = (self.data.next_write(), Instant::now());
+        file.write_all_at(bytes, offset)?;
         // Without direct I/O, only a sync makes a write reach the device.
-        let syncs = load.is_durable() || !files.direct;
-        let (count, writes_before) = (files.all.len() as u64, self.writes);
-        while let Some(number) = run.next() {
-            let own = self.files[self.writes as usize % self.files.len()];
-            let (TestFile { file, .. }, offset) = match load {
-                Load::Bytes | Load::Syncs => (own, self.writes * write_bytes % own.bytes),
-                Load::Fill => (&files.all[(number % count) as usize], number / count * write_bytes),
-                Load::Random => (own, own.random_offset(write_bytes, &mut self.random)),
-            };
-            let bytes = self.data.next_write();
-            let started = Instant::now();
-            file.write_all_at(bytes, offset)?;
-            if syncs {
-                file.sync_data()?;
-            }
-            let ended = Instant::now();
-            self.writes += 1;
-            let mut completions = lock(completions);
-            completions.latencies.push(ended - started);
-            completions.last = ended - run.started;
+        if load.is_durable() || !files.direct {
+            file.sync_data()?;
         }
-        Ok(self.writes - writes_before)
+        self.writes += 1;
+        Ok(started.elapsed())
     }
 }
 
@@ -245,37 +197,6 @@ impl TestFile {
 
     pub(super) fn random_offset(&self, block_bytes: u64, random: &mut ChaCha8Rng) -> u64 {
         random.random_range(0..self.bytes / block_bytes) * block_bytes
-    }
-}
-
-/// Random bytes for one writer. They are drawn beforehand, because a drive can be faster than the generator.
-pub(super) struct Data {
-    buffer: AlignedBuffer,
-    write_bytes: usize,
-    writes: u64,
-}
-
-impl Data {
-    /// The writes take turns in a buffer of about `bytes`, in case the device compresses several of them together.
-    pub(super) fn new(bytes: usize, write_bytes: usize) -> Result<Data> {
-        let mut buffer = AlignedBuffer::new(bytes.next_multiple_of(write_bytes));
-        let source = Path::new("/dev/urandom");
-        File::open(source)
-            .and_then(|mut file| file.read_exact(buffer.as_mut_slice()))
-            .map_err(Error::io("read", source))?;
-        Ok(Data { buffer, write_bytes, writes: 0 })
-    }
-
-    fn next_write(&mut self) -> &[u8] {
-        let buffer = self.buffer.as_mut_slice();
-        let start = (self.writes * self.write_bytes as u64 % buffer.len() as u64) as usize;
-        let bytes = &mut buffer[start..start + self.write_bytes];
-        // No two blocks are equal, in case the device deduplicates.
-        for block in bytes.chunks_mut(BLOCK) {
-            block[..8].copy_from_slice(&self.writes.to_le_bytes());
-        }
-        self.writes += 1;
-        bytes
     }
 }
 

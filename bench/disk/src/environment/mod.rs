@@ -80,10 +80,17 @@ fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
             fact
         })
     }));
-    facts.extend(storage.mount.iter().flat_map(mount_facts));
+    facts.extend(
+        storage
+            .mount
+            .iter()
+            .flat_map(|mount| [kind_fact, extents_fact, options_fact].map(|fact| fact(mount))),
+    );
     facts.extend(storage.missing_journal.iter().map(|why| Fact::new("journal", "none", Level::Warning, why)));
-    facts.extend(machine_facts(root, virtualized));
-    facts.extend(limit_facts(root, &stack));
+    facts.extend([machine(virtualized), container(root), processors(root)]);
+    facts.extend([steal, memory_fact, kernel].into_iter().filter_map(|fact| fact(root)));
+    let groups = Cgroups::below(&root.0);
+    facts.extend([io(&groups, &stack), cpu(&groups), memory(&groups)]);
     facts
 }
 
@@ -147,12 +154,6 @@ const CPU: &str = "A process over its CPU quota is paused for the rest of the pe
 const MEMORY: &str =
     "At the limit, the kernel evicts database pages from the cache, and reads go to the disk.";
 
-/// The cgroup limits of this process.
-fn limit_facts(root: &Root, stack: &DeviceStack) -> Vec<Fact> {
-    let groups = Cgroups::below(&root.0);
-    vec![io(&groups, stack), cpu(&groups), memory(&groups)]
-}
-
 fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
     let mut all = groups.io_limits();
     all.retain(|limit| stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == limit.device));
@@ -184,42 +185,24 @@ fn memory(groups: &Cgroups) -> Fact {
     }
 }
 
-/// Facts about the file system and its mount options.
-fn mount_facts(mount: &Mount) -> Vec<Fact> {
-    let mut facts = vec![kind_fact(mount), extents_fact(mount)];
-    let text = mount.public_options();
-    const WHY: &str = "Mount options affect the cost of a sync, and whether it makes data durable.";
-    let mut warned = false;
-    for (option, why) in [
-        ("nobarrier", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
-        ("barrier=0", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
-        ("volatile", "Syncs do nothing: a power cut loses acknowledged writes."),
-        ("fsync=volatile", "Syncs do nothing: a power cut loses acknowledged writes."),
-        ("eatmydata", "Syncs do nothing: a power cut loses acknowledged writes."),
-    ] {
-        if mount.has(option) {
-            facts.push(Fact::new("mount_options", text.clone(), Level::Warning, why));
-            warned = true;
-        }
-    }
-    if warned {
-        return facts;
-    }
-    let noted = [
-        ("data=journal", "Data goes through the journal, so it is written twice."),
-        (
-            "discard",
-            "Deleting a file discards its blocks at once, which can delay syncs (about 10 ms for 64 MiB). Prefer a \
-             periodic fstrim.",
-        ),
-        ("sync", "Every write is synced, even if it need not be durable."),
-    ];
-    let fact = noted.iter().find(|(option, _)| mount.has(option));
-    facts.push(match fact {
-        Some((_, why)) => Fact::new("mount_options", text, Level::Note, why),
-        None => Fact::new("mount_options", text, Level::Fine, WHY),
-    });
-    facts
+fn options_fact(mount: &Mount) -> Fact {
+    let has_any = |options: &str| options.split(' ').any(|option| mount.has(option));
+    let (level, why) = if has_any("nobarrier barrier=0") {
+        (Level::Warning, "Syncs do not flush the device's cache: a power cut loses acknowledged writes.")
+    } else if has_any("volatile fsync=volatile eatmydata") {
+        (Level::Warning, "Syncs do nothing: a power cut loses acknowledged writes.")
+    } else if mount.has("data=journal") {
+        (Level::Note, "Data goes through the journal, so it is written twice.")
+    } else if mount.has("discard") {
+        let why = "Deleting a file discards its blocks at once, which can delay syncs (about 10 ms for 64 MiB). Prefer a \
+             periodic fstrim.";
+        (Level::Note, why)
+    } else if mount.has("sync") {
+        (Level::Note, "Every write is synced, even if it need not be durable.")
+    } else {
+        (Level::Fine, "Mount options affect the cost of a sync, and whether it makes data durable.")
+    };
+    Fact::new("mount_options", mount.public_options(), level, why)
 }
 
 fn kind_fact(mount: &Mount) -> Fact {
@@ -254,41 +237,27 @@ fn kind_fact(mount: &Mount) -> Fact {
 }
 
 fn extents_fact(mount: &Mount) -> Fact {
-    const NAME: &str = "extent_states";
-    match mount.kind.as_str() {
-        "ext4" | "xfs" | "ext3" | "f2fs" => Fact::new(
-            NAME,
-            "written, unwritten, sparse",
-            Level::Fine,
-            "Overwriting written space changes no metadata. The log uses this to make syncs faster.",
-        ),
-        "btrfs" | "zfs" | "bcachefs" => Fact::new(
-            NAME,
-            "each write allocates",
-            Level::Note,
-            "Preallocating a log segment gains nothing here, so the log skips it.",
-        ),
-        _ => Fact::new(
-            NAME,
-            "not known for this file system",
-            Level::Fine,
-            "The matrix shows whether overwriting written space is faster.",
-        ),
-    }
+    let (states, level, why) = match mount.kind.as_str() {
+        "ext4" | "xfs" | "ext3" | "f2fs" => {
+            let why =
+                "Overwriting written space changes no metadata. The log uses this to make syncs faster.";
+            ("written, unwritten, sparse", Level::Fine, why)
+        }
+        "btrfs" | "zfs" | "bcachefs" => {
+            let why = "Preallocating a log segment gains nothing here, so the log skips it.";
+            ("each write allocates", Level::Note, why)
+        }
+        _ => {
+            let why = "The matrix shows whether overwriting written space is faster.";
+            ("not known for this file system", Level::Fine, why)
+        }
+    };
+    Fact::new("extent_states", states, level, why)
 }
 
 /// Steal time below this share is negligible.
 const STEAL_NOTE: f64 = 0.005;
 const STEAL_WARNING: f64 = 0.03;
-
-/// Facts about the machine: virtualization, processors, memory and kernel.
-fn machine_facts(root: &Root, virtualized: Option<String>) -> Vec<Fact> {
-    let mut facts = vec![machine(virtualized), container(root), processors(root)];
-    facts.extend(steal(root));
-    facts.extend(memory_fact(root));
-    facts.extend(kernel(root));
-    facts
-}
 
 fn machine(virtualized: Option<String>) -> Fact {
     const WHY: &str = "On a virtual machine the host decides what a flush does, and neighbors share the disk: measure \

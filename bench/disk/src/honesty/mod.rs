@@ -9,7 +9,7 @@ mod cut;
 
 use std::path::PathBuf;
 
-use bench::measure::Result;
+use bench::measure::{Result, parse_bytes};
 pub(crate) use check::{Plausibility, examine};
 use clap::{ArgGroup, Subcommand};
 use cut::{witness, write};
@@ -65,12 +65,8 @@ pub(crate) fn run(command: &Command) -> Result<Outcome> {
 }
 
 /// Parses a size such as `64MiB` or `1GiB`.
-fn size(text: &str) -> Result<u64, String> {
-    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)];
-    let found =
-        units.iter().find_map(|(unit, bits)| Some((text.strip_suffix(unit)?.parse::<u64>().ok()?, *bits)));
-    found
-        .and_then(|(number, bits)| number.checked_mul(1 << bits))
-        .filter(|bytes| *bytes > 0)
-        .ok_or_else(|| "give a number and a unit, such as 64MiB or 1GiB".to_owned())
+fn size(text: &str) -> Result<u64, &'static str> {
+    let bytes =
+        parse_bytes(text).filter(|bytes| text.ends_with('B') && (1.0..u64::MAX as f64).contains(bytes));
+    bytes.map(|bytes| bytes as u64).ok_or("give a number and a unit, such as 64MiB or 1GiB")
 }

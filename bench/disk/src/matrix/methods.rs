@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use tokio_uring::buf::BoundedBuf;
 use wal::{Method, RingSync, RingWriter};
 
+use crate::runner::check_full_write;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum WriteMethod {
@@ -201,10 +203,6 @@ impl Writer {
             Writer::Tokio(writer) => writer.visit(offsets, length, bounds),
         }
     }
-}
-
-pub(crate) fn check_full_write(written: usize, length: usize) -> io::Result<()> {
-    if written == length { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }
 
 fn calls(

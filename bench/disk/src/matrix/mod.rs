@@ -18,12 +18,11 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::micros;
 use bench::measure::{Result, note};
-pub(crate) use methods::{WriteMethod, check_full_write};
+pub(crate) use methods::WriteMethod;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
 use rounds::Rounds;
-pub(crate) use rounds::scramble;
 pub(crate) use show::{section, table};
 use wal::OsIo;
 

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use super::SIZES;
 use super::methods::{Bounds, Visit, WriteMethod, Writer};
 use super::results::{Cell, Extents, Measured, Outcome, estimate};
+use crate::runner::scramble;
 
 /// The number of measured writes per visit. Small writes are limited by time and large ones by volume.
 fn writes(bytes: usize) -> usize {
@@ -277,17 +278,6 @@ fn pattern(bytes: usize) -> Vec<u8> {
     let mut pattern = vec![0; bytes];
     scramble(&mut pattern, 1);
     pattern
-}
-
-/// Fills `bytes` with noise that differs for each `number`.
-pub(crate) fn scramble(bytes: &mut [u8], number: u64) {
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    for chunk in bytes.chunks_mut(8) {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        chunk.copy_from_slice(&state.to_le_bytes()[..chunk.len()]);
-    }
 }
 
 #[cfg(test)]

@@ -8,11 +8,7 @@ use super::{SIZES, WriteMethod};
 use crate::terminal::{capitalize, wrapped};
 
 fn head(bytes: usize) -> String {
-    match bytes {
-        0..1024 => format!("{bytes} B"),
-        1024..1_048_576 => format!("{} KiB", bytes >> 10),
-        _ => format!("{} MiB", bytes >> 20),
-    }
+    bench::measure::units::bytes(bytes as u64)
 }
 
 /// One table per extent state, at most 80 columns wide.

@@ -1,23 +1,22 @@
 //! Starts the member process, and monitors it under a load.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use base::host::{self, CpuTicks};
-use bench::measure::{Error, Progress, Result, Stop, WalMethod, cpu, print_line};
+use bench::measure::{Error, Progress, Result, Stop, WalMethod, cpu, note, print_line};
 use bench::{PutLoad, StageTotals};
-use clap::Args;
 use server::{Config, Flags, Parsed, Server};
 
 use super::Puts;
-use crate::Outcome;
 
 /// Generous, because the member preallocates a log segment before it serves.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,9 +43,8 @@ impl Member {
         let log = File::create(&stderr_path).map_err(Error::io("create", &stderr_path))?;
         let program = std::env::current_exe().map_err(Error::io("find", Path::new("this program")))?;
         let mut child = Command::new(&program)
-            .arg(COMMAND)
-            .arg(dir.join("data"))
-            .args(["--method", &WalMethod::from(method).name()])
+            .arg0(PROGRAM)
+            .args(flags(&dir.join("data"), method)?)
             // Keep Ctrl-C in the terminal from reaching the member.
             .process_group(0)
             .stdin(Stdio::piped())
@@ -118,57 +116,42 @@ impl Drop for Member {
     }
 }
 
-// The hidden command `graven-disk serve-member DIR`: runs a member as `graven` does, until the parent process exits.
-//
-// It prints its address to stdout and stops at the end of stdin, which comes even if the parent is killed.
+/// The name under which this program starts itself as a member. So `qualify` needs no other program, and the CPU time of
+/// the member stays apart from that of its clients.
+const PROGRAM: &str = "graven-disk: member";
 
-const COMMAND: &str = "serve-member";
-
-/// Options of `graven-disk serve-member`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Arguments {
-    /// An empty directory.
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
-    /// How appends to the log are made durable.
-    #[arg(long, value_enum, default_value_t)]
-    method: WalMethod,
+/// `None` unless [`Member::start`] has started this process.
+pub(crate) fn serve_if_member(args: &[OsString]) -> Option<ExitCode> {
+    let flags = args.split_first().filter(|(name, _)| *name == PROGRAM)?.1;
+    let served = serve(flags.iter().map(|flag| flag.to_string_lossy().into_owned()));
+    Some(
+        served
+            .inspect_err(|error| note(server::error_chain(&**error)))
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
+    )
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let config = config(arguments)?;
-    let failed = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server failed: {error:#}"));
-    server::start_log(&config.logging).map_err(|e| failed(&e))?;
-    let server =
-        Server::open(&config, &|| {}).map_err(|error| failed(&server::error_chain(error.as_ref())))?;
-    for address in server.client_addresses() {
-        print_line(address);
-    }
-    let ended = io::copy(&mut io::stdin().lock(), &mut io::sink());
-    server.stop().map_err(|error| failed(&server::error_chain(error.as_ref())))?;
-    ended.map(|_| Outcome::Fit).map_err(|error| failed(&error))
+/// Prints the address, and serves until the end of stdin, which comes even if the parent is killed.
+fn serve(flags: impl Iterator<Item = String>) -> Result<(), Box<dyn std::error::Error>> {
+    let Parsed::Run(flags) = Flags::parse(flags, [])? else { return Ok(()) };
+    let config = Config::from_flags(&flags)?;
+    server::start_log(&config.logging)?;
+    let server = Server::open(&config, &|| {})?;
+    server.client_addresses().iter().for_each(print_line);
+    io::copy(&mut io::stdin().lock(), &mut io::sink())?;
+    Ok(server.stop()?)
 }
 
 /// The defaults of `graven`, except for free ports. Environment variables are ignored.
-fn config(arguments: &Arguments) -> Result<Config> {
-    const ANY_PORT: &str = "http://127.0.0.1:0";
-    let dir = arguments.dir.to_str().ok_or_else(|| {
-        Error::Usage(format!("{} is not UTF-8, which the server's flags require", arguments.dir.display()))
+fn flags(data_dir: &Path, method: wal::Method) -> Result<Vec<String>> {
+    let dir = data_dir.to_str().ok_or_else(|| {
+        Error::Usage(format!("{} is not UTF-8, which the server's flags require", data_dir.display()))
     })?;
-    let method = arguments.method.name();
-    let words = [
-        ("--data-dir", dir),
-        ("--listen-client-urls", ANY_PORT),
-        ("--advertise-client-urls", ANY_PORT),
-        ("--listen-peer-urls", ANY_PORT),
-        ("--wal-sync-method", &method),
-    ];
-    let words = words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()]);
-    let invalid = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server's flags: {error}"));
-    match Flags::parse(words, []).map_err(|error| invalid(&error))? {
-        Parsed::Run(flags) => Config::from_flags(&flags).map_err(|error| invalid(&error)),
-        Parsed::Help => unreachable!("no flag above requests help"),
-    }
+    let urls = ["listen-client", "advertise-client", "listen-peer"]
+        .map(|kind| format!("--{kind}-urls=http://127.0.0.1:0"));
+    let storage =
+        [format!("--data-dir={dir}"), format!("--wal-sync-method={}", WalMethod::from(method).name())];
+    Ok(storage.into_iter().chain(urls).collect())
 }
 
 /// Runs one load against the member and combines client and server measurements.
@@ -274,11 +257,15 @@ mod tests {
 
     #[test]
     fn a_member_has_the_defaults_of_graven() {
-        let arguments = Arguments { dir: "/nowhere/data".into(), method: wal::Method::Dsync.into() };
-        let Parsed::Run(flags) = Flags::parse([], []).unwrap() else { panic!("no flag requests help") };
-        let (found, plain) = (config(&arguments).unwrap(), Config::from_flags(&flags).unwrap());
-        let storage = &found.storage;
-        assert_eq!((storage.wal_method.as_str(), &storage.data_dir), ("dsync", &arguments.dir));
+        let config = |words: Vec<String>| {
+            let Parsed::Run(flags) = Flags::parse(words, []).unwrap() else {
+                panic!("no flag requests help")
+            };
+            Config::from_flags(&flags).unwrap()
+        };
+        let dir = Path::new("/nowhere/data");
+        let (found, plain) = (config(flags(dir, wal::Method::Dsync).unwrap()), config(Vec::new()));
+        assert_eq!((found.storage.wal_method.as_str(), found.storage.data_dir.as_path()), ("dsync", dir));
         let mut adjusted = found.clone();
         adjusted.storage.data_dir.clone_from(&plain.storage.data_dir);
         adjusted.storage.wal_method.clone_from(&plain.storage.wal_method);

@@ -19,13 +19,13 @@ use std::time::{Duration, Instant};
 use bench::measure::{Latencies, Progress, Result, WalMethod};
 use bench::{PutLoad, Stages};
 use member::Member;
-pub(crate) use member::{Arguments as ServeArguments, run as serve};
+pub(crate) use member::serve_if_member;
 use serde::{Deserialize, Serialize};
 pub(crate) use show::{section, table};
 
-use crate::commit::sync_file_system;
 use crate::overtime::{Finding, OverTime};
 use crate::phase::{Context, Cost, Settings};
+use crate::runner::sync_file_system;
 
 pub(crate) const CLIENTS: [usize; 3] = [1, 64, 1_000];
 const TIME: Duration = Duration::from_secs(4);
@@ -156,7 +156,7 @@ pub(crate) fn run(
         member::run_load(&mut member, one, stop, &mut Progress::silent())?;
     }
     for clients in CLIENTS {
-        progress.stage(&format!("a server, {clients} {}", if clients == 1 { "client" } else { "clients" }));
+        progress.stage(&format!("a server, {}", bench::measure::units::counted(clients, "client")));
         let (puts, connections) =
             member::run_load(&mut member, PutLoad { clients, warm_up, time, ..one }, stop, &mut progress)?;
         prediction.connections = Some(connections);

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bench::measure::units::bytes;
 use bench::measure::{
-    Error, Result, Setup, Stop, WalMethod, check_outputs, free_bytes, guard, is_stream, note, parse_duration,
-    public_path, write_json,
+    Error, Result, Setup, Stop, WalMethod, free_bytes, guard, is_stream, note, parse_duration, public_path,
+    write_json,
 };
 use clap::Args;
 
 use crate::document::{Document, Ending};
 use crate::phase::{Context, Settings, Target, Thresholds};
-use crate::report::{self, show, write_page};
+use crate::report::{self, Outputs};
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
 use crate::{Outcome, verdict};
@@ -30,8 +30,10 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     let settings = settings(arguments, &phases);
     let stalls = StallMonitor::start();
     stalls.time(|| guard::check_dir(&arguments.dir, arguments.allow_tmpfs))?;
-    let outputs = [&arguments.json, &arguments.html, &arguments.hdr];
-    stalls.time_if_on_disk(&arguments.dir, outputs, || check_files(arguments, &phases))?;
+    arguments.outputs.check(&arguments.dir, &arguments.hdr, &stalls)?;
+    if let Some(path) = arguments.hdr.as_ref().filter(|_| phases.iter().all(|phase| phase.name != "time")) {
+        return Err(report::no_latencies(path));
+    }
     let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
     let dir = stalls.create_work_dir(&arguments.dir)?;
@@ -40,7 +42,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     document.setup = Some(Setup::of(&arguments.dir));
     let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, settings.thresholds);
     let mut session = Session::new(Context { settings, stop, dir }, stalls.clone(), document);
-    match measure(&phases, &mut session, arguments.json.as_deref()) {
+    match measure(&phases, &mut session, arguments.outputs.json.as_deref()) {
         Ok(()) => session.document.ending = Ending::Complete,
         Err((phase, Error::Interrupted)) => return interrupted(phase, session, arguments),
         Err((_, error)) => return Err(error),
@@ -53,8 +55,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
         document.verdict = Some(stalls.with_doubts(verdict, document.kind));
         document.check = Some(measurement);
     }
-    show(&document);
-    write_files(&document, arguments)?;
+    publish(&document, arguments)?;
     Ok(document.verdict.map_or(Outcome::Fit, |verdict| verdict.outcome.into()))
 }
 
@@ -103,8 +104,7 @@ fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) 
         note(format_args!("graven-disk: interrupted before anything was measured; {clean}"));
         return Ok(Outcome::Interrupted);
     }
-    show(&document);
-    let written = write_files(&document, arguments)?;
+    let written = publish(&document, arguments)?;
     let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
     let files =
         if names.is_empty() { String::new() } else { format!(" and written to {}", names.join(" and ")) };
@@ -114,33 +114,14 @@ fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) 
     Ok(Outcome::Interrupted)
 }
 
-/// Writes the requested output files for which there is data, and returns their paths.
-fn write_files<'a>(document: &Document, arguments: &'a QualifyArguments) -> Result<Vec<&'a Path>> {
-    let mut written = Vec::new();
-    if let Some(path) = &arguments.json {
-        write_json(document, path)?;
-        written.push(path.as_path());
-    }
-    if let Some(path) = &arguments.html {
-        write_page(document, path)?;
-        written.push(path.as_path());
-    }
+/// Prints the report, and writes the requested files for which there is data. Returns their paths.
+fn publish<'a>(document: &Document, arguments: &'a QualifyArguments) -> Result<Vec<&'a PathBuf>> {
+    let mut written = arguments.outputs.publish(document)?;
     if let Some(path) = arguments.hdr.as_ref().filter(|_| document.over_time.is_some()) {
         report::write_log(document, path)?;
-        written.push(path.as_path());
+        written.push(path);
     }
     Ok(written)
-}
-
-/// Checks in advance that the output files can be written and will have data.
-fn check_files(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
-    let QualifyArguments { json, html, hdr, .. } = arguments;
-    let files = [("--json", json), ("--html", html), ("--hdr", hdr)];
-    check_outputs(files.map(|(option, path)| (option, path.as_deref())))?;
-    match hdr {
-        Some(path) if !phases.iter().any(|phase| phase.name == "time") => Err(report::no_latencies(path)),
-        _ => Ok(()),
-    }
 }
 
 /// The requested phases, in run order.
@@ -216,12 +197,8 @@ pub(crate) struct QualifyArguments {
     /// Run only these phases, separated by commas. See the list below.
     #[arg(long, value_name = "PHASES", value_delimiter = ',')]
     pub(crate) phases: Vec<String>,
-    /// Write all measurements to FILE as JSON.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) json: Option<PathBuf>,
-    /// Write a self-contained HTML page with charts to FILE.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) html: Option<PathBuf>,
+    #[command(flatten)]
+    outputs: Outputs,
     /// Write the latencies over time to FILE as an HdrHistogram log.
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,

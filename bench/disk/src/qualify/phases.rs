@@ -27,36 +27,29 @@ pub(super) const PHASES: &[Phase] = &[
         about: "the device, the file system and their limits",
         cost: environment::cost,
         run: |session| {
-            session.document.environment = Some(environment::run(&session.context)?);
-            Ok(())
+            environment::run(&session.context).map(|found| session.document.environment = Some(found))
         },
     },
     Phase {
         name: "matrix",
         about: "the fastest method for durable writes on this disk",
         cost: matrix::cost,
-        run: |session| {
-            session.document.matrix = Some(matrix::run(&session.context)?);
-            Ok(())
-        },
+        run: |session| matrix::run(&session.context).map(|found| session.document.matrix = Some(found)),
     },
     Phase {
         name: "recipes",
         about: "the fio recipes of IBM and OpenShift, for comparison",
         cost: recipes::cost,
-        run: |session| {
-            session.document.recipes = Some(recipes::run(&session.context)?);
-            Ok(())
-        },
+        run: |session| recipes::run(&session.context).map(|found| session.document.recipes = Some(found)),
     },
     Phase {
         name: "log",
         about: "Graven's own log: closed loop to 1,024 writers, open loop up to the knee",
         cost: commit::cost,
         run: |session| {
-            session.document.commit =
-                Some(session.with_log(|context, log, _| commit::run(context, log, P99_US))?);
-            Ok(())
+            session
+                .with_log(|context, log, _| commit::run(context, log, P99_US))
+                .map(|found| session.document.commit = Some(found))
         },
     },
     Phase {
@@ -78,10 +71,7 @@ pub(super) const PHASES: &[Phase] = &[
         name: "time",
         about: "a steady load at half the knee, at most 20,000 records/s, second by second",
         cost: overtime::cost,
-        run: |session| {
-            session.document.over_time = Some(session.with_log(overtime::run)?);
-            Ok(())
-        },
+        run: |session| session.with_log(overtime::run).map(|found| session.document.over_time = Some(found)),
     },
     Phase {
         name: "prediction",

@@ -3,22 +3,19 @@
 //! Like fio, a recipe allocates the whole file with `fallocate` and writes it sequentially, with one fdatasync after
 //! each write. The percentiles cover only the fdatasync. There is one writer and no other load; later phases add those.
 
-mod beside_fio;
-
-use std::fs::{self, File};
+use std::fs::File;
+use std::io::Write;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bench::measure::report::Section;
 use bench::measure::units::{micros, rounded};
 use bench::measure::{Align, Cell, Error, Latencies, Result, Stop, Table, Tone, note};
-pub(crate) use beside_fio::{Arguments as BesideFioArguments, run as run_beside_fio};
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fdatasync};
-use rustix::io::write;
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use serde::{Deserialize, Serialize};
 
 use super::phase::{Context, Cost, Settings};
-use crate::matrix::scramble;
+use crate::runner::{Runner, scramble, timed};
 use crate::terminal::wrapped;
 
 /// A published fio benchmark.
@@ -26,7 +23,9 @@ use crate::terminal::wrapped;
 struct Recipe {
     name: &'static str,
     by: &'static str,
-    job: Job,
+    /// The file size. A remainder smaller than one write is not written.
+    total_bytes: u64,
+    bytes: u64,
 }
 
 /// The limit of both recipes.
@@ -36,12 +35,14 @@ const RECIPES: [Recipe; 2] = [
     Recipe {
         name: "ibm",
         by: "IBM 2019: fio, 22 MB in writes of 2,300 B",
-        job: Job { total: 22 << 20, bytes: 2300 },
+        total_bytes: 22 << 20,
+        bytes: 2300,
     },
     Recipe {
         name: "openshift",
         by: "OpenShift etcd-perf: fio, 100 MB in writes of 8,000 B",
-        job: Job { total: 100 << 20, bytes: 8000 },
+        total_bytes: 100 << 20,
+        bytes: 8000,
     },
 ];
 
@@ -84,8 +85,8 @@ fn time_limit(settings: &Settings) -> Duration {
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
-    let written = RECIPES.iter().map(|recipe| recipe.job.total).sum();
-    let peak_bytes = RECIPES.iter().map(|recipe| recipe.job.total).max().unwrap_or(0);
+    let written = RECIPES.iter().map(|recipe| recipe.total_bytes).sum();
+    let peak_bytes = RECIPES.iter().map(|recipe| recipe.total_bytes).max().unwrap_or(0);
     let time = TYPICAL_TIME.min(time_limit(settings)) * RECIPES.len() as u32;
     Cost { written, peak_bytes, time }
 }
@@ -94,75 +95,39 @@ pub(crate) fn run(context: &Context) -> Result<Recipes> {
     let mut rows = Vec::new();
     for recipe in RECIPES {
         let scratch = context.dir.scratch_dir(recipe.name)?;
-        let result = run_job(recipe.job, scratch.path(), time_limit(&context.settings), &context.stop)?;
-        note(format_args!("recipes: {}: p99 {}", recipe.name, micros(result.sync.micros(0.99))));
-        rows.push(Row {
-            name: recipe.name.to_owned(),
-            by: recipe.by.to_owned(),
-            bytes: recipe.job.bytes as u64,
-            total_bytes: recipe.job.total,
-            bound_us: BOUND_US,
-            complete: result.complete,
-            seconds: result.took.as_secs_f64(),
-            sync: result.sync,
-        });
+        let row = run_recipe(recipe, scratch.path(), time_limit(&context.settings), &context.stop)?;
+        note(format_args!("recipes: {}: p99 {}", row.name, micros(row.sync.micros(0.99))));
+        rows.push(row);
     }
     Ok(Recipes { rows })
 }
 
-// Executes one recipe as fio does.
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Job {
-    /// The file size. A remainder smaller than one write is not written.
-    total: u64,
-    bytes: usize,
-}
-
-#[derive(Clone, Debug)]
-struct JobResult {
-    sync: Latencies,
-    /// The time from the first write to the end of the last sync.
-    took: Duration,
-    /// Whether all writes finished within the time limit.
-    complete: bool,
-}
-
-fn run_job(job: Job, dir: &Path, time_limit: Duration, stop: &Stop) -> Result<JobResult> {
-    let path = dir.join("recipe");
-    let io = |what| Error::io(what, &path);
-    let file = File::create_new(&path).map_err(io("create"))?;
+/// Writes as fio does, and leaves a file in `dir`.
+fn run_recipe(recipe: Recipe, dir: &Path, time_limit: Duration, stop: &Stop) -> Result<Row> {
+    let (Recipe { name, by, total_bytes, bytes }, path) = (recipe, dir.join("recipe"));
+    let mut file = File::create_new(&path).map_err(Error::io("create", &path))?;
     // fio also ignores a failure here.
-    let _ = fallocate(&file, FallocateFlags::empty(), 0, job.total);
+    let _ = fallocate(&file, FallocateFlags::empty(), 0, total_bytes);
     let _ = fadvise(&file, 0, None, Advice::Sequential);
-    let mut bytes = vec![0_u8; job.bytes];
-    let mut sync = Latencies::new();
-    let started = Instant::now();
-    let mut complete = true;
-    for number in 0..job.total / job.bytes as u64 {
-        stop.check()?;
-        if started.elapsed() > time_limit {
-            complete = false;
-            break;
-        }
+    let (mut data, mut sync) = (vec![0; bytes as usize], Latencies::new());
+    let runner = Runner::new(stop, total_bytes / bytes, time_limit);
+    runner.measure("write", &path, |number| {
         // Make every write different, to defeat deduplication.
-        scramble(&mut bytes, number);
-        let written = write(&file, &bytes).map_err(|error| io("write")(error.into()))?;
-        if written != bytes.len() {
-            return Err(Error::Wrong(format!(
-                "a write to {} wrote {written} of {} bytes",
-                path.display(),
-                bytes.len()
-            )));
-        }
-        let before = Instant::now();
-        fdatasync(&file).map_err(|error| io("sync")(error.into()))?;
-        sync.record(before.elapsed());
-    }
-    let took = started.elapsed();
-    drop(file);
-    fs::remove_file(&path).map_err(Error::io("remove", &path))?;
-    Ok(JobResult { sync, took, complete })
+        scramble(&mut data, number);
+        file.write_all(&data)?;
+        timed(&mut sync, || file.sync_data())
+    })?;
+    let (complete, seconds) = (sync.count() == total_bytes / bytes, runner.elapsed().as_secs_f64());
+    Ok(Row {
+        name: name.into(),
+        by: by.into(),
+        bytes,
+        total_bytes,
+        bound_us: BOUND_US,
+        complete,
+        seconds,
+        sync,
+    })
 }
 
 // Renders the results of the `recipes` phase as a table and as an HTML section.
@@ -252,21 +217,20 @@ mod tests {
         assert_eq!(passes, [true, false]);
     }
 
-    #[test]
-    fn syncs_every_write_and_removes_the_file() {
+    fn run_in_memory(total_bytes: u64, time_limit: Duration) -> Row {
         let dir = harness::test_support::memory_dir();
-        let job = Job { total: 50_000, bytes: 2300 };
-        let result = run_job(job, dir.path(), Duration::from_secs(60), &Stop::default()).unwrap();
-        assert_eq!((result.sync.count(), result.complete), (21, true));
-        assert!(result.took >= result.sync.quantile(1.0));
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        run_recipe(Recipe { total_bytes, ..RECIPES[0] }, dir.path(), time_limit, &Stop::default()).unwrap()
+    }
+
+    #[test]
+    fn syncs_every_write() {
+        let row = run_in_memory(50_000, Duration::MAX);
+        assert_eq!((row.sync.count(), row.complete), (21, true));
+        assert!(row.seconds >= row.sync.quantile(1.0).as_secs_f64());
     }
 
     #[test]
     fn stops_at_the_time_limit() {
-        let dir = harness::test_support::memory_dir();
-        let job = Job { total: 1 << 30, bytes: 512 };
-        let result = run_job(job, dir.path(), Duration::from_millis(3), &Stop::default()).unwrap();
-        assert!(!result.complete);
+        assert!(!run_in_memory(1 << 30, Duration::from_millis(3)).complete);
     }
 }

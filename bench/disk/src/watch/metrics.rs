@@ -15,6 +15,7 @@ use base::threads::lock;
 use bench::measure::{Error, Result, guard, write_output};
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
+use prometheus::core::Collector;
 use prometheus::{
     Encoder, Gauge, Histogram, HistogramOpts, IntCounter, IntGaugeVec, Opts, Registry, TextEncoder,
 };
@@ -36,6 +37,12 @@ fn buckets() -> Vec<f64> {
 /// Gives `0.00015` instead of `0.00015000000000000001`.
 fn rounded(bound: f64) -> f64 {
     (bound * 1e6).round() / 1e6
+}
+
+fn registered<M: Collector + Clone + 'static>(registry: &Registry, metric: prometheus::Result<M>) -> M {
+    let metric = metric.expect("metric names and labels are valid");
+    registry.register(Box::new(metric.clone())).expect("metric names are unique");
+    metric
 }
 
 /// Shared between the probe loop and the exporters.
@@ -62,15 +69,14 @@ impl Metrics {
         let options = |name: &str, help: &str| {
             Opts::new(format!("graven_disk_watch_{name}"), help).const_labels(labels.clone())
         };
-        const VALID: &str = "metric names and labels are valid";
-        let counter = |name, help| IntCounter::with_opts(options(name, help)).expect(VALID);
-        let gauge = |name, help| Gauge::with_opts(options(name, help)).expect(VALID);
+        let registry = Registry::new();
+        let counter = |name, help| registered(&registry, IntCounter::with_opts(options(name, help)));
+        let gauge = |name, help| registered(&registry, Gauge::with_opts(options(name, help)));
         let histogram =
             HistogramOpts::from(options("sync_duration_seconds", "How long durable writes took."));
         let info = options("info", "The settings of the probe, as labels; always 1.");
-        let metrics = Metrics {
-            registry: Registry::new(),
-            syncs: Histogram::with_opts(histogram.buckets(buckets())).expect(VALID),
+        Metrics {
+            syncs: registered(&registry, Histogram::with_opts(histogram.buckets(buckets()))),
             errors: counter("errors_total", "Durable writes that failed."),
             stalls: counter(
                 "stalls_total",
@@ -82,24 +88,12 @@ impl Metrics {
             ),
             in_flight: gauge("in_flight_seconds", "The age of the write in flight; 0 between writes."),
             last_success: gauge("last_success_timestamp_seconds", "When a durable write last succeeded."),
-            info: IntGaugeVec::new(info, &["method", "bytes", "rate"]).expect(VALID),
+            info: registered(&registry, IntGaugeVec::new(info, &["method", "bytes", "rate"])),
+            registry,
             stall,
             settings,
             started: Mutex::new(None),
-        };
-        let all: [Box<dyn prometheus::core::Collector>; 7] = [
-            Box::new(metrics.syncs.clone()),
-            Box::new(metrics.errors.clone()),
-            Box::new(metrics.stalls.clone()),
-            Box::new(metrics.missed.clone()),
-            Box::new(metrics.in_flight.clone()),
-            Box::new(metrics.last_success.clone()),
-            Box::new(metrics.info.clone()),
-        ];
-        for collector in all {
-            metrics.registry.register(collector).expect("metric names are unique");
         }
-        metrics
     }
 
     /// Publishes the sync method in use.

@@ -19,7 +19,7 @@ use metrics::{Metrics, TextFile};
 use wal::{Access, File, Io, Method, OsIo};
 
 use crate::Outcome;
-use crate::matrix::check_full_write;
+use crate::runner::check_full_write;
 
 /// Options of `graven-disk watch`.
 #[derive(Args, Clone, Debug)]

@@ -19,7 +19,7 @@ fn members(dir: &Path) -> Vec<u32> {
     let running = |pid: &u32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let args: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
-        args.get(1).is_some_and(|word| word == "serve-member") && args[2].starts_with(dir)
+        args[0] == "graven-disk: member" && args[1].starts_with(&format!("--data-dir={dir}"))
     };
     let pids =
         fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());

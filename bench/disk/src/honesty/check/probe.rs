@@ -1,7 +1,6 @@
 //! Measures the latency of a buffered write, a direct write and a sync.
 
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,6 +9,7 @@ use bench::measure::disks::Counts;
 use bench::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Latencies, Result, Stop};
 
 use super::evidence::{Evidence, ServiceTime};
+use crate::runner::{Runner, timed};
 
 /// The maximum number of samples for each kind of write.
 const MAX_SAMPLES: u64 = 400;
@@ -63,38 +63,30 @@ pub(super) fn run(dir: &Path, time: Duration, stop: &Stop, evidence: &Evidence) 
         file.write_all_at(block.as_slice(), at * BLOCK as u64).map_err(fail())?;
     }
     file.sync_all().map_err(fail())?;
-    let copy = median(stop, time, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
+    let median = |time, call: &mut dyn FnMut(u64) -> std::io::Result<()>| {
+        Runner::new(stop, MAX_SAMPLES, time).measure("write", &path, call).map(|all| all.quantile(0.5))
+    };
+    let copy = median(time, &mut |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
     file.sync_all().map_err(fail())?;
     let mut probe = Probe { copy, ..Probe::default() };
     let direct = File::options().read(true).write(true).open(&path).map_err(fail())?;
     if DirectIo::probe(dir)?.is_available() && DirectIo::enable(&direct).is_ok() {
-        probe.direct = Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?);
+        probe.direct = Some(median(time, &mut |_| direct.write_all_at(block.as_slice(), 0))?);
         if !evidence.service_times.is_empty() {
-            probe.read = Some(median(stop, time / 4, |_| direct.read_exact_at(block.as_mut_slice(), 0))?);
+            probe.read = Some(median(time / 4, &mut |_| direct.read_exact_at(block.as_mut_slice(), 0))?);
         }
     }
     file.sync_all().map_err(fail())?;
-    measure_syncs(&file, time, stop, evidence, probe)
-}
-
-/// Completes `probe`.
-fn measure_syncs(
-    file: &File,
-    time: Duration,
-    stop: &Stop,
-    evidence: &Evidence,
-    probe: Probe,
-) -> Result<(Probe, IoCounts)> {
-    let mut block = AlignedBuffer::new(BLOCK);
     let mut counted = IoCounts { service_times: evidence.service_times.clone(), ..IoCounts::default() };
     let counts = &|| evidence.counts();
-    let [mut rounds, mut both, mut writes, mut syncs, mut statfs] = [(); 5].map(|()| Latencies::new());
+    let [mut both, mut writes, mut syncs, mut statfs] = [(); 4].map(|()| Latencies::new());
     let switches_before = context_switches();
     for _ in 0..SLICES {
         counted.idle.measure_during(counts, || stop.sleep(time / (4 * SLICES as u32)))?;
-        let bounds = (MAX_SAMPLES / SLICES, time / SLICES as u32);
+        let slice = |time| Runner::new(stop, MAX_SAMPLES / SLICES, time / SLICES as u32);
         counted.syncs.measure_during(counts, || {
-            sample(stop, bounds, &mut rounds, |at| {
+            slice(time).measure("write", &path, |_| {
+                let at = both.count();
                 counted.service_times.iter_mut().for_each(ServiceTime::sample);
                 if evidence.storage.has_outer_journal {
                     // An overwrite alone does not reach the journal.
@@ -110,10 +102,8 @@ fn measure_syncs(
         })?;
         if evidence.storage.unknown.is_some() {
             // Only the time of the call matters.
-            sample(stop, (bounds.0, bounds.1 / 4), &mut statfs, |_| {
-                let _ = rustix::fs::fstatfs(file);
-                Ok(())
-            })?;
+            let call = |_| rustix::fs::fstatfs(&file).map(drop).or(Ok(()));
+            statfs.merge(&slice(time / 4).measure("examine", &path, call)?);
         }
     }
     let context_switches =
@@ -125,38 +115,9 @@ fn measure_syncs(
     Ok((Probe { sync: both.quantile(0.5), calls, syncs: both.count(), context_switches, ..probe }, counted))
 }
 
-fn timed(latencies: &mut Latencies, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    let start = Instant::now();
-    call()?;
-    latencies.record(start.elapsed());
-    Ok(())
-}
-
 /// Includes the involuntary ones, because a FUSE process can preempt the thread and respond before it sleeps.
 fn context_switches() -> Option<u64> {
     base::host::context_switches("/proc/thread-self/status")
-}
-
-fn median(stop: &Stop, time: Duration, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {
-    let mut latencies = Latencies::new();
-    sample(stop, (MAX_SAMPLES, time), &mut latencies, call)?;
-    Ok(latencies.quantile(0.5))
-}
-
-/// Calls `call` up to `times` times within `time`, passing it the number of earlier samples.
-fn sample(
-    stop: &Stop,
-    (times, time): (u64, Duration),
-    latencies: &mut Latencies,
-    mut call: impl FnMut(u64) -> io::Result<()>,
-) -> Result<()> {
-    let (started, before) = (Instant::now(), latencies.count());
-    while latencies.count() - before < times && started.elapsed() < time {
-        stop.check()?;
-        let earlier = latencies.count();
-        timed(latencies, || call(earlier)).map_err(Error::io("write", Path::new("the test file")))?;
-    }
-    Ok(())
 }
 
 // Sums the kernel's device counters over several intervals.

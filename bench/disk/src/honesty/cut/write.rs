@@ -13,6 +13,7 @@ use super::plan::Plan;
 use super::protocol::Run;
 use super::reporter::Reporter;
 use super::run_dir::{RUN_DIR, RunDir, RunInfo, Uptime, location};
+use crate::runner::{POLL_INTERVAL, Runner};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -97,14 +98,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         }
     };
     print_line(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
-    let failure = run_lanes(writers, &reporter, &stop, arguments.duration);
-    if let Some((lane, error)) = failure {
+    let runner = Runner::new(&stop, u64::MAX, arguments.duration.unwrap_or(Duration::MAX));
+    run_lanes(writers, &reporter, &runner).map_err(|error| {
         // Treat it like a power cut: the acknowledged writes must still exist.
-        let recorded = reporter.recorded();
-        return Err(Error::Wrong(format!(
-            "lane {lane} cannot write ({error}) after {recorded} recorded writes: these can still be verified"
-        )));
-    }
+        Error::Wrong(format!(
+            "{error} after {} recorded writes: these can still be verified",
+            reporter.recorded()
+        ))
+    })?;
     reporter
         .finish()
         .map_err(|why| Error::Wrong(format!("{why}: the earlier writes can still be verified")))?;
@@ -139,50 +140,37 @@ fn prepare(
     Ok(writers)
 }
 
-/// Runs the lanes until one fails or the run ends. Returns the name and error of a failed lane.
-fn run_lanes(
-    writers: Vec<LaneWriter>,
-    reporter: &Reporter,
-    stop: &Stop,
-    duration: Option<Duration>,
-) -> Option<(String, io::Error)> {
-    let begun = Instant::now();
-    let over = || stop.check().is_err() || duration.is_some_and(|duration| begun.elapsed() >= duration);
-    std::thread::scope(|scope| {
-        let lanes: Vec<_> = writers
-            .into_iter()
-            .map(|mut writers| {
-                let over = &over;
-                scope.spawn(move || {
-                    for sequence in 1.. {
-                        if over() {
-                            break;
-                        }
-                        match writers.write(sequence) {
-                            Ok(ack) if reporter.acknowledge(ack) => {}
-                            Ok(_) => break,
-                            Err(error) => {
-                                reporter.stop();
-                                return Some((writers.lane.name(), error));
-                            }
-                        }
-                    }
-                    None
-                })
-            })
-            .collect();
+/// Runs the lanes until one fails or the run ends. An error names its lane.
+fn run_lanes(writers: Vec<LaneWriter>, reporter: &Reporter, runner: &Runner<'_>) -> io::Result<u64> {
+    let run_lane = |mut writer: LaneWriter| {
+        let mut sequence = 0;
+        runner.repeat(|_| {
+            sequence += 1;
+            match writer.write(sequence) {
+                Ok(ack) if reporter.acknowledge(ack) => {}
+                Ok(_) => runner.end(),
+                Err(error) => {
+                    return Err(io::Error::other(format!(
+                        "lane {} cannot write ({error})",
+                        writer.lane.name()
+                    )));
+                }
+            }
+            Ok(())
+        })
+    };
+    let supervise = || {
         let mut reported_at = Instant::now();
-        while !lanes.iter().all(|lane| lane.is_finished()) {
-            std::thread::sleep(Duration::from_millis(20));
-            if over() || reporter.failure().is_some() {
-                reporter.stop();
-            } else if reported_at.elapsed() >= PROGRESS_INTERVAL {
+        while runner.sleep(POLL_INTERVAL) && runner.is_running() && reporter.failure().is_none() {
+            if reported_at.elapsed() >= PROGRESS_INTERVAL {
                 reported_at = Instant::now();
                 note(format_args!("{} writes recorded", number(reporter.recorded() as f64)));
             }
         }
-        lanes.into_iter().filter_map(|lane| lane.join().expect("a lane does not panic")).next()
-    })
+        // A lane may be waiting for the witness.
+        reporter.stop();
+    };
+    runner.beside(|| runner.in_threads(writers, run_lane), supervise).1
 }
 
 fn host() -> String {
