@@ -3,13 +3,13 @@
 //! `check` gives a `verdict` in a minute, or judges the `saved` results of other programs. `endure` gives it after
 //! the disk has used up its cache or credit, and adds the results in `endurance`.
 //!
-//! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
+//! `qualify` runs its phases and stores their results in one `document`, from which
 //! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
 //! of them. `honesty` tests whether syncs are really durable. `watch` measures
 //! continuously with a light load, next to a live member. `size` tests whether the disk suits a large store.
 //!
-//! All test files go to a private directory (`measure::WorkDir`), which is removed at the end, also after Ctrl-C or an
-//! error. Invalid requests are rejected before anything is written (`measure::guard`).
+//! The loads on files share one `runner`. All test files go to a private directory (`measure::WorkDir`), which is
+//! removed at the end, also after Ctrl-C or an error. Invalid requests are rejected before anything is written.
 //!
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 

@@ -1,10 +1,9 @@
 //! `graven-disk check`: a verdict for Graven and one for etcd, in a minute.
 //!
-//! The programs take [`turns`]. In each, the load of a control plane goes to [`files`] that are written as that program
+//! The programs take [`turns`]. In each, the [`load`] of a control plane goes to files that are written as that program
 //! writes its own. The times of all writes become a small [`summary`], which [`crate::verdict`] judges.
 //! [`find_nodes`] runs such turns for several node counts.
 
-mod files;
 mod find_nodes;
 mod load;
 mod summary;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wal::MAX_WRITES_IN_FLIGHT;
 
-use super::files::COMPRESSION;
+use super::load::COMPRESSION;
 use crate::document::{Figures, LongestWaits, Measurement, Program};
 use crate::stall_monitor::Gap;
 use crate::verdict::rules::STALL_US;

@@ -15,8 +15,8 @@ use bench::measure::disks::DeviceStack;
 use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, Storage, WorkDir, read_trimmed};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
-use super::files::{Files, SEGMENT_BYTES};
 use super::load::{COMMIT_INTERVAL, Clock, WriteSlots};
+use super::load::{Files, SEGMENT_BYTES};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};

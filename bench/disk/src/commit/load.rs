@@ -1,13 +1,19 @@
-//! Generates closed-loop or open-loop load on the log.
+//! The log under test, and the closed and open loops that write to it.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bench::measure::{Arrivals, Latencies, Mailbox, Progress, Received, Result, Stop, Timeline};
+use bench::measure::{
+    Arrivals, Error, Latencies, Mailbox, Progress, Received, Result, ScratchDir, Stop, Timeline, WalMethod,
+};
+use bytes::{BufMut, BytesMut};
+use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
-use super::series::CpuWait;
-use super::{MAX_BATCH_RECORDS, MAX_BYTES_PER_SECOND, TestLog};
-use crate::runner::Runner;
+use super::RECORD_BYTES;
+use super::series::{CpuWait, Series};
+use crate::phase::Cost;
+use crate::runner::{Runner, scramble, sync_file_system};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Load {
@@ -81,7 +87,109 @@ fn arrivals(rate: f64, until: Duration) -> impl Iterator<Item = Duration> {
     Arrivals::poisson(rate, SEED).take_while(move |&at| at < until)
 }
 
+/// Limits the bytes that one measurement writes. On a faster disk the measurement ends early.
+const MAX_BYTES_PER_SECOND: u64 = 300_000_000;
+/// After this many bytes, old segments are released, as after a checkpoint.
+const RELEASE_BYTES: u64 = 32 << 20;
+/// The maximum number of segment files: the current one, the next one, those released last, and two spares.
+const SEGMENTS: u64 = 6;
+/// The most records that the server puts into one entry.
+const MAX_BATCH_RECORDS: usize = (1 << 20) / (RECORD_BYTES + 4);
+/// The size of the incompressible source data.
+const NOISE_BYTES: usize = (1 << 20) + 61;
+
+/// The log under test, with its measurements since the start of the run. It is created once and shared by all phases
+/// that need it.
+pub(crate) struct TestLog {
+    log: Wal,
+    index: u64,
+    unreleased: u64,
+    noise: Vec<u8>,
+    cursor: usize,
+    pub(crate) series: Series,
+    /// Declared last, so that it is removed after the log is closed.
+    dir: ScratchDir,
+}
+
+pub(crate) fn load_cost(time: Duration) -> Cost {
+    Cost {
+        written: (time.as_secs_f64() * MAX_BYTES_PER_SECOND as f64) as u64,
+        peak_bytes: SEGMENTS * wal::Options::default().segment_bytes,
+        time,
+    }
+}
+
 impl TestLog {
+    /// `dir` must be empty.
+    pub(crate) fn create(dir: ScratchDir, method: Method, started: Instant) -> Result<TestLog> {
+        let io = Arc::new(OsIo::new());
+        let options = wal::Options { method, ..wal::Options::default() };
+        let metadata = Metadata("graven-disk".into());
+        let all_zeros = wal::Fill::Zeros { pace: 0 };
+        let mut log =
+            Wal::create_with_first_fill(dir.path(), io, metadata, Position::default(), options, all_zeros)?;
+        // Wait for preallocation, which is not part of the measurement.
+        log.await_segment()?;
+        let mut noise = vec![0; NOISE_BYTES];
+        scramble(&mut noise, 1);
+        let series = Series::new(started);
+        Ok(TestLog { log, index: 0, unreleased: 0, noise, cursor: 0, series, dir })
+    }
+
+    /// The sync method in use, with the reason if it is a fallback.
+    pub(crate) fn method(&self) -> String {
+        let chosen = self.log.stats().chosen;
+        let name = WalMethod::from(chosen.method).name();
+        match chosen.refused {
+            Some(why) => format!("{name} ({why})"),
+            None => name,
+        }
+    }
+
+    /// The total bytes written and the number of durable writes.
+    fn written(&self) -> (u64, u64) {
+        let stats = self.log.stats();
+        (stats.bytes, stats.syncs)
+    }
+
+    /// Commits `records` records with one durable write and returns its latency, unless a pause distorted it.
+    fn commit(&mut self, records: usize, cpu_wait: &mut CpuWait) -> Result<Option<Duration>> {
+        let entry = Entry { index: self.index + 1, term: 1, kind: 0, data: self.records(records) };
+        let hard_state = HardState { term: 1, vote: 1, commit: self.index };
+        let bytes = entry.data.len() as u64;
+        let began = Instant::now();
+        let entries = std::slice::from_ref(&entry);
+        self.log.append(&wal::Batch { entries, hard_state: Some(hard_state) }).map_err(failed)?;
+        let took = began.elapsed();
+        self.index += 1;
+        let is_valid = self.series.record(began, took, bytes, cpu_wait);
+        self.unreleased += bytes;
+        if self.unreleased >= RELEASE_BYTES {
+            self.unreleased = 0;
+            self.log.release_before(self.index)?;
+        }
+        Ok(is_valid.then_some(took))
+    }
+
+    /// Waits for work left by earlier loads: log maintenance, and deferred file system work such as freeing space.
+    pub(crate) fn wait_until_idle(&mut self) -> Result<()> {
+        self.log.await_idle().map_err(failed)?;
+        sync_file_system(self.dir.path())
+    }
+
+    fn records(&mut self, count: usize) -> bytes::Bytes {
+        let mut data = BytesMut::with_capacity(count * (RECORD_BYTES + 4));
+        for _ in 0..count {
+            if self.cursor + RECORD_BYTES > self.noise.len() {
+                self.cursor = self.cursor % 61 + 1;
+            }
+            data.put_u32_le(RECORD_BYTES as u32);
+            data.put_slice(&self.noise[self.cursor..self.cursor + RECORD_BYTES]);
+            self.cursor += RECORD_BYTES;
+        }
+        data.freeze()
+    }
+
     /// Runs the load for `time`, or until it reaches the write limit for that time.
     pub(crate) fn run_load(
         &mut self,
@@ -168,6 +276,13 @@ impl TestLog {
                 progress.update_live(share, sync);
             }
         }
+    }
+}
+
+fn failed(error: wal::Error) -> Error {
+    match error {
+        wal::Error::NoSegment { .. } => Error::Usage(format!("the disk is full: {error}")),
+        other => Error::Wal(other),
     }
 }
 

@@ -7,24 +7,19 @@
 
 mod load;
 mod series;
-mod show;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bench::measure::units::{counted, rounded};
-use bench::measure::{Error, Latencies, Progress, Result, ScratchDir, WalMethod};
-use bytes::{BufMut, BytesMut};
+use bench::measure::report::{
+    Curve, Figure, Knee as KneePicture, KneeSeries, Load as KneeLoad, Percentiles, Section,
+};
+use bench::measure::units::{bytes, counted, micros, number, rounded};
+use bench::measure::{Latencies, Progress, Result, Table};
 use serde::{Deserialize, Serialize};
-use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use crate::phase::{Context, Cost, Settings};
-use crate::runner::{scramble, sync_file_system};
-use series::{CpuWait, Series};
-
-pub(crate) use load::{Load, LoadResult};
+pub(crate) use load::{Load, LoadResult, TestLog, load_cost};
 pub(crate) use series::{Interference, Second, SlowWrite, Span};
-pub(crate) use show::{at_least, knee_series, section, table};
 
 /// The size of a proposal for a put with a 256-byte value.
 pub(crate) const RECORD_BYTES: usize = 300;
@@ -238,119 +233,182 @@ impl KneeSearch {
     }
 }
 
-/// Limits the bytes that one measurement writes. On a faster disk the measurement ends early.
-const MAX_BYTES_PER_SECOND: u64 = 300_000_000;
-/// After this many bytes, old segments are released, as after a checkpoint.
-const RELEASE_BYTES: u64 = 32 << 20;
-/// The maximum number of segment files: the current one, the next one, those released last, and two spares.
-const SEGMENTS: u64 = 6;
-/// The most records that the server puts into one entry.
-const MAX_BATCH_RECORDS: usize = (1 << 20) / (RECORD_BYTES + 4);
-/// The size of the incompressible source data.
-const NOISE_BYTES: usize = (1 << 20) + 61;
+// Renders the results of the `log` phase as a table and as an HTML section.
 
-/// The log under test, with its measurements since the start of the run. It is created once and shared by all phases
-/// that need it.
-pub(crate) struct TestLog {
-    log: Wal,
-    index: u64,
-    unreleased: u64,
-    noise: Vec<u8>,
-    cursor: usize,
-    pub(crate) series: Series,
-    /// Declared last, so that it is removed after the log is closed.
-    dir: ScratchDir,
+pub(crate) fn table(commit: &Commit) -> String {
+    let mut text =
+        format!("Graven's own log ({}), records of {} bytes\n", commit.method, commit.record_bytes);
+    text += &points(commit).to_string();
+    text + &format!("\n{}\n", knee_text(commit))
 }
 
-pub(crate) fn load_cost(time: Duration) -> Cost {
-    Cost {
-        written: (time.as_secs_f64() * MAX_BYTES_PER_SECOND as f64) as u64,
-        peak_bytes: SEGMENTS * wal::Options::default().segment_bytes,
-        time,
+fn points(commit: &Commit) -> Table {
+    let mut table =
+        Table::labeled(1, ["load", "records/s", "p50", "p99", "p99.9", "p99.99", "max", "batch", "written"]);
+    for point in commit.closed.iter().chain(&commit.open) {
+        let latency = point.latency.summary();
+        table.row([
+            load_text(point),
+            rounded(point.achieved),
+            micros(latency.p50_us),
+            micros(latency.p99_us),
+            micros(latency.p999_us),
+            micros(latency.p9999_us),
+            micros(latency.max_us),
+            format!("{:.1}", point.batch()),
+            bytes(point.bytes),
+        ]);
     }
+    table
 }
 
-impl TestLog {
-    /// `dir` must be empty.
-    pub(crate) fn create(dir: ScratchDir, method: Method, started: Instant) -> Result<TestLog> {
-        let io = Arc::new(OsIo::new());
-        let options = wal::Options { method, ..wal::Options::default() };
-        let metadata = Metadata("graven-disk".into());
-        let all_zeros = wal::Fill::Zeros { pace: 0 };
-        let mut log =
-            Wal::create_with_first_fill(dir.path(), io, metadata, Position::default(), options, all_zeros)?;
-        // Wait for preallocation, which is not part of the measurement.
-        log.await_segment()?;
-        let mut noise = vec![0; NOISE_BYTES];
-        scramble(&mut noise, 1);
-        let series = Series::new(started);
-        Ok(TestLog { log, index: 0, unreleased: 0, noise, cursor: 0, series, dir })
-    }
-
-    /// The sync method in use, with the reason if it is a fallback.
-    pub(crate) fn method(&self) -> String {
-        let chosen = self.log.stats().chosen;
-        let name = WalMethod::from(chosen.method).name();
-        match chosen.refused {
-            Some(why) => format!("{name} ({why})"),
-            None => name,
-        }
-    }
-
-    /// The total bytes written and the number of durable writes.
-    fn written(&self) -> (u64, u64) {
-        let stats = self.log.stats();
-        (stats.bytes, stats.syncs)
-    }
-
-    /// Commits `records` records with one durable write and returns its latency, unless a pause distorted it.
-    fn commit(&mut self, records: usize, cpu_wait: &mut CpuWait) -> Result<Option<Duration>> {
-        let entry = Entry { index: self.index + 1, term: 1, kind: 0, data: self.records(records) };
-        let hard_state = HardState { term: 1, vote: 1, commit: self.index };
-        let bytes = entry.data.len() as u64;
-        let began = Instant::now();
-        let entries = std::slice::from_ref(&entry);
-        self.log.append(&wal::Batch { entries, hard_state: Some(hard_state) }).map_err(failed)?;
-        let took = began.elapsed();
-        self.index += 1;
-        let is_valid = self.series.record(began, took, bytes, cpu_wait);
-        self.unreleased += bytes;
-        if self.unreleased >= RELEASE_BYTES {
-            self.unreleased = 0;
-            self.log.release_before(self.index)?;
-        }
-        Ok(is_valid.then_some(took))
-    }
-
-    /// Waits for work left by earlier loads: log maintenance, and deferred file system work such as freeing space.
-    pub(crate) fn wait_until_idle(&mut self) -> Result<()> {
-        self.log.await_idle().map_err(failed)?;
-        sync_file_system(self.dir.path())
-    }
-
-    fn records(&mut self, count: usize) -> bytes::Bytes {
-        let mut data = BytesMut::with_capacity(count * (RECORD_BYTES + 4));
-        for _ in 0..count {
-            if self.cursor + RECORD_BYTES > self.noise.len() {
-                self.cursor = self.cursor % 61 + 1;
-            }
-            data.put_u32_le(RECORD_BYTES as u32);
-            data.put_slice(&self.noise[self.cursor..self.cursor + RECORD_BYTES]);
-            self.cursor += RECORD_BYTES;
-        }
-        data.freeze()
+fn load_text(point: &Point) -> String {
+    match (point.writers, point.offered) {
+        (Some(writers), _) => counted(writers, "writer"),
+        (_, Some(offered)) => format!("{}/s offered", rounded(offered)),
+        _ => String::new(),
     }
 }
 
-fn failed(error: wal::Error) -> Error {
-    match error {
-        wal::Error::NoSegment { .. } => Error::Usage(format!("the disk is full: {error}")),
-        other => Error::Wal(other),
+/// Returns `at least ` if no rate above the knee was tried, so that the real knee may be higher.
+pub(crate) fn at_least(commit: &Commit, knee: Knee) -> &'static str {
+    let offered = || commit.open.iter().filter_map(|point| Some((point.achieved, point.offered?)));
+    let there = offered().find(|(achieved, _)| *achieved == knee.per_second);
+    match there {
+        Some((_, at)) if offered().all(|(_, other)| other <= at) => "at least ",
+        _ => "",
     }
+}
+
+/// If the p99 at low load is this many times the median, the measurement is noisy.
+const NOISY_RATIO: f64 = 10.0;
+/// A p99 below this is never considered noisy.
+const MIN_NOISY_US: f64 = 1_000.0;
+
+/// Warns that the knee may be too high if its baseline, the latency at low load, is noisy.
+fn noise_warning(commit: &Commit, knee: Knee) -> String {
+    let low = commit
+        .open
+        .iter()
+        .min_by(|one, other| one.offered.unwrap_or(f64::MAX).total_cmp(&other.offered.unwrap_or(f64::MAX)));
+    let median = low.map_or(0.0, |low| low.latency.micros(0.5));
+    match knee.low_p99_us > MIN_NOISY_US.max(NOISY_RATIO * median) {
+        true => format!(
+            " Uncertain: at low load the p99 is {} and the median {}, so the disk or the machine was unstable, and \
+             the knee may be too high.",
+            micros(knee.low_p99_us),
+            micros(median)
+        ),
+        false => String::new(),
+    }
+}
+
+/// Describes the knee in a sentence.
+fn knee_text(commit: &Commit) -> String {
+    let Some(knee) = commit.knee else {
+        return "No knee: the open loop did not sustain even 1/500 of the closed loop's rate.".to_owned();
+    };
+    let (rate, warning) = (rounded(knee.per_second), noise_warning(commit, knee));
+    let p99 = format!("with a p99 of {} ({} at low load)", micros(knee.p99_us), micros(knee.low_p99_us));
+    if !at_least(commit, knee).is_empty() {
+        return format!("Knee: at least {rate} records/s, the highest rate that was tried, {p99}.{warning}");
+    }
+    format!(
+        "Knee: {rate} records/s {p99}. This is the highest rate at which 99 % of the records complete in time, and \
+         the p99 is at most 1 ms or four times that at low load.{warning}"
+    )
+}
+
+fn knee_title(commit: &Commit) -> String {
+    match commit.knee {
+        Some(knee) => format!(
+            "Up to {}{} records/s, 99 % of them wait no longer than {}",
+            at_least(commit, knee),
+            rounded(knee.per_second),
+            micros(knee.p99_us)
+        ),
+        None => "The log sustained none of the tested rates".to_owned(),
+    }
+}
+
+fn group_title(commit: &Commit) -> String {
+    match (commit.closed.first(), commit.closed.last()) {
+        (Some(one), Some(all)) if all.writers != one.writers => {
+            let times = number(all.achieved / one.achieved.max(1e-9));
+            format!("{} reach {times} times the throughput of {}", load_text(all), load_text(one))
+        }
+        _ => "The effect of group commit".to_owned(),
+    }
+}
+
+fn percentiles_title(commit: &Commit) -> String {
+    match commit.closed.first() {
+        Some(one) => format!(
+            "With {}, the median latency is {} and the p99.9 is {}",
+            load_text(one),
+            micros(one.latency.micros(0.5)),
+            micros(one.latency.micros(0.999))
+        ),
+        None => "Latency of a record".to_owned(),
+    }
+}
+
+/// The points for a chart of throughput against latency, without a mark at the knee.
+pub(crate) fn knee_series(name: &str, points: &[Point]) -> KneeSeries {
+    let load = |point: &Point| KneeLoad {
+        label: load_text(point),
+        per_second: point.achieved,
+        latency: point.latency.summary(),
+    };
+    KneeSeries { name: name.to_owned(), loads: points.iter().map(load).collect(), knee: None }
+}
+
+pub(crate) fn section(commit: &Commit) -> Section {
+    let title = match commit.knee {
+        Some(knee) => {
+            let (at_least, rate) = (at_least(commit, knee), rounded(knee.per_second));
+            format!("The log sustains {at_least}{rate} records/s before its latency rises")
+        }
+        None => "The log sustains no steady load".to_owned(),
+    };
+    // The chart marks the measured point closest to the knee.
+    let knee = commit.knee.and_then(|knee| {
+        let away = |point: &Point| (point.achieved - knee.per_second).abs();
+        (0..commit.open.len())
+            .min_by(|&one, &other| away(&commit.open[one]).total_cmp(&away(&commit.open[other])))
+    });
+    let open = KneeSeries { knee, ..knee_series("open loop", &commit.open) };
+    let closed = knee_series("closed loop", &commit.closed);
+    let knee_chart = KneePicture { unit: "records/s".into(), series: vec![open] };
+    let group = KneePicture { unit: "records/s".into(), series: vec![closed] };
+    let curves =
+        commit.closed.iter().map(|point| Curve { name: load_text(point), latencies: point.latency.clone() });
+    let percentiles = Percentiles { curves: curves.collect(), ..Percentiles::default() };
+
+    Section::new("log", title)
+            .with("Graven's own commit path: its log with segments and group commit, and writers on a separate thread. \
+                 In the open loop, records arrive at random times, and latency is measured from the scheduled time. \
+                 So a stall affects every record that was scheduled during it.")
+            .with(
+                Figure::new(knee_title(commit), knee_chart)
+                    .caption(format!("Throughput against latency, open loop. {}", knee_text(commit))),
+            )
+            .with(
+                Figure::new(group_title(commit), group)
+                    .caption("Throughput against latency, closed loop: 1 to 1,024 writers."),
+            )
+            .with(
+                Figure::new(percentiles_title(commit), percentiles)
+                    .caption("Latency of a record by percentile, closed loop."),
+            )
+            .with(points(commit))
 }
 
 #[cfg(test)]
 mod tests {
+    use bench::measure::Latencies;
+    use std::time::Duration;
+
     use super::*;
 
     /// Searches against a queueing model that serves `capacity` records per second.
@@ -424,5 +482,55 @@ mod tests {
         }
         let next = search.next().unwrap();
         assert!((100.0..200.0).contains(&next), "{next}");
+    }
+
+    /// Open-loop results in which all `rates` are achieved. 5 % of the records take `tail_us` and the rest 100 us.
+    fn commit(rates: [f64; 3], knee: f64, tail_us: u64) -> Commit {
+        let mut latency = Latencies::new();
+        latency.record_many(Duration::from_micros(100), 95);
+        latency.record_many(Duration::from_micros(tail_us), 5);
+        let point = |offered| Point {
+            writers: None,
+            offered: Some(offered),
+            achieved: offered,
+            latency: latency.clone(),
+            sync: Latencies::new(),
+            syncs: 0,
+            bytes: 0,
+        };
+        let p99_us = latency.micros(0.99);
+        Commit {
+            method: "dsync".to_owned(),
+            record_bytes: 300,
+            closed: Vec::new(),
+            open: rates.map(point).into(),
+            knee: Some(Knee { per_second: knee, p99_us, low_p99_us: p99_us }),
+        }
+    }
+
+    #[test]
+    fn a_knee_at_the_highest_rate_is_a_lower_bound() {
+        let below_top = knee_text(&commit([100.0, 400.0, 200.0], 200.0, 150));
+        assert!(
+            below_top.starts_with("Knee: 200 records/s") && !below_top.contains("Uncertain"),
+            "{below_top}"
+        );
+        let top = commit([100.0, 200.0, 400.0], 400.0, 150);
+        let text = knee_text(&top);
+        assert!(text.contains("at least 400 records/s, the highest rate that was tried"), "{text}");
+        assert!(knee_title(&top).starts_with("Up to at least 400"), "{}", knee_title(&top));
+    }
+
+    #[test]
+    fn warns_about_a_noisy_baseline() {
+        for rates in [[100.0, 200.0, 400.0], [100.0, 400.0, 200.0]] {
+            let text = knee_text(&commit(rates, rates[2], 22_800));
+            assert!(
+                text.contains("Uncertain: at low load the p99 is 22.8 ms and the median 100 us"),
+                "{text}"
+            );
+        }
+        // A tail below one millisecond causes no warning.
+        assert!(!knee_text(&commit([1.0, 2.0, 3.0], 2.0, 900)).contains("Uncertain"));
     }
 }

@@ -3,11 +3,10 @@
 //! A figure is marked as the best in its row only if all were measured alike, and it leads by more than their noise.
 //! Reports that have nothing in common, such as a quick and a full run, are rejected; other differences get a warning.
 
+mod disks;
 mod drives;
 mod endurance;
-mod page;
 mod ranking;
-mod rows;
 
 use std::path::{Path, PathBuf};
 

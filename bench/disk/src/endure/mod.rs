@@ -1,9 +1,8 @@
 //! `graven-disk endure`: writes past a disk's cache or credit, and judges the disk at the level that remains.
 //!
-//! `budget` decides how much is written. The loads are either durable writes, or a fill and random `overwrites`.
-//! Both run in a `session`, whose `writers` write to test files and leave a [`Recording`].
+//! The loads are either durable writes, or a fill and random `overwrites`.
+//! Both run in a `session`, which has the budget. Its `writers` write to test files and leave a [`Recording`].
 
-mod budget;
 mod overwrites;
 mod session;
 mod writers;
@@ -23,7 +22,7 @@ use crate::phase::{Target, Thresholds};
 use crate::report::Outputs;
 use crate::stall_monitor::StallMonitor;
 use crate::{Outcome, verdict};
-use budget::SYNCS_SPACE_BYTES;
+use session::SYNCS_SPACE_BYTES;
 use session::{AFTER_VERDICT, REST_SYNC_SECONDS, Session, unless_interrupted};
 use writers::{Files, Recording, Writers};
 

@@ -10,7 +10,7 @@ use bench::measure::{
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::budget::min_steady_bytes;
+use super::session::min_steady_bytes;
 use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_space};
 use super::writers::{Files, Recording, Writers};
 use crate::document::Measurement;

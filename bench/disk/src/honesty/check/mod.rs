@@ -1,6 +1,6 @@
 //! `honesty check`: a quick plausibility check that needs no power cut.
 //!
-//! `evidence` collects the kernel's information on the devices under a directory, and their counters while `probe`
+//! `evidence` collects the kernel's information on the devices under a directory, and their counters during some
 //! syncs. `judge` derives the verdict, with the doubts about storage that cannot be followed.
 //!
 //! A device that also deceives the kernel cannot be detected, so the best verdict
@@ -9,7 +9,6 @@
 
 mod evidence;
 mod judge;
-mod probe;
 #[cfg(test)]
 mod tests;
 
@@ -31,7 +30,7 @@ pub(crate) fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<(Plausi
 
 fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
     let mut evidence = Evidence::gather(&Root::real(), &DirLocation::of(dir));
-    let (probe, counted) = probe::run(dir, time, stop, &evidence)?;
+    let (probe, counted) = evidence::run(dir, time, stop, &evidence)?;
     evidence.measured(&counted, probe);
     Ok(evidence)
 }
@@ -39,7 +38,7 @@ fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
 /// Measures for a few seconds and prints the verdict.
 pub(super) fn run(dir: &Path) -> Result<Outcome> {
     guard::check_dir(dir, true)?;
-    guard::check_space(dir, probe::BYTES, "free some space, or give another DIR")?;
+    guard::check_space(dir, evidence::BYTES, "free some space, or give another DIR")?;
     let stop = Stop::listen()?;
     note(format_args!(
         "{}: writes and syncs one block for a few seconds; everything is removed at the end",

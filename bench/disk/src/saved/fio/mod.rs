@@ -1,7 +1,6 @@
 //! Finds the jobs of fio in a text: as [`json`], in the [`normal`] format, or as the last lines of etcd-perf.
 //! Any figure of a [`job`] may be missing.
 
-mod commands;
 mod job;
 mod json;
 mod normal;
