@@ -166,4 +166,9 @@ mod tests {
     fn the_clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
+
+    #[test]
+    fn every_command_is_for_users() {
+        assert!(definition().get_subcommands().all(|command| !command.is_hide_set()));
+    }
 }

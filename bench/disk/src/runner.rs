@@ -1,5 +1,5 @@
-//! Runs the loads on files. It has the threads and the clock of a load, and the limits that end it: a count, a time, the
-//! first error and Ctrl-C. A load only says what one operation does.
+//! Runs the loads on files. It has the threads and the clock of a load, and the limits that end it: a count, a time,
+//! the first error and Ctrl-C. A load only says what one operation does.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -131,7 +131,7 @@ impl<'a> Runner<'a> {
         result
     }
 
-    /// Like [`Runner::repeat`], but fails after Ctrl-C, and returns the latencies. An error names `what` it did to `path`.
+    /// Like [`Runner::repeat`], but fails after Ctrl-C, and returns the latencies. `what` and `path` are for errors.
     pub(crate) fn measure(
         &self,
         what: &'static str,

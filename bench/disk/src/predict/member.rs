@@ -116,8 +116,8 @@ impl Drop for Member {
     }
 }
 
-/// The name under which this program starts itself as a member. So `qualify` needs no other program, and the CPU time of
-/// the member stays apart from that of its clients.
+/// The name under which this program starts itself as a member. So `qualify` needs no other program, and the CPU time
+/// of the member stays apart from that of its clients.
 const PROGRAM: &str = "graven-disk: member";
 
 /// `None` unless [`Member::start`] has started this process.
