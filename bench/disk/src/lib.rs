@@ -3,13 +3,13 @@
 //! `check` gives a `verdict` in a minute, or judges the `saved` results of other programs. `endure` gives it after
 //! the disk has used up its cache or credit, and adds the results in `endurance`.
 //!
-//! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
+//! `qualify` runs its phases and stores their results in one `document`, from which
 //! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
 //! of them. `honesty` tests whether syncs are really durable. `watch` measures
 //! continuously with a light load, next to a live member. `size` tests whether the disk suits a large store.
 //!
-//! All test files go to a private directory (`measure::WorkDir`), which is removed at the end, also after Ctrl-C or an
-//! error. Invalid requests are rejected before anything is written (`measure::guard`).
+//! The loads on files share one `runner`. All test files go to a private directory (`measure::WorkDir`), which is
+//! removed at the end, also after Ctrl-C or an error. Invalid requests are rejected before anything is written.
 //!
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
@@ -32,6 +32,7 @@ mod predict;
 mod qualify;
 mod recipes;
 mod report;
+mod runner;
 mod saved;
 mod size;
 mod stall_monitor;
@@ -90,18 +91,15 @@ enum Command {
     Cluster(cluster::Arguments),
     /// Shows a saved report as tables or as an HTML page.
     Report(report::Arguments),
-    /// Runs the known recipes alternately with fio and shows the differences.
-    #[command(hide = true)]
-    BesideFio(recipes::BesideFioArguments),
-    /// Runs the member that `qualify` puts under load.
-    #[command(hide = true)]
-    ServeMember(predict::ServeArguments),
 }
 
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     measure::install_cleanup_hook();
     let args = measure::attach_negative_values(args);
+    if let Some(exit_code) = predict::serve_if_member(&args) {
+        return exit_code;
+    }
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
         Err(error) => return measure::print_usage(&definition(), &error, args.get(1..).unwrap_or_default()),
@@ -116,8 +114,6 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
-        Command::BesideFio(arguments) => recipes::run_beside_fio(&arguments),
-        Command::ServeMember(arguments) => predict::serve(&arguments),
     };
     let outcome = result.unwrap_or_else(|error| {
         note(format_args!("graven-disk: {error}"));
@@ -169,5 +165,10 @@ mod tests {
     #[test]
     fn the_clap_definition_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_is_for_users() {
+        assert!(definition().get_subcommands().all(|command| !command.is_hide_set()));
     }
 }

@@ -1,19 +1,21 @@
-//! Sends requests to the writers of a log, with group commit, and records the times.
+//! The load of a control plane: group commit of its requests, and files that are written as each program does.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Condvar, Mutex, PoisonError};
-use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
-use bench::measure::{PauseMonitor, Progress, Stop};
-use wal::{DepthPolicy, Overlap, WriteDepth};
+use bench::measure::{AlignedBuffer, BLOCK, PauseMonitor, Progress, Stop};
+use rustix::fs::{FallocateFlags, fallocate};
+use wal::{Access, DepthPolicy, Io, Method, OsIo, Overlap, Overwriting, WriteDepth};
 
-use super::files::{Files, MAX_BATCH_BYTES, Writer};
 use super::summary::Span;
+use crate::runner::{Runner, check_full_write, scramble};
 
 /// etcd's `--backend-batch-interval`, in seconds. It counts from the end of the previous commit.
 pub(super) const COMMIT_INTERVAL: f64 = 0.1;
@@ -50,19 +52,15 @@ impl Clock<'_> {
         work: impl FnOnce() -> T + Send,
     ) -> T {
         let (from, mut progress) = (self.now(), Progress::new(1));
-        let (running, ended) = channel::<()>();
-        thread::scope(|scope| {
-            // A blocked terminal must not delay the work, where it would look like a slow disk.
-            let run = scope.spawn(move || {
-                let _running = running;
-                work()
-            });
+        let runner = Runner::endless(self.stop);
+        // A blocked terminal must not delay the work, where it would look like a slow disk.
+        let show = || {
             progress.stage(stage);
-            while ended.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
+            while runner.sleep(Duration::from_millis(50)) {
                 progress.update_text((self.now() - from) / seconds, String::new);
             }
-            join(run)
-        })
+        };
+        runner.beside(work, show).1
     }
 
     /// The span that ends now. A pause of the machine that explains most of it does not count against the disk.
@@ -80,14 +78,13 @@ impl Clock<'_> {
         count: usize,
         end: f64,
     ) -> io::Result<Vec<Span>> {
-        let (begun, spans) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-        in_parallel(writers, |write| {
-            while begun.fetch_add(1, Relaxed) < count && self.is_before(end) {
+        let time = Duration::try_from_secs_f64((end - self.now()).max(0.0)).unwrap_or(Duration::MAX);
+        let (runner, spans) = (Runner::new(self.stop, count as u64, time), Mutex::new(Vec::new()));
+        runner.in_threads(writers, |mut write| {
+            runner.repeat(|_| {
                 let from = self.now();
-                write(bytes)?;
-                lock(&spans).push(self.since(from, bytes));
-            }
-            Ok(())
+                write(bytes).map(|()| lock(&spans).push(self.since(from, bytes)))
+            })
         })?;
         Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
@@ -119,7 +116,7 @@ impl Clock<'_> {
         let record = |batch: &[(f64, usize)]| {
             lock(&spans).0.extend(batch.iter().map(|&(due, bytes)| self.since(due, bytes)))
         };
-        in_parallel(writers, |write| {
+        Runner::endless(self.stop).in_threads(writers, |mut write| {
             while let Some((batch, slot)) = next_batch() {
                 let (from, bytes) = (self.now(), batch.iter().map(|(_, bytes)| bytes).sum());
                 write(bytes)?;
@@ -128,7 +125,7 @@ impl Clock<'_> {
                 lock(&spans).1.push(sync);
                 record(batch);
             }
-            Ok(())
+            Ok(0)
         })?;
         record(*lock(&pending));
         Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
@@ -140,47 +137,22 @@ impl Clock<'_> {
         files: &Files,
         load: impl FnOnce(Writer<'_>, &Mutex<()>) -> io::Result<T>,
     ) -> io::Result<(T, Vec<Span>)> {
-        let (uncommitted, committing, has_ended) =
-            (AtomicUsize::new(0), Mutex::new(()), AtomicBool::new(false));
-        let mut append = files.etcd_log();
-        thread::scope(|scope| {
-            let backend = scope.spawn(|| -> io::Result<_> {
-                let mut commits = Vec::new();
-                loop {
-                    thread::park_timeout(Duration::from_secs_f64(COMMIT_INTERVAL));
-                    if has_ended.load(Relaxed) {
-                        return Ok(commits);
-                    }
-                    if let bytes @ 1.. = uncommitted.swap(0, Relaxed) {
-                        let (_held, from) = (lock(&committing), self.now());
-                        files.etcd_commit(commits.len(), bytes)?;
-                        commits.push(self.since(from, bytes));
-                    }
+        let (uncommitted, committing) = (AtomicUsize::new(0), Mutex::new(()));
+        let (runner, mut append, mut commits) = (Runner::endless(self.stop), files.etcd_log(), Vec::new());
+        let backend = || -> io::Result<()> {
+            while runner.sleep(Duration::from_secs_f64(COMMIT_INTERVAL)) {
+                if let bytes @ 1.. = uncommitted.swap(0, Relaxed) {
+                    let (_held, from) = (lock(&committing), self.now());
+                    files.etcd_commit(commits.len(), bytes)?;
+                    commits.push(self.since(from, bytes));
                 }
-            });
-            let writer = |bytes| append(bytes).map(|()| _ = uncommitted.fetch_add(bytes, Relaxed));
-            let result = load(Box::new(writer), &committing);
-            has_ended.store(true, Relaxed);
-            backend.thread().unpark();
-            Ok((result?, join(backend)?))
-        })
+            }
+            Ok(())
+        };
+        let writer = |bytes| append(bytes).map(|()| _ = uncommitted.fetch_add(bytes, Relaxed));
+        let (result, committed) = runner.beside(backend, || load(Box::new(writer), &committing));
+        Ok((result?, committed.map(|()| commits)?))
     }
-}
-
-fn in_parallel(
-    writers: Vec<Writer<'_>>,
-    work: impl Fn(&mut Writer<'_>) -> io::Result<()> + Sync,
-) -> io::Result<()> {
-    let work = &work;
-    thread::scope(|scope| {
-        let threads: Vec<_> =
-            writers.into_iter().map(|mut writer| scope.spawn(move || work(&mut writer))).collect();
-        threads.into_iter().try_for_each(join)
-    })
-}
-
-pub(super) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 // Limits the writes in flight by the policy of Graven's log, which follows the disk's latencies.
@@ -248,8 +220,162 @@ impl Drop for Slot<'_> {
     }
 }
 
+// Writes files as Graven and etcd do. The calls and sizes are those that strace shows under `graven-bench kubernetes`,
+// for etcd 3.7.
+//
+// | | log | database |
+// |---|---|---|
+// | Graven | overwrites whole blocks with compressed records, several writes at a time if the disk allows it | direct writes of compressed values now and then, and a checkpoint a minute |
+// | etcd | appends to allocated space that was never written, then `fdatasync` | every 100 ms: pages, `fdatasync`, the meta page, `fdatasync` |
+
+/// It is named like a segment, because the simulated disk overlaps syncs only for such files.
+const GRAVEN_LOG: &str = "log.wal";
+/// Both programs limit a batch to about this size.
+pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
+pub(super) const SEGMENT_BYTES: usize = 64 << 20;
+/// The factor by which Graven compresses a long batch.
+pub(super) const COMPRESSION: usize = 4;
+/// Stands in for Graven's recycled segments, which a slow disk would take the whole minute to fill.
+const RECYCLED_BYTES: usize = 1 << 20;
+/// The branch pages, the freelist and the bucket `meta`, which each commit of etcd writes to reused pages.
+/// The commits take turns between two sets of pages, of which one is scattered.
+const REUSED_PAGES: [[usize; 4]; 2] = [[3, 4, 5, 6], [8, 10, 12, 14]];
+
+/// Makes a batch of that many bytes durable.
+pub(super) type Writer<'a> = Box<dyn FnMut(usize) -> io::Result<()> + Send + 'a>;
+
+pub(super) struct Files {
+    dir: PathBuf,
+    method: Method,
+    noise: AlignedBuffer,
+    graven_log_bytes: usize,
+    etcd_log: File,
+    etcd_database: File,
+    /// The offset of the next write in each program's log, and in its database.
+    log_ends: [AtomicUsize; 2],
+    database_ends: [AtomicUsize; 2],
+    /// In whole blocks.
+    pub(super) written_bytes: AtomicUsize,
+}
+
+impl Files {
+    /// etcd's files get at most `etcd_bytes` each.
+    pub(super) fn create(dir: &Path, method: Method, etcd_bytes: u64) -> io::Result<Files> {
+        let mut noise = AlignedBuffer::new(RECYCLED_BYTES);
+        scramble(noise.as_mut_slice(), 1);
+        let mut log = OsIo::new().open(&dir.join(GRAVEN_LOG), Access::Create, Method::DirectDsync)?;
+        log.allocate(RECYCLED_BYTES as u64)?;
+        // On a copy-on-write file system, Graven neither fills nor recycles its segments.
+        let graven_log_bytes = match log.keep_space(0)? {
+            Overwriting::Elsewhere => log.allocate(SEGMENT_BYTES as u64).map(|()| SEGMENT_BYTES)?,
+            _ => {
+                check_full_write(log.write(0, noise.as_slice())?, RECYCLED_BYTES).map(|()| RECYCLED_BYTES)?
+            }
+        };
+        log.sync()?;
+        File::create_new(dir.join("db"))?.set_len(etcd_bytes)?;
+        let (etcd_log, etcd_database) =
+            (File::create_new(dir.join("etcd-log"))?, File::create_new(dir.join("etcd-db"))?);
+        fallocate(&etcd_log, FallocateFlags::empty(), 0, etcd_bytes)
+            .or_else(|_| etcd_log.set_len(etcd_bytes))?;
+        etcd_database.set_len(etcd_bytes)?;
+        etcd_database.sync_all()?;
+        let (log_ends, written_bytes) = Default::default();
+        let (dir, database_ends) = (dir.to_owned(), [16 * BLOCK; 2].map(AtomicUsize::new));
+        Ok(Files {
+            dir,
+            method,
+            noise,
+            graven_log_bytes,
+            etcd_log,
+            etcd_database,
+            log_ends,
+            database_ends,
+            written_bytes,
+        })
+    }
+
+    /// A writer for each of `depth` concurrent writes to Graven's log.
+    pub(super) fn graven_log(&self, depth: usize) -> io::Result<Vec<Writer<'_>>> {
+        (0..depth).map(|_| self.graven_writer(move || depth > 1)).collect()
+    }
+
+    /// The log pads its batches to whole blocks while they overlap.
+    pub(super) fn graven_writer<'a>(
+        &'a self,
+        wants_padding: impl Fn() -> bool + Send + 'a,
+    ) -> io::Result<Writer<'a>> {
+        let mut file = OsIo::new().open(&self.dir.join(GRAVEN_LOG), Access::Write, self.method)?;
+        Ok(Box::new(move |bytes: usize| {
+            // Short batches are not compressed.
+            let bytes = bytes.min(1024).max(bytes / COMPRESSION);
+            let is_padded = wants_padding();
+            let bytes = if is_padded { bytes.next_multiple_of(BLOCK) } else { bytes };
+            let start = self.log_ends[0].fetch_add(bytes, Relaxed) % self.graven_log_bytes;
+            let length = if is_padded { bytes } else { (start % BLOCK + bytes).next_multiple_of(BLOCK) };
+            let offset = (start - start % BLOCK).min(self.graven_log_bytes - length);
+            check_full_write(file.write_durable(offset as u64, self.data(offset, length))?, length)
+        }))
+    }
+
+    /// Stores the values of `recent` bytes of requests. With `checkpoint`, also the tree for that many bytes.
+    pub(super) fn graven_database(
+        &self,
+        recent: usize,
+        checkpoint: Option<usize>,
+        go_on: &dyn Fn() -> bool,
+    ) -> io::Result<()> {
+        let mut file = OsIo::new().open(&self.dir.join("db"), Access::Write, Method::Auto)?;
+        for (bytes, chunk) in [(recent / 8, 32 << 10), (checkpoint.unwrap_or(0) / 8, 256 << 10)] {
+            for done in (0..bytes).step_by(chunk).take_while(|_| go_on()) {
+                let length = chunk.min(bytes - done).next_multiple_of(BLOCK);
+                let offset = self.database_ends[0].fetch_add(length, Relaxed);
+                check_full_write(file.write(offset as u64, self.data(offset, length))?, length)?;
+            }
+        }
+        if checkpoint.is_some() {
+            file.sync()?;
+            check_full_write(file.write(0, self.data(0, BLOCK))?, BLOCK)?;
+            file.sync()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn etcd_log(&self) -> Writer<'_> {
+        Box::new(|bytes| {
+            self.write(&self.etcd_log, self.log_ends[1].fetch_add(bytes, Relaxed), bytes)?;
+            self.etcd_log.sync_data()
+        })
+    }
+
+    /// The backend commit with this `number`, for that many bytes of requests.
+    pub(super) fn etcd_commit(&self, number: usize, bytes: usize) -> io::Result<()> {
+        let (file, leaves) = (&self.etcd_database, bytes + bytes / 5);
+        for page in REUSED_PAGES[number % 2] {
+            self.write(file, page * BLOCK, BLOCK)?;
+        }
+        self.write(file, self.database_ends[1].fetch_add(leaves, Relaxed), leaves)?;
+        file.sync_data()?;
+        self.write(file, number % 2 * BLOCK, BLOCK)?;
+        file.sync_data()
+    }
+
+    fn write(&self, file: &File, start: usize, bytes: usize) -> io::Result<()> {
+        (start..start + bytes).step_by(RECYCLED_BYTES).try_for_each(|offset| {
+            file.write_all_at(self.data(offset, RECYCLED_BYTES.min(start + bytes - offset)), offset as u64)
+        })
+    }
+
+    /// Incompressible bytes for a write, which is counted.
+    fn data(&self, offset: usize, length: usize) -> &[u8] {
+        let before = self.written_bytes.fetch_add((offset % BLOCK + length).next_multiple_of(BLOCK), Relaxed);
+        &self.noise.as_slice()[(before % RECYCLED_BYTES).min(RECYCLED_BYTES - length)..][..length]
+    }
+}
+
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]
@@ -257,7 +383,7 @@ mod tests {
         let clock = Clock { started: Instant::now(), pauses: PauseMonitor::start(), stop: &Stop::default() };
         let writer = |_| -> Writer<'_> {
             Box::new(|_| {
-                thread::sleep(Duration::from_millis(2));
+                std::thread::sleep(Duration::from_millis(2));
                 Ok(())
             })
         };

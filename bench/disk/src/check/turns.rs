@@ -3,11 +3,11 @@
 //! A turn begins with a single client, which also spends the credit that the other program has left. The load of the
 //! control plane follows. Each turn takes its share of the remaining time, so a slow disk takes no longer.
 
+use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use base::host::{Cgroups, IoLimit};
 use base::threads::lock;
@@ -15,8 +15,8 @@ use bench::measure::disks::DeviceStack;
 use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, Storage, WorkDir, read_trimmed};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
-use super::files::{Files, SEGMENT_BYTES};
-use super::load::{COMMIT_INTERVAL, Clock, WriteSlots, join};
+use super::load::{COMMIT_INTERVAL, Clock, WriteSlots};
+use super::load::{Files, SEGMENT_BYTES};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
@@ -24,6 +24,7 @@ use crate::honesty::Plausibility;
 use crate::member_calls;
 use crate::neighbors::Neighbors;
 use crate::phase::Cost;
+use crate::runner::Runner;
 
 /// The multiple of the normal load, as headroom for a rollout, a failing rack or a starting API server.
 const SPEED: f64 = 2.0;
@@ -94,6 +95,7 @@ impl Plan {
         let (durability, reason) = crate::honesty::examine(dir, Duration::from_millis(400), stop)?;
         let mut disk = Measurement {
             in_memory: durability == Plausibility::InMemory,
+            lacks_journal: durability == Plausibility::NoJournal,
             syncs_doubted: durability == Plausibility::Doubtful,
             refused_call,
             ..Measurement::default()
@@ -101,7 +103,9 @@ impl Plan {
         match durability {
             Plausibility::Plausible => {}
             Plausibility::CannotTell | Plausibility::Doubtful => disk.unknown_durability = Some(reason),
-            Plausibility::InMemory | Plausibility::Suspicious => disk.lost_writes = Some(reason),
+            Plausibility::InMemory | Plausibility::Suspicious | Plausibility::NoJournal => {
+                disk.lost_writes = Some(reason)
+            }
         }
         let method = match self.method {
             Method::Auto => wal::probe(dir, &wal::OsIo::new(), Instant::now).picked,
@@ -212,6 +216,7 @@ impl Run<'_> {
             seconds: self.clock.now() - load_from,
             lost_writes: disk.lost_writes.clone(),
             in_memory: disk.in_memory,
+            lacks_journal: disk.lacks_journal,
             unknown_durability: disk.unknown_durability.clone(),
             syncs_doubted: disk.syncs_doubted,
             refused_call: disk.refused_call.clone(),
@@ -262,23 +267,25 @@ impl Run<'_> {
                 let slots = WriteSlots::new(WriteDepth::Fixed(1));
                 clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &slots, &requests))
             }
-            Program::Graven => thread::scope(|scope| -> io::Result<_> {
+            Program::Graven => {
                 let slots = &self.graven_slots;
                 let writer = |_| files.graven_writer(|| slots.wants_padding());
                 let writers = (0..MAX_WRITES_IN_FLIGHT).map(writer).collect::<io::Result<_>>()?;
-                let log = scope.spawn(|| clock.open_loop(writers, slots, &requests));
                 let count = (turn.seconds / DATABASE_INTERVAL).round().max(1.0) as usize;
                 let recent = requests.iter().map(|(_, bytes)| bytes).sum::<usize>() / count;
                 let checkpoint = checkpoint.map(|size| size.bytes(recent, turn.seconds / count as f64));
-                let (go_on, mut commits) = (|| clock.is_before(from + turn.seconds), Vec::new());
-                for at in (0..count).take_while(|_| go_on()) {
+                let go_on = || clock.is_before(from + turn.seconds);
+                let commit = |at: usize| {
                     clock.sleep_until(from + turn.seconds * (at as f64 + 0.5) / count as f64);
                     let began = clock.now();
                     files.graven_database(recent, checkpoint, &go_on)?;
-                    commits.push(clock.since(began, recent + checkpoint.unwrap_or(0)));
-                }
-                Ok((join(log)?, commits))
-            }),
+                    Ok(clock.since(began, recent + checkpoint.unwrap_or(0)))
+                };
+                let database = || (0..count).take_while(|_| go_on()).map(commit).collect::<io::Result<_>>();
+                let (commits, log) = Runner::endless(clock.stop)
+                    .beside(|| clock.open_loop(writers, slots, &requests), database);
+                Ok((log?, commits?))
+            }
         })?;
         turn.bytes = (files.written_bytes.load(Relaxed) - before) as u64;
         turn.device_bytes =

@@ -1,24 +1,23 @@
 //! `graven-disk qualify`: runs the phases in order and collects their results in one report.
 
-mod phases;
-
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bench::measure::units::bytes;
 use bench::measure::{
-    Error, Result, Setup, Stop, WalMethod, check_outputs, free_bytes, guard, is_stream, note, parse_duration,
-    public_path, write_json,
+    Error, Result, Setup, Stop, WalMethod, free_bytes, guard, is_stream, note, parse_duration, public_path,
+    write_json,
 };
 use clap::Args;
 
+use crate::commit::{self, Knee, TestLog};
 use crate::document::{Document, Ending};
-use crate::phase::{Context, Settings, Target, Thresholds};
-use crate::report::{self, show, write_page};
+use crate::phase::{Context, Cost, Settings, Target, Thresholds};
+use crate::report::{self, Outputs};
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
-use crate::{Outcome, verdict};
-use phases::{PHASES, Phase, Session};
+use crate::verdict::rules::P99_US;
+use crate::{Outcome, check, disturb, environment, matrix, overtime, predict, recipes, verdict};
 
 /// The duration of a run with `--quick`.
 const QUICK: Duration = Duration::from_secs(60);
@@ -30,8 +29,10 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     let settings = settings(arguments, &phases);
     let stalls = StallMonitor::start();
     stalls.time(|| guard::check_dir(&arguments.dir, arguments.allow_tmpfs))?;
-    let outputs = [&arguments.json, &arguments.html, &arguments.hdr];
-    stalls.time_if_on_disk(&arguments.dir, outputs, || check_files(arguments, &phases))?;
+    arguments.outputs.check(&arguments.dir, &arguments.hdr, &stalls)?;
+    if let Some(path) = arguments.hdr.as_ref().filter(|_| phases.iter().all(|phase| phase.name != "time")) {
+        return Err(report::no_latencies(path));
+    }
     let stop = Stop::listen()?;
     // This comes first, because it frees the space that a killed run has left.
     let dir = stalls.create_work_dir(&arguments.dir)?;
@@ -40,7 +41,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     document.setup = Some(Setup::of(&arguments.dir));
     let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, settings.thresholds);
     let mut session = Session::new(Context { settings, stop, dir }, stalls.clone(), document);
-    match measure(&phases, &mut session, arguments.json.as_deref()) {
+    match measure(&phases, &mut session, arguments.outputs.json.as_deref()) {
         Ok(()) => session.document.ending = Ending::Complete,
         Err((phase, Error::Interrupted)) => return interrupted(phase, session, arguments),
         Err((_, error)) => return Err(error),
@@ -53,8 +54,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
         document.verdict = Some(stalls.with_doubts(verdict, document.kind));
         document.check = Some(measurement);
     }
-    show(&document);
-    write_files(&document, arguments)?;
+    publish(&document, arguments)?;
     Ok(document.verdict.map_or(Outcome::Fit, |verdict| verdict.outcome.into()))
 }
 
@@ -103,8 +103,7 @@ fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) 
         note(format_args!("graven-disk: interrupted before anything was measured; {clean}"));
         return Ok(Outcome::Interrupted);
     }
-    show(&document);
-    let written = write_files(&document, arguments)?;
+    let written = publish(&document, arguments)?;
     let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
     let files =
         if names.is_empty() { String::new() } else { format!(" and written to {}", names.join(" and ")) };
@@ -114,33 +113,14 @@ fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) 
     Ok(Outcome::Interrupted)
 }
 
-/// Writes the requested output files for which there is data, and returns their paths.
-fn write_files<'a>(document: &Document, arguments: &'a QualifyArguments) -> Result<Vec<&'a Path>> {
-    let mut written = Vec::new();
-    if let Some(path) = &arguments.json {
-        write_json(document, path)?;
-        written.push(path.as_path());
-    }
-    if let Some(path) = &arguments.html {
-        write_page(document, path)?;
-        written.push(path.as_path());
-    }
+/// Prints the report, and writes the requested files for which there is data. Returns their paths.
+fn publish<'a>(document: &Document, arguments: &'a QualifyArguments) -> Result<Vec<&'a PathBuf>> {
+    let mut written = arguments.outputs.publish(document)?;
     if let Some(path) = arguments.hdr.as_ref().filter(|_| document.over_time.is_some()) {
         report::write_log(document, path)?;
-        written.push(path.as_path());
+        written.push(path);
     }
     Ok(written)
-}
-
-/// Checks in advance that the output files can be written and will have data.
-fn check_files(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
-    let QualifyArguments { json, html, hdr, .. } = arguments;
-    let files = [("--json", json), ("--html", html), ("--hdr", hdr)];
-    check_outputs(files.map(|(option, path)| (option, path.as_deref())))?;
-    match hdr {
-        Some(path) if !phases.iter().any(|phase| phase.name == "time") => Err(report::no_latencies(path)),
-        _ => Ok(()),
-    }
 }
 
 /// The requested phases, in run order.
@@ -216,12 +196,8 @@ pub(crate) struct QualifyArguments {
     /// Run only these phases, separated by commas. See the list below.
     #[arg(long, value_name = "PHASES", value_delimiter = ',')]
     pub(crate) phases: Vec<String>,
-    /// Write all measurements to FILE as JSON.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) json: Option<PathBuf>,
-    /// Write a self-contained HTML page with charts to FILE.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) html: Option<PathBuf>,
+    #[command(flatten)]
+    outputs: Outputs,
     /// Write the latencies over time to FILE as an HdrHistogram log.
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,
@@ -259,8 +235,167 @@ pub(crate) fn phases_help() -> String {
     text
 }
 
+// The list of phases, and the state that passes from one to the next.
+
+struct Phase {
+    /// The name that `--phases` accepts.
+    name: &'static str,
+    about: &'static str,
+    cost: fn(&Settings) -> Cost,
+    /// Runs the phase and stores its result in the session's document.
+    run: fn(&mut Session) -> Result<()>,
+}
+
+/// All phases, in the order in which they run. A phase may use the results of earlier ones.
+const PHASES: &[Phase] = &[
+    Phase {
+        name: "environment",
+        about: "the device, the file system and their limits",
+        cost: environment::cost,
+        run: |session| {
+            environment::run(&session.context).map(|found| session.document.environment = Some(found))
+        },
+    },
+    Phase {
+        name: "matrix",
+        about: "the fastest method for durable writes on this disk",
+        cost: matrix::cost,
+        run: |session| matrix::run(&session.context).map(|found| session.document.matrix = Some(found)),
+    },
+    Phase {
+        name: "recipes",
+        about: "the fio recipes of IBM and OpenShift, for comparison",
+        cost: recipes::cost,
+        run: |session| recipes::run(&session.context).map(|found| session.document.recipes = Some(found)),
+    },
+    Phase {
+        name: "log",
+        about: "Graven's own log: closed loop to 1,024 writers, open loop up to the knee",
+        cost: commit::cost,
+        run: |session| {
+            session
+                .with_log(|context, log, _| commit::run(context, log, P99_US))
+                .map(|found| session.document.commit = Some(found))
+        },
+    },
+    Phase {
+        name: "disturbance",
+        about: "the log alone, and with a checkpoint, a reader and a neighbor that syncs",
+        cost: disturb::cost,
+        run: |session| {
+            let began = Instant::now();
+            let found = session.with_log(disturb::run)?;
+            // The time of a checkpoint tells a long flush from a stall.
+            if let Some(seconds) = found.checkpoint_seconds() {
+                session.stalls.describe_load(began, disturb::CHECKPOINT_BYTES as f64, seconds, true);
+            }
+            session.document.disturbance = Some(found);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "time",
+        about: "a steady load at half the knee, at most 20,000 records/s, second by second",
+        cost: overtime::cost,
+        run: |session| session.with_log(overtime::run).map(|found| session.document.over_time = Some(found)),
+    },
+    Phase {
+        name: "prediction",
+        about: "the puts per second of a real Graven member",
+        cost: predict::cost,
+        run: |session| {
+            let method = session.method();
+            // No later phase uses the test log, and the member needs its space.
+            session.log = None;
+            let over_time = session.document.over_time.as_ref();
+            session.document.prediction = Some(predict::run(&session.context, method, over_time)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "verdict",
+        about: "the load of a control plane, written as Graven and etcd do, as in check",
+        cost: |settings| verdict_plan(settings).cost(),
+        run: |session| {
+            let method = session.method();
+            session.log = None;
+            let Session { context: Context { settings, stop, dir }, document, .. } = session;
+            let mut found = check::Plan { method, ..verdict_plan(settings) }.measure(dir, stop)?;
+            if let Some(time) = &document.over_time {
+                let stalls = time.findings.iter().map(overtime::Finding::stall_us);
+                found.longest_stall_us = stalls.fold(found.longest_stall_us, f64::max);
+                let from = time.spans.last().map_or(0.0, |span| span.from);
+                found.add_slowdown(overtime::passing_slowdown_us(&time.seconds, from));
+            }
+            document.check = Some(found);
+            Ok(())
+        },
+    },
+];
+
+/// Half the time of `check`, because the earlier phases use up credit and look for stalls.
+fn verdict_plan(settings: &Settings) -> check::Plan {
+    let time =
+        settings.scaled(Duration::from_secs(30)).clamp(Duration::from_secs(3), Duration::from_secs(3600));
+    check::Plan { nodes: settings.target.nodes(), time, method: settings.method }
+}
+
+struct Session {
+    /// Created by the first phase that needs it. Declared first so that it drops before the work directory.
+    log: Option<TestLog>,
+    context: Context,
+    stalls: StallMonitor,
+    document: Document,
+    /// The cached result of the log's own sync-method probe.
+    probed: Option<wal::Method>,
+    /// Time zero of every series.
+    started: Instant,
+}
+
+impl Session {
+    fn new(context: Context, stalls: StallMonitor, document: Document) -> Session {
+        Session { log: None, context, stalls, document, probed: None, started: Instant::now() }
+    }
+
+    /// Runs `phase`, unless the user has interrupted the run.
+    fn run(&mut self, phase: &Phase) -> Result<()> {
+        self.context.stop.check()?;
+        bench::measure::note(format_args!("{}: {}", phase.name, phase.about));
+        (phase.run)(self)
+    }
+
+    /// Closes the test log, removes the work directory and returns the results.
+    fn finish(self) -> Document {
+        self.document
+    }
+
+    /// Calls `phase` with the test log and with the knee, if an earlier phase found one.
+    fn with_log<T>(&mut self, phase: fn(&Context, &mut TestLog, Option<Knee>) -> Result<T>) -> Result<T> {
+        if self.log.is_none() {
+            let method = self.method();
+            self.log = Some(TestLog::create(self.context.dir.scratch_dir("log")?, method, self.started)?);
+        }
+        let knee = self.document.commit.as_ref().and_then(|commit| commit.knee);
+        phase(&self.context, self.log.as_mut().expect("created above"), knee)
+    }
+
+    /// The sync method of all phases: the user's choice, else the matrix's, else that of the log's own probe.
+    fn method(&mut self) -> wal::Method {
+        if self.context.settings.method != wal::Method::Auto {
+            return self.context.settings.method;
+        }
+        let picked = self.document.matrix.as_ref().and_then(|matrix| matrix.picked.as_ref());
+        if let Some(method) = picked.and_then(matrix::ProbePick::method) {
+            return method;
+        }
+        let dir = self.context.dir.path();
+        *self.probed.get_or_insert_with(|| wal::probe(dir, &wal::OsIo::new(), Instant::now).picked)
+    }
+}
+
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]
