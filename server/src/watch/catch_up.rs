@@ -229,7 +229,7 @@ fn select<'v>(
             (receiver.bytes, selection.bytes, selection.reached) = (previous_bytes, previous_bytes, previous);
             break;
         }
-        if selection.bytes > max_whole_bytes {
+        if selection.bytes > max_whole_bytes.min(large_revision::MAX_STEP_BYTES) {
             selection.large_revision = Some(last);
             break;
         }

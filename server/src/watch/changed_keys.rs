@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use engine::{Contents, KeyRange};
+use engine::{ChangeKind, Contents, KeyRange};
+
+use super::events::EventBatch;
 
 /// The most memory for the ranges of a batch.
 const MAX_BYTES: usize = 1 << 20;
@@ -13,32 +15,45 @@ const RANGE_OVERHEAD: usize = 64;
 pub(crate) struct ChangedKeys(Option<Vec<RangeInclusive<Vec<u8>>>>);
 
 impl ChangedKeys {
-    /// Reads the changes from `revision` on, and calls `step` for each. A range has the ascending keys that one revision
-    /// puts or deletes in a row, so a range deletion has one.
+    /// Reads the changes from `revision` on, and calls `step` for each.
     pub(crate) fn read(
         contents: Contents<'_>,
         revision: i64,
         step: impl Fn(),
     ) -> Result<ChangedKeys, engine::Error> {
+        let (mut changes, mut result) = (contents.changes(revision), Ok(()));
+        let keys = ChangedKeys::of(std::iter::from_fn(|| {
+            step();
+            let change = changes.try_next().map_err(|error| result = Err(error)).ok()??;
+            Some((change.revision.main, change.kind, change.key))
+        }));
+        result.map(|()| keys)
+    }
+
+    pub(super) fn of_batches<'b>(batches: impl IntoIterator<Item = &'b EventBatch>) -> ChangedKeys {
+        let changes = batches.into_iter().flat_map(EventBatch::changes);
+        ChangedKeys::of(changes.map(|change| (change.revision.main, change.kind, &change.key[..])))
+    }
+
+    /// A range has the ascending keys that one revision puts or deletes in a row, so a range deletion has one.
+    fn of<'k>(changes: impl Iterator<Item = (i64, ChangeKind, &'k [u8])>) -> ChangedKeys {
         let mut runs: Vec<(&[u8], &[u8])> = Vec::new();
         let (mut previous, mut bytes) = (None, 0);
-        let mut changes = contents.changes(revision);
-        while let Some(change) = changes.try_next()? {
-            step();
-            let operation = Some((change.revision.main, change.kind));
+        for (revision, kind, key) in changes {
+            let operation = Some((revision, kind));
             let continues = std::mem::replace(&mut previous, operation) == operation;
             match runs.last_mut() {
-                Some((_, last)) if continues && *last <= change.key => {
-                    bytes = bytes - last.len() + change.key.len();
-                    *last = change.key;
+                Some((_, last)) if continues && *last <= key => {
+                    bytes = bytes - last.len() + key.len();
+                    *last = key;
                 }
                 _ => {
-                    bytes += RANGE_OVERHEAD + 2 * change.key.len();
-                    runs.push((change.key, change.key));
+                    bytes += RANGE_OVERHEAD + 2 * key.len();
+                    runs.push((key, key));
                 }
             }
             if bytes > MAX_BYTES {
-                return Ok(ChangedKeys::default());
+                return ChangedKeys::default();
             }
         }
 
@@ -50,7 +65,7 @@ impl ChangedKeys {
             }
             overlaps
         });
-        Ok(ChangedKeys(Some(runs.into_iter().map(|(first, last)| first.to_vec()..=last.to_vec()).collect())))
+        ChangedKeys(Some(runs.into_iter().map(|(first, last)| first.to_vec()..=last.to_vec()).collect()))
     }
 
     pub(crate) fn may_overlap(&self, range: &KeyRange) -> bool {

@@ -12,11 +12,15 @@ use net::front::grpc::{Frame, LARGE_RESPONSE_BYTES, StreamOut};
 use super::catch_up::{COPIES, SLICE_BYTES};
 use super::events::LoopBatch;
 use super::hub::Hub;
+use super::large_revision::MAX_STEP_BYTES;
 use super::response::{self, NO_WATCHER};
 use super::stream_state::{Delivery, StreamState, Watcher};
 
-/// Sends the events posted since the stream last ran. Under backpressure or without memory a watcher becomes unsynced:
-/// it keeps its cursor, and reads the events from history later.
+/// The most events of one revision that are encoded in one step. Each may need a lookup of its previous value.
+pub(super) const MAX_EVENTS: usize = if cfg!(test) { 1024 } else { 4096 };
+
+/// Sends the events posted since the stream last ran. Under backpressure, without memory or for a large revision a watcher
+/// becomes unsynced: it keeps its cursor, and reads the events from history later.
 pub(super) fn deliver(
     hub: &Hub,
     stream: &mut StreamState,
@@ -69,7 +73,8 @@ pub(super) fn deliver(
     Ok(())
 }
 
-/// Fills `events` for one delivery. Returns false if the budget has no room for them, or a previous value is not cached.
+/// Fills `events` for one delivery. Returns false if they are too large for one step or for the budget, or a previous value
+/// is not cached.
 fn encode_events(
     hub: &Hub,
     (batch, delivery): (&LoopBatch, &Delivery),
@@ -78,6 +83,9 @@ fn encode_events(
     events: &mut Vec<Bytes>,
     arena: &mut BytesMut,
 ) -> Result<bool, engine::Error> {
+    if delivery.event_count() > MAX_EVENTS {
+        return Ok(false);
+    }
     events.clear();
     let mut bytes = 0;
     for at in delivery.events() {
@@ -91,7 +99,7 @@ fn encode_events(
             batch.encoded(at, arena)
         };
         bytes += encoded.len();
-        if bytes >= LARGE_RESPONSE_BYTES && !hub.budget.has_room(COPIES * bytes) {
+        if bytes >= LARGE_RESPONSE_BYTES && (bytes > MAX_STEP_BYTES || !hub.budget.has_room(COPIES * bytes)) {
             return Ok(false);
         }
         events.push(encoded);

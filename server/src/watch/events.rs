@@ -46,7 +46,7 @@ impl EventBatch {
 
 /// One loop's reference to a batch, with the events that this loop has encoded. The loop only reads the shared batch.
 pub(super) struct LoopBatch {
-    shared: Arc<EventBatch>,
+    pub(super) shared: Arc<EventBatch>,
     plain: Encodings,
     with_previous: Encodings,
 }

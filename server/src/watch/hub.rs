@@ -1,6 +1,7 @@
 //! The hub routes events from the apply stage to the event loops that watch their keys, and there to the streams.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -19,6 +20,13 @@ use super::router::{Post, Router};
 use super::stream::WatchStream;
 use super::stream_state::StreamState;
 use crate::call_queue::FetchThreads;
+
+/// A larger batch is not posted, because even dropping it would take a loop long.
+pub(super) const MAX_POSTED_EVENTS: usize = if cfg!(test) { 1 << 12 } else { 1 << 18 };
+
+/// The keys that a loop looks up and the watchers that it finds for them, for all posts that it handles at once. That takes
+/// some 10 ms. The watchers read the rest from the history, for which their streams take turns.
+pub(super) const MAX_VISITS: usize = if cfg!(test) { 1 << 14 } else { 1 << 20 };
 
 /// The hub's settings.
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +123,9 @@ impl Hub {
     /// Posts a batch to the loops that may watch one of its keys. The apply stage calls this in order, after readers
     /// can see the batch.
     pub(crate) fn publish(&self, batch: EventBatch) {
+        if batch.changes().len() > MAX_POSTED_EVENTS {
+            return self.installed(batch.last(), ChangedKeys::of_batches([&batch]));
+        }
         self.routing(|router| router.route(batch));
     }
 
@@ -146,9 +157,14 @@ impl Hub {
 
     /// Delivers what the apply stage has posted to a loop. Call it on that loop's thread.
     pub(crate) fn deliver_posts(&self, id: LoopId) {
+        let (mut visits, mut skipped) = (0, Vec::new());
         self.router.drain(id, |post| {
+            if !matches!(post, Post::Events(_) | Post::Routed) {
+                self.skip(id, &mut skipped);
+            }
             match post {
-                Post::Events(batch) => self.on_batch(id, batch),
+                Post::Events(batch) if visits > MAX_VISITS => skipped.push(batch),
+                Post::Events(batch) => skipped.extend(self.on_batch(id, batch, &mut visits).break_value()),
                 Post::SnapshotInstalled { routed, revision, keys } => {
                     self.on_installed(id, routed, revision, &keys)
                 }
@@ -162,32 +178,57 @@ impl Hub {
                 }
                 Post::Routed => {}
             }
-            if self.router.is_waiting(id) {
-                self.wake_awaiting(id, &mut self.state(id));
-            }
+            self.wake_if_waiting(id);
         });
+        self.skip(id, &mut skipped);
     }
 
-    /// Routes a batch's events to their streams, and wakes those. Unaffected streams cost nothing.
-    fn on_batch(&self, id: LoopId, shared: Arc<EventBatch>) {
+    /// Routes a batch's events to their streams, and wakes those. Unaffected streams cost nothing. Gives the batch back
+    /// if it exceeds [`MAX_VISITS`].
+    fn on_batch(
+        &self,
+        id: LoopId,
+        shared: Arc<EventBatch>,
+        visits: &mut usize,
+    ) -> ControlFlow<Arc<EventBatch>> {
         let mut state = self.state(id);
         let LoopState { seen, index, streams, affected, .. } = &mut *state;
-        *seen = (*seen).max(shared.last());
         let batch = Arc::new(LoopBatch::new(shared));
-        for (at, change) in batch.changes().iter().enumerate() {
+        let is_complete = batch.changes().iter().enumerate().all(|(at, change)| {
+            *visits += 1;
+            if *visits > MAX_VISITS {
+                return false;
+            }
             index.stab(&change.key, |(number, watch_id)| {
+                *visits += 1;
                 let Some(stream) = streams.get_mut(&number) else { return };
                 if stream.note(watch_id, &batch, at as u32) && !stream.is_affected {
                     stream.is_affected = true;
                     affected.push(number);
                 }
             });
-        }
+            true
+        });
         for number in affected.drain(..) {
             let stream = streams.get_mut(&number).expect("it was just found");
             stream.is_affected = false;
             stream.waker.wake();
         }
+        if !is_complete {
+            return ControlFlow::Break(Arc::clone(&batch.shared));
+        }
+        *seen = (*seen).max(batch.shared.last());
+        ControlFlow::Continue(())
+    }
+
+    /// Sends the watchers of these batches to the history, and empties the list. That drops the events that are queued,
+    /// so no watcher gets a part of a revision.
+    fn skip(&self, id: LoopId, batches: &mut Vec<Arc<EventBatch>>) {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
+        let keys = ChangedKeys::of_batches(batches.iter().map(Arc::as_ref));
+        self.on_installed(id, first.changes()[0].revision.main - 1, last.last(), &keys);
+        batches.clear();
+        self.wake_if_waiting(id);
     }
 
     /// Marks every watcher as unsynced that may miss events up to this revision.
@@ -212,6 +253,13 @@ impl Hub {
             self.router.set_waiting(id, true);
             // A batch that was routed just before has not woken the loop.
             self.wake_awaiting(id, state);
+        }
+    }
+
+    #[inline]
+    fn wake_if_waiting(&self, id: LoopId) {
+        if self.router.is_waiting(id) {
+            self.wake_awaiting(id, &mut self.state(id));
         }
     }
 

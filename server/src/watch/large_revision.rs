@@ -34,6 +34,9 @@ use crate::wire::{check_message_size, max_message_bytes};
 /// A revision with more records is large, and is read in slices of this many.
 pub(super) const MAX_RECORDS: i64 = if cfg!(test) { 64 } else { 4096 };
 
+/// So is a revision with more bytes for one watcher.
+pub(super) const MAX_STEP_BYTES: usize = 16 << 20;
+
 /// The fields of a response besides its events take less than this.
 const HEAD_BYTES: usize = 64;
 

@@ -6,8 +6,11 @@ use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::Event;
 use bytes::Bytes;
 use net::front::grpc::Code;
+use net::front::loops::LoopId;
 
-use super::large_revision::MAX_RECORDS;
+use super::delivery::MAX_EVENTS;
+use super::hub::{MAX_POSTED_EVENTS, MAX_VISITS};
+use super::large_revision::{MAX_RECORDS, MAX_STEP_BYTES};
 use super::test_harness::Harness;
 use super::tests::{cancel, create, progress, request};
 use crate::limits::UNREAD_RESPONSE_TIMEOUT;
@@ -16,7 +19,11 @@ const KEYS: usize = 5 * MAX_RECORDS as usize + 3;
 const FRAGMENT_BYTES: usize = 1000;
 
 fn keys() -> Vec<Bytes> {
-    (0..KEYS).map(|number| format!("k{number:04}").into()).collect()
+    first_keys(KEYS)
+}
+
+fn first_keys(count: usize) -> Vec<Bytes> {
+    (0..count).map(|number| format!("k{number:04}").into()).collect()
 }
 
 fn prefix(watch_id: i64) -> WatchCreateRequest {
@@ -313,4 +320,65 @@ fn a_whole_response_waits_for_its_memory() {
     harness.turn();
     let responses = harness.responses(stream);
     assert_eq!((responses.len(), responses[0].events.len()), (1, KEYS));
+}
+
+#[test]
+fn one_step_encodes_only_a_part_of_a_posted_revision_that_is_large() {
+    for (count, value_bytes, is_at_once) in
+        [(MAX_EVENTS, 1, true), (MAX_EVENTS + 1, 1, false), (16, MAX_STEP_BYTES / 16, false)]
+    {
+        let mut harness = Harness::new(FRAGMENT_BYTES);
+        let (keys, stream) = (first_keys(count), harness.open());
+        let keys = Vec::from_iter(keys.iter().map(|key| &key[..]));
+        harness.put_all(&keys, &vec![b'v'; value_bytes]);
+        harness.publish();
+        harness.request(stream, &request(with_previous(prefix(1))));
+        harness.responses(stream);
+        harness.delete(&keys);
+        harness.publish();
+        harness.post();
+        harness.step(stream);
+        let mut responses = harness.responses(stream);
+        assert_eq!(responses.len(), usize::from(is_at_once), "{count}");
+
+        put_and_compact(&mut harness);
+        harness.publish();
+        harness.turn();
+        responses.extend(harness.responses(stream));
+        let [whole] = responses.try_into().unwrap();
+        assert_eq!(whole.events.iter().filter(|event| event.prev_kv.is_some()).count(), count);
+    }
+}
+
+#[test]
+fn a_loop_queues_a_bounded_number_of_events_at_once() {
+    // The bound is exceeded within a revision, by many small batches, or by one batch alone.
+    for (watchers, batches, count) in [(17, 1, MAX_VISITS / 16), (64, 40, 8), (1, 1, MAX_POSTED_EVENTS + 1)] {
+        let mut harness = Harness::new(FRAGMENT_BYTES);
+        let (keys, stream, other_stream) = (first_keys(count), harness.open(), harness.open());
+        (1..=watchers).for_each(|watch_id| harness.request(stream, &request(prefix(watch_id))));
+        // Its key is the last one, which the loop does not reach.
+        harness.request(stream, &request(WatchCreateRequest { watch_id: -7, ..create("z") }));
+        harness.request(other_stream, &request(create("m")));
+        for _ in 0..batches {
+            harness.put_all(&Vec::from_iter(keys.iter().map(|key| &key[..])), b"");
+            harness.make_visible();
+        }
+        harness.put(b"z", b"");
+        put_and_compact(&mut harness);
+        harness.publish();
+        harness.post();
+        assert!(harness.queued_events() <= 1, "{watchers} watchers");
+        assert!(harness.hub.state(LoopId(0)).streams.values().any(|stream| stream.unsynced.is_empty()));
+
+        harness.turn();
+        let responses = harness.responses(stream);
+        for watch_id in 1..=watchers {
+            let events = events_of(&responses, watch_id).into_iter().map(|event| event.kv.unwrap());
+            let expected =
+                (2..2 + batches).flat_map(|revision| keys.iter().map(move |key| (revision, key.clone())));
+            assert!(events.map(|kv| (kv.mod_revision, kv.key)).eq(expected), "{watch_id} of {watchers}");
+        }
+        assert_eq!(events_of(&responses, -7).len(), 1);
+    }
 }

@@ -26,9 +26,11 @@
 //!
 //! The same happens if a previous value is not in the page cache. `catch_up` then waits for `fetch`.
 //!
-//! A revision may have millions of events. Apply does not post those, and `large_revision` reads them in slices.
+//! A revision may have millions of events. Apply does not post those, and `large_revision` reads them in slices. The
+//! loop's other calls wait while it handles posts, so it also leaves to the history what exceeds a bound: of the events
+//! and bytes for one watcher (`delivery`), or of the work for all watchers (`hub`).
 //!
-//! In these three cases the client is not at fault, so a compaction leaves the watcher its history (`compaction`).
+//! In these cases the client is not at fault, so a compaction leaves the watcher its history (`compaction`).
 //!
 //! Except for moves, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
 //! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so

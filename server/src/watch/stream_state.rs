@@ -73,6 +73,10 @@ impl Delivery {
         self.more.is_empty().then_some(self.first)
     }
 
+    pub(super) fn event_count(&self) -> usize {
+        1 + self.more.len()
+    }
+
     /// The positions of the events in the batch.
     pub(super) fn events(&self) -> impl Iterator<Item = u32> {
         std::iter::once(self.first).chain(self.more.iter().copied())

@@ -13,6 +13,7 @@ use net::front::testing::FakeStreamClient;
 use prost::Message as _;
 use server_base::grpc::framing::PREFIX_BYTES;
 
+use super::stream_state::Delivery;
 use super::{ChangedKeys, Compaction, EventBatch, HeldCompactions, Hub, WatchOptions, WatchStream};
 
 /// The bytes that a stream buffers before backpressure.
@@ -77,7 +78,7 @@ impl Harness {
         self.open_with(FakeStreamClient::new(BOUND))
     }
 
-    /// A stream of gRPC, and not of the gateway.
+    /// A stream of a client, and not one inside the member.
     pub(super) fn open_with_pieces(&mut self) -> usize {
         let mut end = FakeStreamClient::new(BOUND);
         end.accept_pieces();
@@ -214,6 +215,19 @@ impl Harness {
     /// Runs a stream whose timer has fired, without processing the inbox.
     pub(super) fn wake(&mut self, stream: usize) {
         self.run(stream);
+    }
+
+    /// Runs one step of a stream, after which the loop's other calls would have their turn.
+    pub(super) fn step(&mut self, stream: usize) {
+        let client = &mut self.streams[stream];
+        client.end.run(self.now, |out| client.stream.advance(out));
+        client.drain();
+    }
+
+    /// The events that are queued for the streams of the first loop.
+    pub(super) fn queued_events(&self) -> usize {
+        let state = self.hub.state(LoopId(0));
+        state.streams.values().flat_map(|stream| &stream.deliveries).map(Delivery::event_count).sum()
     }
 
     /// Streams that were woken and did not run yet.
