@@ -1,11 +1,11 @@
 //! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
-mod canceled_watcher;
 mod cores;
 mod data_dir;
 mod earlier_writes;
 mod harness_scripts;
 mod kubeadm;
+mod large_revision;
 mod listeners;
 pub(crate) mod loops;
 mod memory;

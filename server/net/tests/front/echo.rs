@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use harness::test_support::{MetricsPage, Port, until};
@@ -218,7 +218,7 @@ impl Services for Echo {
             Method::Hash => {
                 let _ = self.events.send(Event::Held(call.id));
                 drop(self.gate.lock());
-                std::thread::sleep(Duration::from_millis(2));
+                work_longer_than_a_turn();
                 raw(&earlier_calls.to_be_bytes(), call.buffer).into()
             }
             // Returns the metadata as text.
@@ -340,6 +340,13 @@ struct EchoStream {
     gate: Arc<Mutex<()>>,
 }
 
+fn work_longer_than_a_turn() {
+    let end = Instant::now() + Duration::from_millis(1);
+    while Instant::now() < end {
+        std::hint::spin_loop();
+    }
+}
+
 pub(crate) const FLOOD_MESSAGE: usize = 8 << 10;
 
 impl EchoStream {
@@ -388,7 +395,15 @@ impl Stream for EchoStream {
                 self.calls.fetch_add(1, Ordering::SeqCst);
                 let _ = self.events.send(Event::Held(self.id));
                 drop(self.gate.lock());
-                std::thread::sleep(Duration::from_millis(2));
+                work_longer_than_a_turn();
+            }
+            b"pieces" => {
+                let mut head = Frame::build(out.buffer());
+                head.buffer().put_u8(b'a');
+                let head = head.finish_before_pieces(2);
+                out.send(head);
+                out.send(Frame::piece("b".into()));
+                out.send(Frame::piece("c".into()));
             }
             message if let Some(length) = message.strip_prefix(b"large ") => {
                 EchoStream::send_text(out, &vec![b'l'; str::from_utf8(length).unwrap().parse().unwrap()]);

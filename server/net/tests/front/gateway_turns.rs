@@ -117,10 +117,14 @@ fn many_streams_share_the_time_of_a_round() {
 
 #[test]
 fn a_large_message_is_converted_in_pieces() {
-    for transport in TRANSPORTS {
+    // It is built as a whole, or sent in pieces.
+    let requests = [format!("large {}\n!\n", (512 << 10) + 1), "pieces\n!\n".to_owned()];
+    for (transport, request) in
+        TRANSPORTS.into_iter().flat_map(|transport| requests.iter().map(move |request| (transport, request)))
+    {
         let server = server_with_one_loop();
         let mut socket = transport.open(&server);
-        transport.send(&mut socket, &format!("large {}\n!\n", (512 << 10) + 1));
+        transport.send(&mut socket, request);
         // What `Lines` adds to each piece, and the next message.
         let (mut reader, mut received) = (BufReader::new(socket), Vec::new());
         while !received.contains(&b'!') {

@@ -122,6 +122,8 @@ pub(crate) struct GatewayCall<'a> {
     unary_response: Option<Frame>,
     /// The rest of a response that is converted in pieces, and its share of `sending_bytes`.
     large_response: Option<(LargeResponse, usize)>,
+    /// The bytes of a stream's message that its next frames bring, as pieces.
+    missing_bytes: usize,
     turn: TimeSlice,
     /// The handler has had its chance to run in this turn.
     has_handled_events: bool,
@@ -161,7 +163,11 @@ impl<'a> GatewayCall<'a> {
             last_input: now,
             next_shortage_check: None,
             stage: Stage::None,
-            state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
+            state: StreamState {
+                buffer_limit: event_loop.options.stream_buffer,
+                accepts_pieces: true,
+                ..StreamState::default()
+            },
             unsent: UnsentBytes::for_loop(event_loop),
             in_transport: 0,
             read_bytes: 0,
@@ -170,6 +176,7 @@ impl<'a> GatewayCall<'a> {
             sending_bytes: 0,
             unary_response: None,
             large_response: None,
+            missing_bytes: 0,
             turn: TimeSlice::start(),
             has_handled_events: false,
             head_sent: false,
@@ -235,7 +242,7 @@ impl<'a> GatewayCall<'a> {
 
     /// Whether the last part of the response has ended within a message.
     pub(crate) fn is_inside_message(&self) -> bool {
-        self.large_response.is_some()
+        self.large_response.is_some() || self.missing_bytes > 0
     }
 
     /// Whether the call has all its requests, so that `push_input` discards its bytes.
@@ -319,9 +326,12 @@ impl<'a> GatewayCall<'a> {
     }
 
     fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<ResponsePart> {
-        let Some((response, bytes)) = &mut self.large_response else {
-            return self.take_part().map_or(Poll::Pending, Poll::Ready);
-        };
+        if self.large_response.is_none()
+            && let Some(part) = self.take_part()
+        {
+            return Poll::Ready(part);
+        }
+        let Some((response, bytes)) = &mut self.large_response else { return Poll::Pending };
         if self.in_transport >= PIECE_BYTES {
             return Poll::Pending;
         }
@@ -367,6 +377,7 @@ impl<'a> GatewayCall<'a> {
         false
     }
 
+    /// Also `None` if it has taken a piece, which is then in `large_response`.
     fn take_part(&mut self) -> Option<ResponsePart> {
         if self.finished {
             return Some(ResponsePart::End);
@@ -383,6 +394,11 @@ impl<'a> GatewayCall<'a> {
             if !self.method.kind().is_stream() {
                 self.unary_response = Some(frame);
                 return self.take_part();
+            }
+            if self.missing_bytes > 0 {
+                self.missing_bytes = self.missing_bytes.saturating_sub(frame.len());
+                self.convert_in_pieces(frame);
+                return None;
             }
             let response = self.convert(frame);
             let is_first = !std::mem::replace(&mut self.head_sent, true);
@@ -414,19 +430,27 @@ impl<'a> GatewayCall<'a> {
         self.leave_stage();
         self.end(status);
         self.finished = true;
+        self.missing_bytes = 0;
     }
 
     /// Converts a message, or only the start of a large one.
     fn convert(&mut self, frame: Frame) -> HttpResponse {
-        let bytes = frame.len();
-        if (frame.is_in_pieces() || bytes > PIECE_BYTES)
-            && let Some(head) = self.form.response_head(bytes - PREFIX_BYTES)
+        let length = frame.message_len().unwrap_or_default();
+        self.missing_bytes = (PREFIX_BYTES + length).saturating_sub(frame.len());
+        let is_whole = !frame.is_in_pieces() && self.missing_bytes == 0;
+        if (!is_whole || frame.len() > PIECE_BYTES)
+            && let Some(head) = self.form.response_head(length)
         {
-            self.sending_bytes += bytes;
-            self.large_response = Some((LargeResponse::new(frame), bytes));
+            self.convert_in_pieces(frame);
             return head;
         }
-        if frame.is_in_pieces() { self.form.end(&NEEDS_WHOLE_MESSAGES) } else { self.form.response(&frame) }
+        if is_whole { self.form.response(&frame) } else { self.form.end(&NEEDS_WHOLE_MESSAGES) }
+    }
+
+    fn convert_in_pieces(&mut self, frame: Frame) {
+        let bytes = frame.len();
+        self.sending_bytes += bytes;
+        self.large_response = Some((LargeResponse::new(frame), bytes));
     }
 
     fn with_headers(&mut self, mut response: HttpResponse) -> HttpResponse {

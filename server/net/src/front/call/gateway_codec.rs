@@ -67,7 +67,8 @@ impl LargeResponse {
     pub(super) fn new(mut frame: Frame) -> LargeResponse {
         let pieces = frame.take_pieces();
         let (mut head, tail) = frame.clone().into_parts();
-        head.advance(PREFIX_BYTES);
+        // A piece of a stream's message has no prefix.
+        head.advance(PREFIX_BYTES.min(head.len()));
         LargeResponse { built: [head, tail], pieces, _frame: frame }
     }
 

@@ -269,7 +269,7 @@ impl StreamOut<'_> {
         self.state.buffered
     }
 
-    /// Whether the transport passes on the bytes of frames as they are, so that a message may take several.
+    /// Whether a message may take several frames.
     pub fn accepts_pieces(&self) -> bool {
         self.state.accepts_pieces
     }
