@@ -11,6 +11,7 @@ mod replica;
 mod witness_changes;
 mod witness_status;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,8 @@ use crate::{Member, descriptors};
 pub(super) struct ClusterState {
     /// As a follower.
     forwarding: ForwardLimiter,
+    /// The peers that have reported this member's removal. They may have another history.
+    ignored_peers: Mutex<BTreeSet<u64>>,
     /// As a learner.
     replica: Replica,
     /// As the leader.
@@ -49,6 +52,7 @@ impl ClusterState {
         ClusterState {
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
+            ignored_peers: Mutex::default(),
             replica: Replica::default(),
             commit_times: CommitTimes::default(),
             stall_transfers: StallTransfers::default(),

@@ -107,6 +107,7 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
         "flags ignored",
         "forced with a skip",
         "forced as the sole voter",
+        "quorums that outlive a forced member",
     ];
     run_seeds(Site::play_recoveries, (2, 12), &situations);
 }

@@ -4,12 +4,13 @@
 //! stays in the settings, unless the member refuses it. The decisions are production code: `run/force_check` and
 //! `state::recovery`. The checks are that:
 //!
-//! 1. No member is forced beside a running quorum, or by a flag that was left.
+//! 1. No member is forced beside a running quorum that it can reach, or by a flag that was left.
 //! 2. A write gets a higher revision than all that its cluster id has acknowledged before. A split would break that.
 //! 3. No revision is acknowledged twice, and the recovered cluster has each earlier one or knows that it is lost.
+//! 4. A quorum that runs behind a partition outlives the forced member's return, and its own restarts.
 //!
-//! No probe can tell a lost machine from one behind a partition. So partitions end before a recovery, and a machine that
-//! is down at that moment does not return with its data.
+//! No probe can tell a lost machine from one behind a partition, so check 2 pauses while such a quorum runs. A machine that
+//! is down at a recovery does not return with its data.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -66,6 +67,8 @@ pub(super) struct Recoveries {
     has_flag: [bool; MACHINES],
     /// The machine that the operator is forcing, with the command if it is true.
     forcing: Option<(usize, bool)>,
+    /// A member was forced behind a partition, and the others still run.
+    is_split: bool,
     snapshots: Vec<Vec<u8>>,
     /// The acknowledged writes, by revision.
     writes: BTreeMap<i64, u64>,
@@ -85,7 +88,10 @@ impl Recoveries {
         ResponseHeader { cluster_id, revision, .. }: ResponseHeader,
     ) {
         assert_eq!(self.writes.insert(revision, write), None, "revision {revision} is used twice");
-        assert!(revision > self.newest_before[&write], "the cluster {cluster_id:x} has split");
+        assert!(
+            self.is_split || revision > self.newest_before[&write],
+            "the cluster {cluster_id:x} has split"
+        );
         let newest = self.newest.entry(cluster_id).or_default();
         *newest = revision.max(*newest);
     }
@@ -118,6 +124,10 @@ impl Site {
             };
             self.count("recoveries");
             self.count(&format!("{recovery:?}: {}", if is_recovered { "done" } else { "refused" }));
+            if self.recoveries().is_split {
+                self.check_old_quorum(machine);
+            }
+            self.machines[machine].isolated_until = 0;
             if is_recovered && !matches!(recovery, Recovery::RestoreAll) {
                 // The old members that run meet the recovered one, before they are replaced.
                 self.run_up_to(ELECTION);
@@ -125,12 +135,13 @@ impl Site {
                     self.wipe(other);
                 }
             }
+            self.recoveries().is_split = false;
             self.machines.iter_mut().for_each(|own| own.host.busy_until = 0);
             self.check_revisions();
         }
     }
 
-    /// Saves a snapshot, restarts machines, lets `machine` fall behind, and kills some.
+    /// Saves a snapshot, restarts machines, lets `machine` fall behind, and kills some. A partition may remain.
     fn prepare_trouble(&mut self, machine: usize) {
         self.run_up_to(2 * ELECTION);
         let saved =
@@ -152,8 +163,15 @@ impl Site {
             self.put((machine + 1) % MACHINES);
             self.tick();
         }
+        let is_partitioned = self.world.rng.random_bool(0.25);
+        if is_partitioned {
+            self.count("recoveries during a partition");
+            self.machines[machine].isolated_until = FOREVER;
+        }
         for killed in 0..MACHINES {
-            if self.world.rng.random_bool(0.6) || self.machines[killed].host.process.is_none() {
+            if self.world.rng.random_bool(if is_partitioned { 0.2 } else { 0.6 })
+                || self.machines[killed].host.process.is_none()
+            {
                 self.kill(killed, FOREVER);
             }
         }
@@ -175,6 +193,27 @@ impl Site {
         self.start(machine);
         self.recoveries().forcing = None;
         self.world.counts.get("forced starts").copied() != forced_before
+    }
+
+    /// Ends the partition behind which `forced` was forced. Then restarts a member that has been connected to it before.
+    fn check_old_quorum(&mut self, forced: usize) {
+        let others = || (0..MACHINES).filter(move |other| *other != forced);
+        let Some(leader) = self.wait_for_write(others(), 6 * ELECTION) else { return };
+        let old: Vec<_> = others()
+            .filter_map(|other| Some((other, self.machines[other].host.status()?.member_id())))
+            .collect();
+        // One that has started during the partition cannot tell it from its own failure.
+        if !old.iter().all(|(other, _)| self.was_accepted(*other, self.machines[forced].host.id)) {
+            return;
+        }
+        self.machines[forced].isolated_until = 0;
+        (0..ELECTION / TICK).for_each(|_| self.tick());
+        let restarted = *old.choose(&mut self.world.rng).map_or(&leader, |(other, _)| other);
+        self.kill(restarted, 0);
+        let serves = self.wait_for_write(others(), 60 * ELECTION).is_some();
+        let remain = old.iter().all(|(other, id)| self.process_of(*id) == Some(*other));
+        assert!(serves && remain, "a forced member has stopped a living cluster");
+        self.count("quorums that outlive a forced member");
     }
 
     /// The machines restore one after the other.
@@ -273,20 +312,8 @@ impl Site {
 
     /// Waits for an acknowledged write, and checks all earlier ones at the member that has acknowledged it.
     fn check_revisions(&mut self) {
-        let deadline = self.world.now + 60 * ELECTION;
-        let view = loop {
-            self.tick();
-            assert!(self.world.now < deadline, "the cluster does not serve");
-            let leads =
-                |at: &usize| self.machines[*at].host.status().is_some_and(|status| status.is_leader());
-            let Some(leader) = (0..MACHINES).find(leads) else { continue };
-            let write = self.calls.len() as u64;
-            self.put(leader);
-            self.settle();
-            if self.acknowledged.contains(&write) {
-                break self.machines[leader].host.process.as_ref().unwrap().member.reader().view();
-            }
-        };
+        let leader = self.wait_for_write(0..MACHINES, 60 * ELECTION).expect("the cluster serves");
+        let view = self.machines[leader].host.process.as_ref().unwrap().member.reader().view();
         let lost = LostRevisions::load(view.contents()).unwrap();
         for (&revision, &write) in &self.recoveries().writes {
             let kept =
@@ -294,6 +321,23 @@ impl Site {
             let is_told = revision < view.compact_revision() || lost.first_kept_after(revision).is_some();
             assert!(kept == Some(revision) || is_told, "revision {revision} is free to be used twice");
         }
+    }
+
+    /// Returns the one of `machines` that has acknowledged it as the leader.
+    fn wait_for_write(
+        &mut self,
+        machines: impl Iterator<Item = usize> + Clone,
+        time: Millis,
+    ) -> Option<usize> {
+        (0..time / TICK).find_map(|_| {
+            self.tick();
+            let leads =
+                |at: &usize| self.machines[*at].host.status().is_some_and(|status| status.is_leader());
+            let (leader, write) = (machines.clone().find(leads)?, self.calls.len() as u64);
+            self.put(leader);
+            self.settle();
+            self.acknowledged.contains(&write).then_some(leader)
+        })
     }
 
     fn run_up_to(&mut self, time: Millis) {
@@ -342,7 +386,10 @@ impl Site {
                     Some(machine),
                     "a flag that was left forces a member"
                 );
-                assert!(!self.has_quorum_without(machine), "a member is forced beside a living cluster");
+                let is_split = self.has_quorum_without(machine);
+                let is_partitioned = self.machines[machine].isolated_until > self.world.now;
+                assert!(is_partitioned || !is_split, "a member is forced beside a living cluster");
+                self.recoveries().is_split = is_split;
                 let next = simulated::next_revision((&store, &membership), id, false, self.unix_time())?;
                 let host = &mut self.machines[machine].host;
                 (host.is_forced, host.revision_after_forcing) = (true, next);
@@ -373,7 +420,9 @@ impl Site {
     fn probe(&self, from: usize, peer: &MemberRecord) -> PeerProbe {
         let at = (0..MACHINES).find(|at| peer.peer_urls.contains(&peer_url(*at))).unwrap();
         let host = &self.machines[at].host;
-        let Some(status) = host.status() else { return PeerProbe::Silent(String::new()) };
+        let Some(status) = host.status().filter(|_| self.are_connected(from, at)) else {
+            return PeerProbe::Silent(String::new());
+        };
         if !self.have_one_cluster(from, at) {
             return PeerProbe::OtherCluster(host.cluster_id);
         }
