@@ -18,7 +18,7 @@ use api::authpb::{Permission, UserAddOptions, permission};
 use api::etcdserverpb::*;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use net::front::grpc::{self, Status};
+use net::front::grpc::{self, Code, Status};
 use prost::Message;
 use serde::Deserialize;
 use server_base::encoding;
@@ -35,7 +35,7 @@ const ROOT: &str = "root";
 const USERS_FILE: &str = "--users-file";
 const ROLE_PREFIX: &str = "users-file:";
 
-/// After this many failures the member serves with the users that it has, if authentication is enabled.
+/// After this many failures the start fails, unless the cluster is only unavailable.
 const MAX_ATTEMPTS: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -68,16 +68,16 @@ impl DeclaredUsers {
         if needs_root_password { self.users.map(drop) } else { Ok(()) }
     }
 
-    /// Blocks at least until authentication is enabled, or the member must stop. Fails if it is off, and the root
-    /// password is invalid or the member is a replica.
+    /// Blocks until the setting has taken effect, or the member must stop. Fails if the cluster rejects it, or if
+    /// authentication is off, and the root password is invalid or the member is a replica.
     pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) -> Result<()> {
         let editor = Editor(member);
         if member.is_replica() {
             return self.require_authentication(&editor, hosting);
         }
         match &self.users {
-            Ok(users) => self.repeat(member, hosting, || editor.apply(users, self.setting)),
-            Err(_) => self.repeat(member, hosting, || editor.catch_up()),
+            Ok(users) => self.repeat(member, hosting, || editor.apply(users, self.setting))?,
+            Err(_) => self.repeat(member, hosting, || editor.catch_up())?,
         }
         if must_stop(member, hosting) {
             return Ok(());
@@ -99,7 +99,7 @@ impl DeclaredUsers {
     /// A replica has the users of its cluster, and creates none.
     fn require_authentication(&self, editor: &Editor<'_>, hosting: &Hosting) -> Result<()> {
         if !editor.policy().enabled {
-            self.repeat(editor.0, hosting, || editor.catch_up());
+            self.repeat(editor.0, hosting, || editor.catch_up())?;
         }
         ensure!(
             editor.policy().enabled || must_stop(editor.0, hosting),
@@ -111,21 +111,35 @@ impl DeclaredUsers {
     }
 
     /// Repeats `attempt` until it succeeds, or the member must stop or can serve without it.
-    fn repeat(&self, member: &Member, hosting: &Hosting, attempt: impl Fn() -> Result<(), Status>) {
+    fn repeat(
+        &self,
+        member: &Member,
+        hosting: &Hosting,
+        attempt: impl Fn() -> Result<(), Status>,
+    ) -> Result<()> {
         let mut failures = 0;
         while let Err(status) = attempt() {
             failures += 1;
             if must_stop(member, hosting) {
-                return;
+                break;
             }
             if failures % MAX_ATTEMPTS == 0 {
-                error!(error = %status.message, "cannot apply {}", self.setting);
-                if member.authorizer().policy().enabled {
-                    return;
+                // A users file may take access away. The other cases ask only for authentication.
+                let sets_users = self.setting == USERS_FILE && !member.is_replica();
+                if !sets_users && member.authorizer().policy().enabled {
+                    break;
                 }
+                ensure!(
+                    status.code == Code::Unavailable,
+                    "cannot apply {} ({}): correct that, or start without the setting",
+                    self.setting,
+                    status.message
+                );
+                error!(error = %status.message, "cannot apply {}; serving no client until that succeeds", self.setting);
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
+        Ok(())
     }
 }
 

@@ -53,6 +53,18 @@ async fn auth_revision(root: &Client) -> Result<u64> {
 }
 
 #[tokio::test]
+async fn a_file_that_the_cluster_rejects_stops_the_start() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4", "--max-request-bytes=2048"]).prepare()?;
+    declare(&mut cluster, "password", "app/", &[])?;
+    restart(&mut cluster).await?;
+    declare(&mut cluster, "password", &"too long ".repeat(1000), &[])?;
+    cluster[0].kill()?;
+    cluster[0].start()?;
+    assert!(!cluster[0].exited().await?.success());
+    cluster[0].logs("cannot apply --users-file (etcdserver: request is too large)").await
+}
+
+#[tokio::test]
 async fn a_file_that_cannot_remove_the_password_of_root_stops_the_start() -> Result<()> {
     let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).prepare()?;
     declare(&mut cluster, "password", "app/", &[])?;
