@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use futures_util::future::select_ok;
-use net::discovery::{Service, Session};
+use net::discovery::{Service, Session, Url};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
@@ -137,6 +137,12 @@ impl KeyStore {
 
     /// One of several hosts must first respond to an empty transaction. A login would wait long for a frozen host.
     async fn dial(&self, first: usize, skipped: usize) -> Result<(Channel, usize), Problem> {
+        if self.credentials.user.is_some() && !self.service.endpoints.iter().all(|url| is_private(url)) {
+            return Err(Problem::Invalid(
+                "the password of --witness-user would cross the network in plain text: use an https URL for the witness"
+                    .to_owned(),
+            ));
+        }
         let endpoint = self.endpoint(first + skipped);
         let channel = self.service.channel_with_flags("witness", endpoint);
         let channel = channel.map_err(|error| Problem::Invalid(error.to_string()))?;
@@ -249,6 +255,13 @@ impl Store for KeyStore {
     }
 }
 
+/// Whether the connection is encrypted, or stays on this machine.
+fn is_private(endpoint: &str) -> bool {
+    let is_loopback = |url: Url| url.ip().is_some_and(|ip| ip.is_loopback());
+    ["https://", "http://localhost:"].iter().any(|start| endpoint.starts_with(start))
+        || Url::parse(endpoint).is_ok_and(is_loopback)
+}
+
 fn classify(endpoint: &str, status: &Status) -> Failure {
     let cause = std::iter::successors(std::error::Error::source(status), |error| error.source()).last();
     let cause = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
@@ -265,5 +278,35 @@ fn classify(endpoint: &str, status: &Status) -> Failure {
         code if code == Code::ResourceExhausted || is_busy => Failure::Other(Problem::Unreachable(why)),
         _ if endpoint.starts_with("http://") => Failure::Connection(Problem::UnreachableWithoutTls(why)),
         _ => Failure::Connection(Problem::Unreachable(why)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_password_is_sent_only_with_tls_or_over_loopback() {
+        for (endpoint, expected) in [
+            ("https://hub:1", true),
+            ("http://localhost:1", true),
+            ("http://127.0.0.2:1", true),
+            ("http://[::1]:1", true),
+            ("http://hub:1", false),
+            ("http://localhost.example:1", false),
+            ("http://10.0.0.3:1", false),
+        ] {
+            assert_eq!(is_private(endpoint), expected, "{endpoint}");
+        }
+
+        // This address is not a loopback one, but would reach the listener.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://0.0.0.0:{}", listener.local_addr().unwrap().port());
+        let login =
+            Credentials { user: Some("site".into()), password: Some("secret".into()), ..Default::default() };
+        let problem = KeyStore::new(&[endpoint], "/key", &login).read().await.unwrap_err();
+        assert!(problem.to_string().contains("in plain text"), "{problem}");
+        listener.set_nonblocking(true).unwrap();
+        listener.accept().unwrap_err();
     }
 }
