@@ -27,7 +27,7 @@ const MAX_LINKS: usize = 40;
 /// How often a named pipe is checked for a reader.
 const OPEN_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a pipe must be full before the caller may give up.
-const WRITE_PATIENCE: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+const WRITE_TIMEOUT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 /// What an output holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -237,7 +237,7 @@ impl Write for Output {
             return self.file.write(bytes);
         }
         loop {
-            match poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], Some(&WRITE_PATIENCE)) {
+            match poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], Some(&WRITE_TIMEOUT)) {
                 Ok(0) if (self.gives_up)() => return Err(not_read()),
                 Ok(0) | Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),

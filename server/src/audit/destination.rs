@@ -2,7 +2,7 @@
 //!
 //! A destination also notices when lines that it has written may never reach a reader, and keeps that as a [`Loss`].
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
@@ -19,7 +19,6 @@ use crate::logging::check_writable;
 use crate::logging::rotated::RotatedFile;
 
 const NO_ROTATION: Rotation = Rotation { largest_bytes: u64::MAX, days: 0, backups: 0, compress: false };
-const NEW_FILE_MODE: u32 = 0o600;
 
 /// What the audit log's thread needs of its destination.
 pub(super) trait LineSink {
@@ -87,12 +86,10 @@ fn check_kind(settings: &AuditSettings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Never waits. Creates a missing file if it has a `mode`.
-fn open_path(path: &Path, mode: Option<u32>) -> io::Result<File> {
+/// Never waits.
+fn open_path(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
-    let mut options = File::options();
-    options.append(true).create(mode.is_some()).mode(mode.unwrap_or(0)).custom_flags(flags);
-    options.open(path).map_err(|error| {
+    options.append(true).custom_flags(flags).open(path).map_err(|error| {
         let is_pipe = fs::metadata(path).is_ok_and(|named| named.file_type().is_fifo());
         if is_pipe && Errno::from_io_error(&error) == Some(Errno::NXIO) {
             return io::Error::new(io::ErrorKind::BrokenPipe, "the pipe has no reader");
@@ -115,7 +112,7 @@ impl Destination {
         let rotation = settings.rotation.filter(|_| !path.is_symlink()).unwrap_or(NO_ROTATION);
         let output = Output::Closed { error: io::ErrorKind::NotConnected.into(), mode: None };
         let mut destination = Destination { path: path.clone(), rotation, output, watch: None };
-        match open_path(path, Some(NEW_FILE_MODE)) {
+        match open_path(path, base::files::private().create(true)) {
             Ok(file) => destination.switch_to(file)?,
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
             Err(error) => return Err(error.into()),
@@ -166,7 +163,10 @@ impl Destination {
             Output::Opened(stream) => (None, stream.has_unread_bytes().then_some(Loss::Unread)),
             Output::Closed { mode, .. } => (*mode, None),
         };
-        match open_path(&self.path, mode).and_then(|file| self.switch_to(file)) {
+        // A file that replaces another gets its mode. A pipe is not created.
+        match open_path(&self.path, File::options().create(mode.is_some()).mode(mode.unwrap_or(0)))
+            .and_then(|file| self.switch_to(file))
+        {
             Ok(()) => loss,
             // A renamed file or pipe can still be read.
             Err(_) if !is_removed => None,

@@ -250,7 +250,7 @@ impl Path {
 pub(crate) fn suggestions(root: &Command, typed: &str) -> Vec<&'static str> {
     let lower = typed.to_lowercase();
     let close = |name: &&str| {
-        edit_distance(&lower, &name.to_lowercase()) <= 2 || name.to_lowercase().starts_with(&lower)
+        strsim::levenshtein(&lower, &name.to_lowercase()) <= 2 || name.to_lowercase().starts_with(&lower)
     };
     root.subcommands
         .iter()
@@ -259,20 +259,6 @@ pub(crate) fn suggestions(root: &Command, typed: &str) -> Vec<&'static str> {
         .map(|command| command.name())
         .filter(close)
         .collect()
-}
-
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, &y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 /// A command or a flag that an earlier version had.
