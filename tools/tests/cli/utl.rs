@@ -411,7 +411,9 @@ mod long {
         let run = |line: &str| run_with_size_limit(dir.path(), "unlimited", line);
         let cluster = "default=http://localhost:2380,b=http://localhost:2,c=http://localhost:3";
         assert_eq!(
-            run(&format!("snapshot restore saved --skip-hash-check --initial-cluster {cluster}")),
+            run(&format!(
+                "snapshot restore saved --skip-hash-check --bump-revision 0 --initial-cluster {cluster}"
+            )),
             Ok(())
         );
         let output =

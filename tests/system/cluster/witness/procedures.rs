@@ -147,7 +147,7 @@ mod long {
         })
         .await?;
         restore_backup(&mut pair, &[&backup, &history]).await?;
-        assert_eq!(pair.converged().await?, forced);
+        assert!(pair.converged().await? > forced);
         expect_restored_without_witness(&pair, "kept").await
     }
 
