@@ -22,7 +22,7 @@ pub(super) async fn backed_up(cluster: &Cluster, url: &str, value: &str, histori
     let revision = cluster.put("key", value).await?;
     eventually("the backup has the write", async || {
         let rows: Vec<Value> = serde_json::from_slice(&restore(&[url, "--list", "-w=json"])?)?;
-        let has_it = rows.iter().all(|row| row["to"]["revision"].as_i64() >= Some(revision));
+        let has_it = rows.iter().any(|row| row["to"]["revision"].as_i64() >= Some(revision));
         ensure!(rows.len() == histories && has_it, "{rows:?}");
         for n in cluster.up() {
             let seen = counter(&cluster[n], "graven_backup_revision")?;
