@@ -150,6 +150,6 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn the_copy_of_a_sole_member_is_another_cluster() {
-        assert!(run(118, None).unwrap().contains_key("reads at a sole member's copy"));
+        assert!(run(108, None).unwrap().contains_key("reads at a sole member's copy"));
     }
 }
