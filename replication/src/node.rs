@@ -116,6 +116,8 @@ pub struct Node {
     first_of_term: u64,
     /// The commit index that this member started with.
     initial_commit: u64,
+    /// The index of the entry that ends the last forcing, if the log had it at the start.
+    forced_at: u64,
     /// A leader sends nothing before this output is durable.
     barrier: u64,
     /// The last output that is durable.
@@ -155,6 +157,9 @@ impl Node {
         let InitialState { before, entries, hard_state, applied, membership } = restored;
         // Applied entries were committed, even if the stored commit index lags.
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
+        let is_forced =
+            |entry: &&Entry| entry.is_membership_change() && MembershipChange::is_forced_removal(&entry.data);
+        let forced_at = entries.iter().rfind(is_forced).map_or(0, |entry| entry.index.min(hard_state.commit));
         let mut log = MemoryLog::new(before, hard_state, to_conf_state(&membership));
         log.append(entries);
         // These entries come from the disk, so no output must write them again.
@@ -175,6 +180,7 @@ impl Node {
             last_led_term: None,
             first_of_term: 0,
             initial_commit,
+            forced_at,
             barrier: 0,
             durable_output: 0,
             reads,
@@ -319,6 +325,11 @@ impl Node {
     /// The commit index at the start. It is durable up to the last held change (`raft_core/held_changes.rs`).
     pub(crate) fn initial_commit(&self) -> u64 {
         self.initial_commit
+    }
+
+    /// Until this entry is applied, the membership has peers that forcing has removed.
+    pub(crate) fn forced_at(&self) -> u64 {
+        self.forced_at
     }
 
     /// Index of the last entry, durable or not.

@@ -8,6 +8,9 @@
 //! The revision is raised as by `--bump-revision`, so snapshots and etcd keep it. But the earlier history stays. A record
 //! of the library lists the skipped ranges instead. A server reports a revision in them as compacted, but never while it
 //! applies an entry: a peer of another release may not know the ranges.
+//!
+//! A recovery keeps the entries after a log's commit index, which may have been acknowledged. Or a later leader has given
+//! their revisions to other writes. So their effects stay, and their revisions are lost too.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
@@ -21,6 +24,9 @@ const KEY: &[u8] = b"library/lost_revisions";
 
 /// It exists from a recovery until the entry that skips. Snapshots carry it, like all records of the library.
 pub(crate) const PENDING_KEY: &[u8] = b"library/pending_skip";
+
+/// It exists until the next skip, and has the argument of [`set_uncommitted`].
+const UNCOMMITTED_KEY: &[u8] = b"library/uncommitted_entries";
 
 /// What a recovery skips if the clock does not tell how far the lost history went.
 const SKIPPED_REVISIONS: i64 = 1_000_000_000;
@@ -67,6 +73,13 @@ impl LostRevisions {
         target
     }
 
+    /// Adds the revisions of the last `uncommitted` writes up to `last`, and all later ones before `next`.
+    fn add(&mut self, last: i64, uncommitted: i64, next: i64) {
+        let kept = self.count_back(last, uncommitted.max(0)).max(1);
+        self.0.retain(|range| range.end <= kept);
+        self.0.push(kept.saturating_add(1)..next);
+    }
+
     /// Where to compact instead of `at`, which a number of revisions was subtracted from `revision` for.
     pub fn retaining(&self, revision: i64, at: i64) -> i64 {
         if self.first_kept_after(at).is_some() { self.count_back(revision, revision - at).max(0) } else { at }
@@ -89,6 +102,15 @@ pub(crate) fn set_pending(store: &mut Store) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Meta, PENDING_KEY, &[1])
 }
 
+/// Records that the last `entries` before the next skip are not known to be committed. Each takes one revision at most, so
+/// the skip loses that many more.
+pub fn set_uncommitted(store: &mut Store, entries: u64) -> Result<(), engine::Error> {
+    if entries == 0 {
+        return Ok(());
+    }
+    store.system_put(SystemBucket::Meta, UNCOMMITTED_KEY, &entries.to_be_bytes())
+}
+
 /// Applies a record with the [`PENDING_KEY`], whose value is the next revision.
 pub(crate) fn end_pending(store: &mut Store, value: &[u8]) -> Result<(), engine::Error> {
     if !is_pending(store.contents())? {
@@ -104,10 +126,14 @@ pub fn skip_to(store: &mut Store, next: i64) -> Result<(), engine::Error> {
     fault!(OperatorFault::ReusesRevisions, return Ok(()));
     let last = store.revision();
     let next = if last < next { next } else { last.saturating_add(SKIPPED_REVISIONS) };
-    let LostRevisions(mut ranges) = LostRevisions::load(store.contents())?;
-    ranges.push(last.saturating_add(1)..next);
-    let numbers = ranges.iter().flat_map(|range| [range.start, range.end]);
+    let stored = store.contents().system_get(SystemBucket::Meta, UNCOMMITTED_KEY)?.unwrap_or_default();
+    let uncommitted = stored.first_chunk().copied().map_or(0, i64::from_be_bytes);
+    let mut lost = LostRevisions::load(store.contents())?;
+    lost.add(last, uncommitted, next);
+    let numbers = lost.0.iter().flat_map(|range| [range.start, range.end]);
     store.system_put(SystemBucket::Meta, KEY, &Vec::from_iter(numbers.flat_map(i64::to_be_bytes)))?;
+    // A backup repeats the skip at the write above, and needs the record then.
+    store.system_delete(SystemBucket::Meta, UNCOMMITTED_KEY)?;
     tracing::info!(
         last_revision = last,
         revision = next,
@@ -144,5 +170,19 @@ mod tests {
     fn a_retention_counts_only_writes() {
         let lost = LostRevisions(Vec::from_iter(std::iter::once(11..1000)));
         assert_eq!([1001, 998, 500, 7].map(|at| lost.retaining(1002, at)), [1001, 8, 0, 7]);
+    }
+
+    #[test]
+    fn a_skip_loses_the_revisions_of_uncommitted_entries() {
+        for (uncommitted, expected) in [
+            (0, &[(11, 1000), (1003, 5000)][..]),
+            (2, &[(11, 1000), (1001, 5000)]),
+            (3, &[(10, 5000)]),
+            (i64::MAX, &[(2, 5000)]),
+        ] {
+            let mut lost = LostRevisions(Vec::from_iter(std::iter::once(11..1000)));
+            lost.add(1002, uncommitted, 5000);
+            assert_eq!(Vec::from_iter(lost.0.iter().map(|range| (range.start, range.end))), expected);
+        }
     }
 }

@@ -26,7 +26,9 @@ enum Verdict {
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
-        if let Some(report) = inbox.divergence.take() {
+        // The removed peers have another history, which must neither stop nor lead a forced member.
+        let is_being_forced = self.apply.started.index < self.node.forced_at();
+        if let Some(report) = inbox.divergence.take().filter(|_| !is_being_forced) {
             let from = report.from;
             if let Some(why) = self.history().on_snapshot_diverged(report)? {
                 self.incoming.record_dropped(from, why);
@@ -43,7 +45,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         for (mut message, extension) in
             mem::take(&mut self.incoming.held_messages).into_iter().chain(received)
         {
-            if self.is_log_hung() {
+            if is_being_forced || self.is_log_hung() {
                 self.incoming.record_dropped(message.from, DropReason::OutOfPlace);
             } else if self.admit_message(&mut message) == Verdict::Step {
                 self.step_message(message, &extension)?;

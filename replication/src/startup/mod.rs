@@ -61,6 +61,9 @@ pub(crate) fn restore<S: ReplicatedState>(
 // have been acknowledged, and it keeps them. If they contain this member's own removal, an empty entry takes its
 // place, and the entries after it are written again in the new term. That takes one write, because it truncates
 // what may be their only copy.
+//
+// A later leader may have replaced those entries, and given their revisions to other writes. So a removal of the unused
+// witness tells the state how many requests they are, in a big-endian context. Like any invalid change, it removes nobody.
 
 /// The numbers of witnesses begin at 1.
 const UNUSED_WITNESS: u64 = witness_id(0);
@@ -82,6 +85,10 @@ fn remove_other_members(
         return Ok(None);
     }
 
+    let committed = log.hard_state.commit.max(log.applied.index);
+    let uncommitted =
+        log.entries.iter().filter(|entry| entry.index > committed && entry.is_request()).count();
+
     // The entries from this member's first removal on are written again, with its removals made empty.
     let kept = own_removals.first().copied().unwrap_or(log.entries.len());
     let first = log.before.index + kept as u64 + 1;
@@ -101,6 +108,10 @@ fn remove_other_members(
     let change = |id, kind, member_id, context| MembershipChange { id, kind, member_id, context }.encode();
     if !log.membership.voters.contains(&id) {
         append(EntryKind::Membership, change(0, MembershipKind::AddVoter, id, promotion.clone()));
+    }
+    if uncommitted > 0 && others.iter().copied().any(is_witness) {
+        let context = Bytes::copy_from_slice(&(uncommitted as u64).to_be_bytes());
+        append(EntryKind::Membership, change(0, MembershipKind::Remove, UNUSED_WITNESS, context));
     }
     for other in others {
         let (change_id, context) = match is_witness(other) {
@@ -143,7 +154,8 @@ fn find_possible_members(id: u64, log: &InitialState) -> Result<PossibleMembers,
         is_member |= change.member_id == id;
         others.insert(change.member_id);
         // An earlier start has forced this member. A second removal would raise the revision again.
-        if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
+        let is_forced = is_witness(change.member_id) && change.context == FORCED_REMOVAL;
+        if is_forced || change.member_id == UNUSED_WITNESS {
             others.remove(&change.member_id);
         }
     }
@@ -162,12 +174,15 @@ mod force_new_cluster_tests {
     #[test]
     fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
         let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
-        let mut log = InitialState { membership, ..InitialState::default() };
+        let put = Entry { index: 1, term: 0, kind: EntryKind::Proposal, data: Bytes::from("put") };
+        let mut log = InitialState { membership, entries: vec![put], ..InitialState::default() };
         for revision in [Some(100), None] {
             remove_other_members(1, &Bytes::new(), revision, &mut log).unwrap();
         }
         let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
-        assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);
+        let of_witnesses = changes.filter(|change| is_witness(change.member_id));
+        let uncommitted = 1_u64.to_be_bytes();
+        assert_eq!(Vec::from_iter(of_witnesses.map(|change| change.context)), [&uncommitted, FORCED_REMOVAL]);
     }
 
     #[test]

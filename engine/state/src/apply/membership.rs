@@ -5,7 +5,7 @@ use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, D
 use bytes::Bytes;
 use engine::Store;
 use entries::MembershipChange;
-use entries::witness::{FORCED_REMOVAL, is_witness};
+use entries::witness::{FORCED_REMOVAL, is_witness, witness_id};
 
 use super::errors::decode;
 use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
@@ -93,6 +93,11 @@ impl MembershipApplier {
         // member applies it, before it has a watcher: a new member starts from a snapshot.
         if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
             crate::lost_revisions::skip_to(store, change.id.cast_signed())?;
+        } else if change.member_id == witness_id(0)
+            && let Ok(entries) = change.context[..].try_into()
+        {
+            // This invalid change precedes a forced removal.
+            crate::lost_revisions::set_uncommitted(store, u64::from_be_bytes(entries))?;
         }
 
         let verdict = self.validate(store, change)?;

@@ -27,7 +27,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use replication::{Bootstrap, Identity, InitialMember, LogOpener, MembershipChange, Position};
 use state::cluster::{Membership, encode_member};
-use state::lost_revisions::{LostRevisions, is_pending};
+use state::lost_revisions::{LostRevisions, is_pending, set_uncommitted};
 use state::recovery::{self, Revisions};
 use state::snapshot::{self, Compacted, InitialLog, SnapshotWriter};
 
@@ -186,8 +186,9 @@ impl Site {
         let forced_before = self.world.counts.get("forced starts").copied();
         self.recoveries().forcing = Some((machine, is_command));
         self.recoveries().has_flag[machine] |= !is_command;
-        // Sometimes the operator follows the warning about a flag that was left.
-        if self.world.rng.random() {
+        // Sometimes the operator follows the warning about a flag that was left. That asks for forcing at a later start too,
+        // so it is no part of the command.
+        if self.world.rng.random::<bool>() && !is_command {
             self.flag_file(machine).cause(false, true);
         }
         self.start(machine);
@@ -249,7 +250,8 @@ impl Site {
             (Identity { cluster_id: own.host.cluster_id, member_id: own.host.id }, self.unix_time());
         let Stopped { store, membership, disk } = self.read_stopped(machine);
         let options = process::log_options(&self.world.settings);
-        let mut entries = wal::Wal::open(Path::new("/"), Arc::new(disk), options).unwrap().1.entries;
+        let log = wal::Wal::open(Path::new("/"), Arc::new(disk), options).unwrap().1;
+        let (commit, mut entries) = (log.hard_state.map_or(0, |state| state.commit), log.entries);
         entries.retain(|entry| entry.index > store.applied().index);
         let is_skipping = is_pending(store.contents()).unwrap()
             || entries.iter().any(|entry| MembershipChange::is_forced_removal(&entry.data));
@@ -266,10 +268,11 @@ impl Site {
                 });
             }
             _ => self.create(machine, &save(store.reader().view()), identity, &members, |store, log| {
-                let writes =
-                    entries.into_iter().map(|entry| entry.data).filter(|data| write_in(data).is_some());
-                log.requests.extend(writes);
+                entries.retain(|entry| write_in(&entry.data).is_some());
+                let uncommitted = entries.iter().filter(|entry| entry.index > commit).count();
+                log.requests.extend(entries.into_iter().map(|entry| entry.data));
                 if revisions == Revisions::Skipped {
+                    set_uncommitted(store, uncommitted as u64).unwrap();
                     recovery::begin_cluster(store, log, revisions, now).unwrap();
                 }
             }),

@@ -256,7 +256,7 @@ impl Source for CountedFile<'_> {
 /// Converts the database of `from`, and writes a log with the requests of `state`, which the member applies at its
 /// first start. Returns the revision of the database.
 pub fn import(from: &Directory, state: State, data_dir: &Path, wal_dir: Option<&Path>) -> Result<i64, Error> {
-    let State { member, requests, revisions } = state;
+    let State { member, requests, uncommitted, revisions } = state;
     let members =
         vec![InitialMember { id: member.id, context: state::snapshot::encode_member(&record_of(&member)) }];
     let database = Database::open(from.database())?;
@@ -265,6 +265,8 @@ pub fn import(from: &Directory, state: State, data_dir: &Path, wal_dir: Option<&
     let revision = new.store().revision();
     let mut log = InitialLog { identity: from.identity(), members, requests };
     if revisions == Revisions::Skipped {
+        state::lost_revisions::set_uncommitted(new.store(), uncommitted)
+            .map_err(|error| Error::Target(error.into()))?;
         recovery::begin_cluster(new.store(), &mut log, revisions, since_epoch()).map_err(Error::Target)?;
     }
     new.complete(log).map_err(Error::Target)?;

@@ -84,6 +84,8 @@ pub struct State {
     pub member: Member,
     /// The `InternalRaftRequest`s still to apply, in order. They change keys, leases, alarms, users or roles.
     pub requests: Vec<Bytes>,
+    /// How many of the last requests are not known to be committed.
+    pub uncommitted: u64,
     /// Whether other voters may have later writes.
     pub revisions: Revisions,
 }
@@ -219,7 +221,9 @@ impl Directory {
         }
         let (member, revisions) = as_single_member(id, &members, cluster)?;
         // etcd stores its commit index late, so the entries after it may have been acknowledged.
-        Ok(State { member, requests: self.log.requests(self.applied(), self.log.last)?, revisions })
+        let requests = self.log.requests(self.applied(), self.log.last)?;
+        let uncommitted = self.log.requests(committed.min(self.log.last), self.log.last)?.len() as u64;
+        Ok(State { member, requests, uncommitted, revisions })
     }
 
     /// Whether the member has not yet applied the entry that adds it. Its files may name none of its peers.

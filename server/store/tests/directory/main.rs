@@ -176,6 +176,7 @@ fn requires_a_single_member_cluster_unless_forced() {
     assert_eq!(error, "the cluster has other members: m7 (7)");
     let state = directory.state(Cluster::Forced).expect("a new cluster is forced");
     assert_eq!((state.member.id, state.requests.len()), (IDENTITY.member_id, entries().len()));
+    assert_eq!(state.uncommitted, 0);
     let test_dir = make(vec![member(7)], &[]);
     let directory = Directory::open(test_dir.dir.path(), None).expect("the directory is valid");
     for cluster in [Cluster::AsIs, Cluster::Forced] {
@@ -232,5 +233,6 @@ fn a_forced_member_keeps_its_whole_log_and_only_a_sole_voter_its_revisions() {
         assert!(matches!(directory.state(Cluster::AsIs), Err(Error::Others(_))));
         let state = directory.state(Cluster::Forced).expect("a new cluster is forced");
         assert_eq!((state.requests, state.revisions), (entries(), revisions));
+        assert_ne!(state.uncommitted, 0);
     }
 }
