@@ -3,6 +3,7 @@
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
@@ -37,6 +38,20 @@ async fn lose_the_quorum(cluster: &mut Cluster) -> Result<(usize, i64)> {
     cluster.put("key", "lost").await?;
     cluster.iter_mut().try_for_each(Member::kill)?;
     Ok((left, kept))
+}
+
+/// Repeats the last put in an entry that is not committed. Other members have given its revision to another write.
+fn append_uncommitted_put(data_dir: &Path) -> Result<()> {
+    let io = Arc::new(wal::OsIo::new());
+    let (mut log, found) = wal::Wal::open(&base::files::wal(data_dir), io, wal::Options::default())?;
+    let is_put = |entry: &&wal::Entry| entry.data.windows(4).any(|bytes| bytes == b"kept");
+    let put = found.entries.iter().rfind(is_put).context("the log lacks the put")?;
+    let last = found.entries.last().unwrap_or(put);
+    let entries = [wal::Entry { index: last.index + 1, term: last.term, ..put.clone() }];
+    let hard_state = found.hard_state.map(|state| wal::HardState { commit: last.index, ..state });
+    log.append(&wal::Batch { entries: &entries, hard_state })?;
+    log.close()?;
+    Ok(())
 }
 
 async fn check_recovered(client: &Client, kept: i64) -> Result<()> {
@@ -176,7 +191,7 @@ async fn the_members_of_a_restore_agree_on_a_new_id_and_on_revisions_that_no_res
 }
 
 #[tokio::test]
-async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisions() -> Result<()> {
+async fn a_restore_an_import_and_an_export_keep_the_whole_log_and_skip_the_lost_revisions() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     let old_id = header(&cluster[0].client()).await?.cluster_id;
     // Then the database lists the members, and only the log has the keys.
@@ -186,6 +201,13 @@ async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisio
     cluster.start().await?;
     let (left, kept) = lose_the_quorum(&mut cluster).await?;
     let (dir, exported) = (cluster[left].data_dir(), cluster.dir().join("exported"));
+    append_uncommitted_put(&dir)?;
+    let server = Server::start_prepared(server_binary(), &[], |to| {
+        let database = base::files::database(&dir).display().to_string();
+        utl("gravenutl", &["snapshot", "restore", "--skip-hash-check", &database], &[("--data-dir", to)])
+    })?;
+    check_recovered(&Client::at(server.endpoint().parse()?), kept).await?;
+
     let import = |from: &Path, flags: &[&str]| {
         let words = [&["import"], flags].concat();
         Server::start_prepared(server_binary(), &[], |to| {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base::files;
 use engine::{OsFile, Store, View};
 use etcd_store::etcd::{Cluster, Directory};
+use state::cluster::Membership;
 use tempfile::TempDir;
 
 use super::data_dir::{find_wal_dir, path_error};
@@ -45,8 +46,8 @@ impl SourceLog {
     }
 
     /// The state of a Graven database at the end of its log, or `None` for a file of another format. Temporary files
-    /// go to `scratch`. The caller has locked the member.
-    pub(super) fn read(&self, path: &Path, scratch: &Path) -> Result<Option<View>, String> {
+    /// go to `scratch`. The caller has locked the member. Also returns how many of the entries are not known to be committed.
+    pub(super) fn read(&self, path: &Path, scratch: &Path) -> Result<Option<(View, u64)>, String> {
         let file = OsFile::open_read_only(path).map_err(|error| path_error(path, &error))?;
         let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
         let applied = match engine::applied(&file) {
@@ -62,7 +63,7 @@ impl SourceLog {
         {
             is_complete = state::data_dir::has_stopped_at(&data_dir, applied.index);
             match self.apply(path, &data_dir, scratch) {
-                Ok(view) => return Ok(Some(view)),
+                Ok(state) => return Ok(Some(state)),
                 Err(error) if is_complete => write_err(&format!(
                     "cannot apply the log ({error}); the member has stopped in order, so its database is complete\n"
                 )),
@@ -91,11 +92,11 @@ impl SourceLog {
                 path.display()
             ));
         }
-        Ok(Some(store.reader().view()))
+        Ok(Some((store.reader().view(), 0)))
     }
 
     /// Changes that outgrow the memory go to a copy of the database.
-    fn apply(&self, database: &Path, data_dir: &Path, scratch: &Path) -> Result<View, String> {
+    fn apply(&self, database: &Path, data_dir: &Path, scratch: &Path) -> Result<(View, u64), String> {
         let wal_dir = find_wal_dir(data_dir, self.wal_dir.as_deref());
         let wal_dir =
             wal_dir.map_err(|error| error.replace("--wal-dir", &format!("--{}", self.wal_dir_flag)))?;
@@ -113,7 +114,15 @@ impl SourceLog {
             }
             read => read,
         };
-        read.map(|state| state.store().reader().view()).map_err(|error| error.to_string())
+        let view = read.map_err(|error| error.to_string())?.store().reader().view();
+        // A member without peers has committed its whole log.
+        if Membership::load(view.contents()).map_err(|error| error.to_string())?.members.len() <= 1 {
+            return Ok((view, 0));
+        }
+        let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
+        let log = wal::Summary::read(wal_dir.unwrap_or(&files::wal(data_dir)), &io);
+        let log = log.map_err(|error| error.to_string())?;
+        Ok((view, log.last_index.saturating_sub(log.hard_state.unwrap_or_default().commit)))
     }
 
     fn without_log(&self, path: &Path, error: &dyn std::fmt::Display) -> String {

@@ -46,7 +46,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     reject_half_converted(&from).map_err(Exit::error)?;
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(Exit::error)?;
-    let State { member, requests, revisions } =
+    let State { member, requests, uncommitted, revisions } =
         directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
     if let Some(cut) = directory.torn_tail() {
         write_err(&format!(
@@ -66,7 +66,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let later = requests.len();
     let revision = etcd_store::convert::import(
         &directory,
-        State { member, requests, revisions },
+        State { member, requests, uncommitted, revisions },
         &data_dir,
         path("wal-dir").as_deref(),
     )

@@ -85,7 +85,7 @@ fn hash(path: &Path, at: i64, timeout: LockTimeout, log: &SourceLog) -> Result<H
     let file = opened("stat", path)?;
     let _locks = lock_member_of(path, timeout)?;
     check_whole_snapshot(path, &file)?;
-    let Some(view) = log.read(path, &std::env::temp_dir())? else {
+    let Some((view, _)) = log.read(path, &std::env::temp_dir())? else {
         timeout.lock(path, &file, path, SHARED)?;
         check_stored_hash(&file)?;
         return hash_of_snapshot(path, file, at);

@@ -57,6 +57,8 @@ pub(crate) struct Destination {
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) beginning: InitialLog,
     pub(crate) compacted: Compacted,
+    /// How many of the last entries in the restored state are not known to be committed.
+    pub(crate) uncommitted: u64,
     /// `None` under etcd's names, which give the cluster etcd's id and do only what the flags say.
     revisions: Option<Revisions>,
     compression: Compression,
@@ -89,6 +91,7 @@ impl Destination {
             wal_dir: Some(wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from),
             beginning: cluster(name, initial, token, urls).map_err(Exit::error)?,
             compacted,
+            uncommitted: 0,
             compression: Compression::of_flags(flags.bool(COMPRESSION.name), &prefixes),
         })
     }
@@ -105,6 +108,9 @@ impl Destination {
 
     /// Lets a member start on the restored store. Returns the id of its cluster.
     pub(crate) fn complete(mut self, mut new: NewMember) -> Result<u64, state::snapshot::Error> {
+        if self.revisions == Some(Revisions::Skipped) {
+            state::lost_revisions::set_uncommitted(new.store(), self.uncommitted)?;
+        }
         if let Some(revisions) = self.revisions {
             recovery::begin_cluster(new.store(), &mut self.beginning, revisions, base::text::since_epoch())?;
         }

@@ -121,7 +121,7 @@ fn restore(
     snapshot: &Path,
     skip_hash_check: bool,
     log: &SourceLog,
-    destination: Destination,
+    mut destination: Destination,
 ) -> Result<(i64, u64), String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
     let mut new = destination.begin().map_err(|error| error.to_string())?;
@@ -132,7 +132,8 @@ fn restore(
         return Err(missing_hash(snapshot, file));
     }
     let scratch = files::member(&data_dir);
-    let view = if skip_hash_check { log.read(snapshot, &scratch)? } else { None };
+    let (view, uncommitted) = if skip_hash_check { log.read(snapshot, &scratch)? } else { None }.unzip();
+    destination.uncommitted = uncommitted.unwrap_or(0);
     let file = view.map_or(Ok(file), |view| snapshot_of(view, &scratch)).map_err(|error| failed(&error))?;
     // Hash and load in parallel. The reader validates its input anyway, and an incomplete directory is unusable.
     thread::scope(|scope| {
