@@ -3,11 +3,12 @@
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use cluster_tests::{Client, Cluster, Member, Plan, Role};
-use harness::test_support::{Server, TestCommand, binary, server_binary};
+use harness::test_support::{Server, TestCommand, binary, server_binary, until};
 
 use super::restore::restore;
 use crate::library::restores::check_lost_revisions;
@@ -39,6 +40,20 @@ async fn lose_the_quorum(cluster: &mut Cluster) -> Result<(usize, i64)> {
     Ok((left, kept))
 }
 
+/// Repeats the last put in an entry that is not committed. Other members have given its revision to another write.
+fn append_uncommitted_put(data_dir: &Path) -> Result<()> {
+    let io = Arc::new(wal::OsIo::new());
+    let (mut log, found) = wal::Wal::open(&base::files::wal(data_dir), io, wal::Options::default())?;
+    let is_put = |entry: &&wal::Entry| entry.data.windows(4).any(|bytes| bytes == b"kept");
+    let put = found.entries.iter().rfind(is_put).context("the log lacks the put")?;
+    let last = found.entries.last().unwrap_or(put);
+    let entries = [wal::Entry { index: last.index + 1, term: last.term, ..put.clone() }];
+    let hard_state = found.hard_state.map(|state| wal::HardState { commit: last.index, ..state });
+    log.append(&wal::Batch { entries: &entries, hard_state })?;
+    log.close()?;
+    Ok(())
+}
+
 async fn check_recovered(client: &Client, kept: i64) -> Result<()> {
     check_lost_revisions(client, kept).await?;
     for (revision, value) in [(kept - 1, "old"), (0, "kept")] {
@@ -63,6 +78,44 @@ async fn the_flag_is_refused_beside_a_living_cluster() -> Result<()> {
     cluster[forced].unset_flag(FLAG);
     cluster.start().await?;
     assert_eq!(cluster[forced].client().members().await?.len(), 3);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_member_that_is_forced_behind_a_partition_does_not_stop_the_others() -> Result<()> {
+    // The leader would find that the forced member is ahead of it.
+    let mut cluster = Plan::of(3).proxied().flags(&["--corrupt-check-time=100ms"]).start().await?;
+    cluster.put("key", "old").await?;
+    cluster.converged().await?;
+    let (leader, forced) = (cluster.leader().await?, cluster.follower().await?);
+    let other = 3 - leader - forced;
+    for old in [leader, other] {
+        let id = format!("\"remote-peer-id\":\"{:x}\"", cluster[forced].id().await?);
+        let is_reader = |line: &str| {
+            line.contains("established TCP") && line.contains("stream-reader-type") && line.contains(&id)
+        };
+        until("all are connected", async || Ok(cluster[old].log().lines().any(is_reader))).await?;
+    }
+    cluster.network().isolate(&[forced]);
+    cluster[forced].kill()?;
+    cluster[forced].set_flag(FLAG);
+    cluster[forced].start()?;
+    cluster[forced].ready().await?;
+    cluster.network().reset();
+    cluster.network().heal();
+
+    let split = "a peer was forced while this cluster was running";
+    cluster[leader].logs(split).await?;
+    cluster[other].logs(split).await?;
+    cluster[other].kill()?;
+    cluster[other].start()?;
+    until("it meets the forced member", async || Ok(cluster[other].log().matches(split).count() == 2))
+        .await?;
+    let checks = || cluster[leader].log().matches("finished peer corruption check").count();
+    let before = checks();
+    until("the hashes are compared", async || Ok(checks() > before + 1)).await?;
+    cluster_tests::eventually("a put", async || Ok(cluster[other].client().put("key", "new").await?)).await?;
+    assert_eq!(cluster[other].client().members().await?.len(), 3);
     Ok(())
 }
 
@@ -138,7 +191,7 @@ async fn the_members_of_a_restore_agree_on_a_new_id_and_on_revisions_that_no_res
 }
 
 #[tokio::test]
-async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisions() -> Result<()> {
+async fn a_restore_an_import_and_an_export_keep_the_whole_log_and_skip_the_lost_revisions() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     let old_id = header(&cluster[0].client()).await?.cluster_id;
     // Then the database lists the members, and only the log has the keys.
@@ -148,6 +201,13 @@ async fn a_forced_import_and_export_keep_the_whole_log_and_skip_the_lost_revisio
     cluster.start().await?;
     let (left, kept) = lose_the_quorum(&mut cluster).await?;
     let (dir, exported) = (cluster[left].data_dir(), cluster.dir().join("exported"));
+    append_uncommitted_put(&dir)?;
+    let server = Server::start_prepared(server_binary(), &[], |to| {
+        let database = base::files::database(&dir).display().to_string();
+        utl("gravenutl", &["snapshot", "restore", "--skip-hash-check", &database], &[("--data-dir", to)])
+    })?;
+    check_recovered(&Client::at(server.endpoint().parse()?), kept).await?;
+
     let import = |from: &Path, flags: &[&str]| {
         let words = [&["import"], flags].concat();
         Server::start_prepared(server_binary(), &[], |to| {

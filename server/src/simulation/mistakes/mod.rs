@@ -107,8 +107,19 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
         "flags ignored",
         "forced with a skip",
         "forced as the sole voter",
+        "quorums that outlive a forced member",
     ];
     run_seeds(Site::play_recoveries, (2, 12), &situations);
+}
+
+#[test]
+fn a_forced_leader_loses_the_revisions_that_its_successor_has_used() {
+    run_history(Site::play_recoveries, 153, None).unwrap();
+}
+
+#[test]
+fn an_old_leader_cannot_stop_a_member_that_has_yet_to_apply_its_forcing() {
+    run_history(Site::play_recoveries, 118, None).unwrap();
 }
 
 #[test]
@@ -149,6 +160,6 @@ mod long {
     #[test]
     #[ignore = "long: run by .ci/run long"]
     fn the_copy_of_a_sole_member_is_another_cluster() {
-        assert!(run(118, None).unwrap().contains_key("reads at a sole member's copy"));
+        assert!(run(108, None).unwrap().contains_key("reads at a sole member's copy"));
     }
 }
