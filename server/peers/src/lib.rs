@@ -56,4 +56,4 @@ pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::{Options, StreamCompression};
 pub use server::pages::{PageServer, serve_pages};
 pub use snapshot::{SnapshotForm, SnapshotSink};
-pub use transport::{Peers, RemovalReport};
+pub use transport::Peers;

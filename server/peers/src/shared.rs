@@ -21,7 +21,6 @@ use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::{Peer, UNKNOWN_LABEL, UnflushedStreams, log};
 use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
-use crate::transport::RemovalReport;
 
 pub(crate) struct TransportState {
     pub(crate) client: Client,
@@ -39,8 +38,7 @@ pub(crate) struct TransportState {
     pub(crate) log_limiter: LogLimiter,
     /// Present from `serve` until `stop`.
     pub(crate) raft: watch::Sender<Option<Arc<dyn Raft>>>,
-    /// The first report of each peer.
-    pub(crate) removal_reports: watch::Sender<Vec<RemovalReport>>,
+    pub(crate) removed: watch::Sender<bool>,
     pub(crate) rejected_as_duplicate: Notify,
     /// `None` after `stop`.
     pub(crate) tasks: Mutex<Option<JoinSet<()>>>,
@@ -89,16 +87,11 @@ impl TransportState {
 
     /// Converts an unexpected response to an error. Trusts a "removed member" response only from this cluster: a proxy
     /// uses the same status codes, and etcd also returns 403 for a message addressed to its predecessor.
-    pub(crate) fn error_from(&self, peer: &Peer, response: &Response) -> Error {
+    pub(crate) fn error_from(&self, response: &Response) -> Error {
         let (status, text) = (response.status, response.text());
         let is_ours = response.cluster_id() == Some(self.options.cluster_id);
         if is_ours && matches!(status, 403 | 410) && text.contains("removed member") {
-            let report = RemovalReport { peer: peer.id, was_connected: peer.was_connected() };
-            self.removal_reports.send_if_modified(|reports| {
-                let is_first = reports.iter().all(|earlier| earlier.peer != peer.id);
-                reports.extend(is_first.then_some(report));
-                is_first
-            });
+            self.removed.send_replace(true);
         }
         if is_ours && status == DUPLICATE_STATUS {
             self.rejected_as_duplicate.notify_one();

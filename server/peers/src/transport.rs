@@ -34,15 +34,6 @@ const MAX_INLINE_BYTES: usize = 32 << 10;
 #[derive(Clone)]
 pub struct Peers(Arc<TransportState>);
 
-/// A peer has responded that this member was removed from the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RemovalReport {
-    /// The peer's ID.
-    pub peer: u64,
-    /// Whether the peer has accepted this process before.
-    pub was_connected: bool,
-}
-
 impl Peers {
     /// Creates a transport without peers, for this many cores.
     pub fn new(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
@@ -59,7 +50,7 @@ impl Peers {
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
             raft: watch::Sender::new(None),
-            removal_reports: watch::Sender::default(),
+            removed: watch::Sender::new(false),
             rejected_as_duplicate: Notify::new(),
             tasks: Mutex::new(Some(JoinSet::new())),
         }))
@@ -91,15 +82,12 @@ impl Peers {
         }
     }
 
-    /// Calls `then` once for each peer that reports this member's removal. It must not block.
-    pub fn on_removed(&self, then: impl Fn(RemovalReport) + Send + 'static) {
-        let mut reports = self.0.removal_reports.subscribe();
+    /// Calls `then` once a peer reports that this member was removed from the cluster. It must not block.
+    pub fn on_removed(&self, then: impl FnOnce() + Send + 'static) {
+        let mut removed = self.0.removed.subscribe();
         self.0.spawn(async move {
-            for next in 0.. {
-                let report =
-                    reports.wait_for(|reports| reports.len() > next).await.map(|reports| reports[next]);
-                let Ok(report) = report else { return };
-                then(report);
+            if removed.wait_for(|removed| *removed).await.is_ok() {
+                then();
             }
         });
     }

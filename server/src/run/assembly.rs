@@ -20,7 +20,6 @@ use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
 use super::force_requests::ForceRequests;
-use super::forced_peers::ForcedPeers;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::periodic_thread::{CpuMonitor, PeriodicThread};
@@ -141,8 +140,7 @@ pub(super) fn assemble(
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
     let periodic_thread = PeriodicThread::start(Arc::clone(&data_dir), hosting.fail_stop())?;
-    let forced_peers = ForcedPeers::in_dir(&data_dir.locked(data_dir.member().path())?);
-    let links = PeerLinks::new(config, first, client, &replication, &metrics, hosting, forced_peers.clone());
+    let links = PeerLinks::new(config, first, client, &replication, &metrics, hosting);
     let log_watch = replication.wal.watch.clone();
     let compression = entry_filter(&config.storage.compression);
     report_log_compression(log_watch.clone(), &metrics);
@@ -260,7 +258,6 @@ pub(super) fn assemble(
         "configured threads"
     );
 
-    forced_peers.ignore_at(&member);
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let cpu_monitor = CpuMonitor::new(log_watch.clone(), config.cores);

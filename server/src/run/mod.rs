@@ -10,7 +10,6 @@ mod embedded;
 mod force;
 mod force_check;
 mod force_requests;
-mod forced_peers;
 mod hosting;
 mod listener_tls;
 mod next_start;

@@ -14,7 +14,6 @@ use state::kv::entry_filter;
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
-use super::forced_peers::ForcedPeers;
 use super::hosting::Hosting;
 use super::removal::{Data, Removal};
 use crate::config::{Cluster, Config, MemberSource};
@@ -72,7 +71,6 @@ impl PeerLinks {
         replication: &replication::Config,
         metrics: &Metrics,
         hosting: &Hosting,
-        forced_peers: ForcedPeers,
     ) -> PeerLinks {
         let cluster = &config.cluster;
         let options = peers::Options {
@@ -98,10 +96,8 @@ impl PeerLinks {
         let removal = Removal::new(hosting);
         let has_forceable_peer = Arc::new(AtomicBool::new(false));
         let (reported, is_in_doubt) = (removal.clone(), Arc::clone(&has_forceable_peer));
-        peers.on_removed(move |report| {
-            let data = if is_in_doubt.load(Ordering::Acquire) { Data::Keep } else { Data::Obsolete };
-            let removal = reported.clone();
-            forced_peers.check(report, reported.member(), move || removal.announce(data));
+        peers.on_removed(move || {
+            reported.announce(if is_in_doubt.load(Ordering::Acquire) { Data::Keep } else { Data::Obsolete })
         });
         let (id, fail_stop) = (first.identity.member_id, hosting.fail_stop());
         peers.on_duplicate(move |url| fail_stop(&DuplicateError::Running { id, url }));

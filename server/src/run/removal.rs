@@ -67,7 +67,7 @@ Data::Keep => warn!("keep the data directory: if a peer was forced, it may be th
             );
             Removed
         });
-        if let Some(member) = self.member() {
+        if let Some(member) = self.member.get().and_then(Weak::upgrade) {
             member.on_removed();
         }
         self.hosting.on_removed();
@@ -82,10 +82,6 @@ Data::Keep => warn!("keep the data directory: if a peer was forced, it may be th
     /// Lets `member` reject its clients once it is removed. A member that is removed before this call never serves any.
     pub(super) fn attach(&self, member: &Arc<Member>) {
         self.member.get_or_init(|| Arc::downgrade(member));
-    }
-
-    pub(super) fn member(&self) -> Option<Arc<Member>> {
-        self.member.get().and_then(Weak::upgrade)
     }
 
     pub(super) fn check(&self) -> Result<(), Removed> {

@@ -16,7 +16,6 @@ pub(crate) use super::duplicate::ListedPeer;
 pub(crate) use super::force::{FlagFile, members, next_revision};
 pub(crate) use super::force_check::{Cause, Verdict};
 use super::force_check::{ForceOptions, ProbedPeer, decide_start};
-pub(crate) use super::forced_peers::ForcedPeers;
 use super::{duplicate, repair};
 
 /// `ask` returns the responses of the members at these URLs.

@@ -117,9 +117,12 @@ impl DeclaredUsers {
         hosting: &Hosting,
         attempt: impl Fn() -> Result<(), Status>,
     ) -> Result<()> {
-        let mut failures = 0;
+        let (mut failures, mut last_revision) = (0, 0);
         while let Err(status) = attempt() {
-            failures += 1;
+            // Members that apply one file together reject each other's changes, but make progress.
+            let revision = member.authorizer().policy().revision;
+            let has_advanced = std::mem::replace(&mut last_revision, revision) != revision;
+            failures = if has_advanced && status.code == Code::FailedPrecondition { 1 } else { failures + 1 };
             if must_stop(member, hosting) {
                 break;
             }
@@ -130,7 +133,7 @@ impl DeclaredUsers {
                     break;
                 }
                 ensure!(
-                    status.code == Code::Unavailable,
+                    matches!(status.code, Code::Unavailable | Code::Unknown),
                     "cannot apply {} ({}): correct that, or start without the setting",
                     self.setting,
                     status.message

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use cluster_tests::{Client, Cluster, Member, Plan, Role};
-use harness::test_support::{Server, TestCommand, binary, server_binary, until};
+use harness::test_support::{Server, TestCommand, binary, server_binary};
 
 use super::restore::restore;
 use crate::library::restores::check_lost_revisions;
@@ -78,44 +78,6 @@ async fn the_flag_is_refused_beside_a_living_cluster() -> Result<()> {
     cluster[forced].unset_flag(FLAG);
     cluster.start().await?;
     assert_eq!(cluster[forced].client().members().await?.len(), 3);
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_member_that_is_forced_behind_a_partition_does_not_stop_the_others() -> Result<()> {
-    // The leader would find that the forced member is ahead of it.
-    let mut cluster = Plan::of(3).proxied().flags(&["--corrupt-check-time=100ms"]).start().await?;
-    cluster.put("key", "old").await?;
-    cluster.converged().await?;
-    let (leader, forced) = (cluster.leader().await?, cluster.follower().await?);
-    let other = 3 - leader - forced;
-    for old in [leader, other] {
-        let id = format!("\"remote-peer-id\":\"{:x}\"", cluster[forced].id().await?);
-        let is_reader = |line: &str| {
-            line.contains("established TCP") && line.contains("stream-reader-type") && line.contains(&id)
-        };
-        until("all are connected", async || Ok(cluster[old].log().lines().any(is_reader))).await?;
-    }
-    cluster.network().isolate(&[forced]);
-    cluster[forced].kill()?;
-    cluster[forced].set_flag(FLAG);
-    cluster[forced].start()?;
-    cluster[forced].ready().await?;
-    cluster.network().reset();
-    cluster.network().heal();
-
-    let split = "a peer was forced while this cluster was running";
-    cluster[leader].logs(split).await?;
-    cluster[other].logs(split).await?;
-    cluster[other].kill()?;
-    cluster[other].start()?;
-    until("it meets the forced member", async || Ok(cluster[other].log().matches(split).count() == 2))
-        .await?;
-    let checks = || cluster[leader].log().matches("finished peer corruption check").count();
-    let before = checks();
-    until("the hashes are compared", async || Ok(checks() > before + 1)).await?;
-    cluster_tests::eventually("a put", async || Ok(cluster[other].client().put("key", "new").await?)).await?;
-    assert_eq!(cluster[other].client().members().await?.len(), 3);
     Ok(())
 }
 

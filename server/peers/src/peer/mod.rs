@@ -268,12 +268,6 @@ impl Peer {
         lock(&self.state).open_readers += 1;
     }
 
-    /// Whether this process has ever had a stream from the peer.
-    pub(crate) fn was_connected(&self) -> bool {
-        let state = lock(&self.state);
-        state.open_readers > 0 || state.reader_ended.is_some()
-    }
-
     pub(crate) fn reader_ended(&self) {
         let mut state = lock(&self.state);
         state.open_readers = state.open_readers.saturating_sub(1);

@@ -166,7 +166,7 @@ async fn post(
         error = watch(shared, peer, &url, &sent) => return Err(error),
     };
     let response = Response::read(response, shared.options.read_timeout).await?;
-    if response.status == 204 { Ok(()) } else { Err(shared.error_from(peer, &response)) }
+    if response.status == 204 { Ok(()) } else { Err(shared.error_from(&response)) }
 }
 
 /// Feeds the connection. Returns only to abort the transfer.

@@ -84,7 +84,7 @@ impl Pipeline {
         let (shared, peer) = (Arc::clone(&self.shared), Arc::clone(&self.peer));
         self.posts.spawn(async move {
             let began = Instant::now();
-            let result = peer.at_url(|url| send(&shared, &peer, url, body.freeze(), timeout)).await;
+            let result = peer.at_url(|url| send(&shared, url, body.freeze(), timeout)).await;
             EndedPost { post, bytes, took: began.elapsed(), result }
         });
     }
@@ -115,16 +115,10 @@ impl Pipeline {
     }
 }
 
-async fn send(
-    shared: &TransportState,
-    peer: &Peer,
-    url: Url,
-    body: Bytes,
-    timeout: Duration,
-) -> Result<(), Error> {
+async fn send(shared: &TransportState, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
     let request = Request::post("/raft").header("Content-Type", "application/protobuf").body(body);
     let request =
         shared.with_stored_form(request).with_identity(&shared.options).with_process(&shared.process);
     let response = shared.client.send_unlimited(&url, request, timeout).await?;
-    if response.status == 204 { Ok(()) } else { Err(shared.error_from(peer, &response)) }
+    if response.status == 204 { Ok(()) } else { Err(shared.error_from(&response)) }
 }

@@ -37,7 +37,7 @@ pub(crate) async fn run(shared: Arc<TransportState>, peer: Arc<Peer>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let is_due = || shared.log_limiter.is_due(Topic::Probe, peer.id);
-        let outcome = peer.at_url(|url| probe(&shared, &peer, url)).await;
+        let outcome = peer.at_url(|url| probe(&shared, url)).await;
         drift_series.set(outcome.as_ref().ok().map(|(_, drift)| *drift));
         match outcome {
             Ok((round_trip, drift)) => {
@@ -86,11 +86,11 @@ impl Drop for DriftSeries<'_> {
 }
 
 /// Returns the round-trip time, and the clock drift in seconds.
-async fn probe(shared: &TransportState, peer: &Peer, url: Url) -> Result<(Duration, f64), Error> {
+async fn probe(shared: &TransportState, url: Url) -> Result<(Duration, f64), Error> {
     let started = Instant::now();
     let response =
         shared.client.send_unlimited(&url, Request::get(PATH), shared.options.read_timeout).await?;
-    let remote_time = time_in(&response.text()).ok_or_else(|| shared.error_from(peer, &response))?;
+    let remote_time = time_in(&response.text()).ok_or_else(|| shared.error_from(&response))?;
     let (now, round_trip) = (SystemTime::now(), started.elapsed());
     Ok((round_trip, drift_seconds(remote_time, now, round_trip)))
 }

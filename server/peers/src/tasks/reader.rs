@@ -115,7 +115,7 @@ impl Reader<'_> {
             let body = stream.read_to_end().await?;
             let response = Response { status: stream.status, body, headers: stream.headers };
             shared::stream_rejected(shared, peer, &response);
-            return Err(shared.error_from(peer, &response));
+            return Err(shared.error_from(&response));
         }
         let admitted = admission::check_cluster(&stream.headers, options)
             .and_then(|()| admission::check_witness(shared, peer, &stream.headers));

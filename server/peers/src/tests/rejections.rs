@@ -120,7 +120,7 @@ fn a_malformed_stream_only_closes_its_connection() {
 #[test]
 fn only_its_own_cluster_can_report_that_a_member_was_removed() {
     let (one, (other, url), (sender, receiver)) = (Member::start(1), listen("http"), channel());
-    one.peers.on_removed(move |report| sender.send(report).unwrap());
+    one.peers.on_removed(move || sender.send(()).unwrap());
     one.add_peer(2, &url);
     for response in [
         "HTTP/1.1 410 Gone\r\n\r\nremoved member",
@@ -134,10 +134,7 @@ fn only_its_own_cluster_can_report_that_a_member_was_removed() {
     let three = Member::start(3);
     three.peers.set_members(Vec::new(), &[1]);
     one.add_peer(3, &three.url);
-    assert_eq!(
-        receiver.recv_timeout(TIMEOUT).unwrap(),
-        crate::RemovalReport { peer: 3, was_connected: false }
-    );
+    receiver.recv_timeout(TIMEOUT).unwrap();
 }
 
 #[test]

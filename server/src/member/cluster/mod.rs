@@ -11,7 +11,6 @@ mod replica;
 mod witness_changes;
 mod witness_status;
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -35,8 +34,6 @@ use crate::{Member, descriptors};
 pub(super) struct ClusterState {
     /// As a follower.
     forwarding: ForwardLimiter,
-    /// The peers that have reported this member's removal. They may have another history.
-    ignored_peers: Mutex<BTreeSet<u64>>,
     /// As a learner.
     replica: Replica,
     /// As the leader.
@@ -52,7 +49,6 @@ impl ClusterState {
         ClusterState {
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
-            ignored_peers: Mutex::default(),
             replica: Replica::default(),
             commit_times: CommitTimes::default(),
             stall_transfers: StallTransfers::default(),

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use api::graven::MemberRecord;
 use base::mutants::fault;
-use base::threads::lock;
 use net::front::grpc::{self, Status};
 use peers::{Request, Response};
 use tokio::sync::Semaphore;
@@ -60,9 +59,6 @@ impl Member {
         request: Request,
         limit: Duration,
     ) -> BoxFuture<Option<Response>> {
-        if lock(&self.cluster.ignored_peers).contains(&id) {
-            return Box::pin(async { None });
-        }
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id()));
         self.environment.request(id, request, limit)
     }
@@ -78,11 +74,6 @@ impl Member {
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id()));
         let response = timeout(limit, peers.request(id, &request, limit)).await;
         response.unwrap_or(Err(peers::Error::Timeout))
-    }
-
-    /// From now on the peer counts as silent, so that its hashes raise no alarm.
-    pub(crate) fn ignore_peer(&self, id: u64) {
-        lock(&self.cluster.ignored_peers).insert(id);
     }
 
     pub(crate) fn is_connected_to(&self, id: u64) -> bool {

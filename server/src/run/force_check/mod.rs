@@ -1,5 +1,5 @@
 //! Probes the peers before a member is forced, and decides whether it may be. Any of them that reaches a forced member
-//! exits as removed, unless it has kept its quorum behind a partition (`forced_peers.rs`).
+//! exits as removed.
 //!
 //! | the probe of a peer | forcing |
 //! |---|---|

@@ -2,19 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, mem};
 
 use api::graven::MemberRecord;
 use net::front::grpc::{CallId, Method};
-use peers::RemovalReport;
 use rand::RngExt as _;
 use replication::{Bootstrap, SnapshotDelivery};
 
 use super::directories::{Volume, Volumes};
 use super::recoveries::Recoveries;
-use crate::run::simulated::ForcedPeers;
 use crate::simulation::database;
 use crate::simulation::disk_faults::Disk;
 use crate::simulation::host::Host;
@@ -36,16 +32,6 @@ pub(super) struct Machine {
     pub(super) isolated_until: Millis,
     /// Its last start failed.
     pub(super) is_refused: bool,
-    links: Links,
-}
-
-/// What the transport of a running process knows.
-#[derive(Default)]
-struct Links {
-    /// The peers that have accepted it, and those that have reported its removal.
-    accepted_by: BTreeSet<u64>,
-    reported_by: BTreeSet<u64>,
-    is_removed: Arc<AtomicBool>,
 }
 
 pub(super) struct Site {
@@ -109,7 +95,6 @@ impl Site {
                 candidate: None,
                 isolated_until: 0,
                 is_refused: false,
-                links: Links::default(),
             });
         }
         let (calls, acknowledged, protected) = Default::default();
@@ -134,11 +119,6 @@ impl Site {
 
     pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
         self.machines[one].isolated_until.max(self.machines[other].isolated_until) <= self.world.now
-    }
-
-    /// Whether the member `peer` has accepted the machine's process.
-    pub(super) fn was_accepted(&self, machine: usize, peer: u64) -> bool {
-        self.machines[machine].links.accepted_by.contains(&peer)
     }
 
     pub(super) fn have_one_cluster(&self, one: usize, other: usize) -> bool {
@@ -169,7 +149,6 @@ impl Site {
             {
                 self.start(machine);
             }
-            (0..MACHINES).filter(|peer| *peer != machine).for_each(|peer| self.dial(machine, peer));
             self.step(machine, true);
             match self.world.rng.random_range(0..12) {
                 0 => self.put(machine),
@@ -190,43 +169,8 @@ impl Site {
         }
     }
 
-    /// A process keeps asking each of its peers for a stream.
-    fn dial(&mut self, from: usize, to: usize) {
-        let [Some(own), Some(peer)] = [from, to].map(|at| self.machines[at].host.process.as_ref()) else {
-            return;
-        };
-        let (own, peer) = (Arc::clone(&own.member), Arc::clone(&peer.member));
-        let id = peer.member_id();
-        if !self.are_connected(from, to)
-            || !self.have_one_cluster(from, to)
-            || own.members().get().member(id).is_none()
-            || self.process_of(id) != Some(to)
-        {
-            return;
-        }
-        if peer.members().get().removed.contains(&own.member_id()) {
-            self.report_removal(from, id);
-        } else {
-            self.machines[from].links.accepted_by.insert(id);
-        }
-    }
-
-    fn report_removal(&mut self, machine: usize, peer: u64) {
-        let Machine { host, data_dir, links, .. } = &mut self.machines[machine];
-        if links.reported_by.insert(peer) {
-            let report = RemovalReport { peer, was_connected: links.accepted_by.contains(&peer) };
-            let member = host.process.as_ref().map(|process| Arc::clone(&process.member));
-            let is_removed = Arc::clone(&links.is_removed);
-            ForcedPeers::in_dir(&base::files::member(data_dir))
-                .check(report, member, move || is_removed.store(true, Ordering::Relaxed));
-        }
-    }
-
     /// Returns whether the member has sent anything, or has more to do.
     fn step(&mut self, machine: usize, ticks: bool) -> bool {
-        if self.machines[machine].links.is_removed.load(Ordering::Relaxed) {
-            self.on_removed(machine);
-        }
         let Some(process) = &mut self.machines[machine].host.process else { return false };
         if ticks {
             process.tasks.tick();
@@ -261,14 +205,14 @@ impl Site {
     }
 
     /// The machine that accepts a message. As in `graven-peers`, it rejects a removed member, an unknown one, and a
-    /// second process with one id; the last of these then stops.
+    /// second process with one id; the first and the last of these then stop.
     fn route(&mut self, from: usize, to: u64) -> Option<usize> {
         let sender = self.machines[from].host.status()?.member_id();
         let to = self
             .process_of(to)
             .filter(|to| self.are_connected(from, *to) && self.have_one_cluster(from, *to))?;
         if self.machines[to].host.process.as_ref()?.member.members().get().removed.contains(&sender) {
-            self.report_removal(from, self.machines[to].host.id);
+            self.on_removed(from);
             return None;
         }
         if self.process_of(sender) != Some(from) {
@@ -300,8 +244,7 @@ impl Site {
 
     /// Ends the process as `kill -9` does. A write that it has begun stays in flight.
     pub(super) fn kill(&mut self, machine: usize, down: Millis) {
-        let Machine { host, volume, links, .. } = &mut self.machines[machine];
-        *links = Links::default();
+        let Machine { host, volume, .. } = &mut self.machines[machine];
         host.busy_until = self.world.now + down;
         if let Some(process) = host.process.take() {
             host.disk.fake = host.disk.fake.kill();

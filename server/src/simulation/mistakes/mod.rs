@@ -107,7 +107,6 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
         "flags ignored",
         "forced with a skip",
         "forced as the sole voter",
-        "quorums that outlive a forced member",
     ];
     run_seeds(Site::play_recoveries, (2, 12), &situations);
 }
@@ -115,6 +114,11 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
 #[test]
 fn a_forced_leader_loses_the_revisions_that_its_successor_has_used() {
     run_history(Site::play_recoveries, 153, None).unwrap();
+}
+
+#[test]
+fn an_old_voter_joins_the_forced_member() {
+    run_history(Site::play_recoveries, 42, None).unwrap();
 }
 
 #[test]

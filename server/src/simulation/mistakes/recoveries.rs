@@ -7,7 +7,6 @@
 //! 1. No member is forced beside a running quorum that it can reach, or by a flag that was left.
 //! 2. A write gets a higher revision than all that its cluster id has acknowledged before. A split would break that.
 //! 3. No revision is acknowledged twice, and the recovered cluster has each earlier one or knows that it is lost.
-//! 4. A quorum that runs behind a partition outlives the forced member's return, and its own restarts.
 //!
 //! No probe can tell a lost machine from one behind a partition, so check 2 pauses while such a quorum runs. A machine that
 //! is down at a recovery does not return with its data.
@@ -124,15 +123,19 @@ impl Site {
             };
             self.count("recoveries");
             self.count(&format!("{recovery:?}: {}", if is_recovered { "done" } else { "refused" }));
-            if self.recoveries().is_split {
-                self.check_old_quorum(machine);
-            }
             self.machines[machine].isolated_until = 0;
             if is_recovered && !matches!(recovery, Recovery::RestoreAll) {
-                // The old members that run meet the recovered one, before they are replaced.
+                // The old members that run meet the recovered one, before they are replaced. One may have joined it by then.
+                let old_ids = Vec::from_iter(self.machines.iter().map(|own| own.host.id));
                 self.run_up_to(ELECTION);
-                for other in (0..MACHINES).filter(|other| *other != machine) {
-                    self.wipe(other);
+                for (other, old_id) in old_ids.into_iter().enumerate() {
+                    let has_joined = self.machines[other].host.id != old_id
+                        && self.machines[machine].host.process.as_ref().is_some_and(|process| {
+                            process.member.members().get().member(self.machines[other].host.id).is_some()
+                        });
+                    if other != machine && !has_joined {
+                        self.wipe(other);
+                    }
                 }
             }
             self.recoveries().is_split = false;
@@ -194,27 +197,6 @@ impl Site {
         self.start(machine);
         self.recoveries().forcing = None;
         self.world.counts.get("forced starts").copied() != forced_before
-    }
-
-    /// Ends the partition behind which `forced` was forced. Then restarts a member that has been connected to it before.
-    fn check_old_quorum(&mut self, forced: usize) {
-        let others = || (0..MACHINES).filter(move |other| *other != forced);
-        let Some(leader) = self.wait_for_write(others(), 6 * ELECTION) else { return };
-        let old: Vec<_> = others()
-            .filter_map(|other| Some((other, self.machines[other].host.status()?.member_id())))
-            .collect();
-        // One that has started during the partition cannot tell it from its own failure.
-        if !old.iter().all(|(other, _)| self.was_accepted(*other, self.machines[forced].host.id)) {
-            return;
-        }
-        self.machines[forced].isolated_until = 0;
-        (0..ELECTION / TICK).for_each(|_| self.tick());
-        let restarted = *old.choose(&mut self.world.rng).map_or(&leader, |(other, _)| other);
-        self.kill(restarted, 0);
-        let serves = self.wait_for_write(others(), 60 * ELECTION).is_some();
-        let remain = old.iter().all(|(other, id)| self.process_of(*id) == Some(*other));
-        assert!(serves && remain, "a forced member has stopped a living cluster");
-        self.count("quorums that outlive a forced member");
     }
 
     /// The machines restore one after the other.
@@ -315,7 +297,7 @@ impl Site {
 
     /// Waits for an acknowledged write, and checks all earlier ones at the member that has acknowledged it.
     fn check_revisions(&mut self) {
-        let leader = self.wait_for_write(0..MACHINES, 60 * ELECTION).expect("the cluster serves");
+        let leader = self.wait_for_write().expect("the cluster serves");
         let view = self.machines[leader].host.process.as_ref().unwrap().member.reader().view();
         let lost = LostRevisions::load(view.contents()).unwrap();
         for (&revision, &write) in &self.recoveries().writes {
@@ -326,17 +308,13 @@ impl Site {
         }
     }
 
-    /// Returns the one of `machines` that has acknowledged it as the leader.
-    fn wait_for_write(
-        &mut self,
-        machines: impl Iterator<Item = usize> + Clone,
-        time: Millis,
-    ) -> Option<usize> {
-        (0..time / TICK).find_map(|_| {
+    /// Returns the machine that has acknowledged it as the leader.
+    fn wait_for_write(&mut self) -> Option<usize> {
+        (0..60 * ELECTION / TICK).find_map(|_| {
             self.tick();
             let leads =
                 |at: &usize| self.machines[*at].host.status().is_some_and(|status| status.is_leader());
-            let (leader, write) = (machines.clone().find(leads)?, self.calls.len() as u64);
+            let (leader, write) = ((0..MACHINES).find(leads)?, self.calls.len() as u64);
             self.put(leader);
             self.settle();
             self.acknowledged.contains(&write).then_some(leader)

@@ -12,7 +12,7 @@ use super::directories::{Volume, volume_in};
 use super::machines::{MACHINES, Site, peer_url};
 use crate::apply::{InternalProposal, Ticket, Waiter};
 use crate::metrics;
-use crate::run::simulated::{self, AdmissionStep, ForcedPeers, ListedPeer, LocalState};
+use crate::run::simulated::{self, AdmissionStep, ListedPeer, LocalState};
 use crate::simulation::disk_faults::Disk;
 use crate::simulation::plan::{ELECTION, TICK};
 use crate::simulation::process::Process;
@@ -45,9 +45,7 @@ impl Site {
         if is_forced {
             simulated::before_forcing(&data_dir)?;
         }
-        let process = Process::start(&own.host, &self.world.settings, seed, self.world.now)?;
-        ForcedPeers::in_dir(&base::files::member(&data_dir)).ignore_at(&process.member);
-        own.host.process = Some(process);
+        own.host.process = Some(Process::start(&own.host, &self.world.settings, seed, self.world.now)?);
         self.world.trace_line(format_args!("machine {machine} starts member {member_id}"));
         if is_forced {
             self.count("forced starts");
