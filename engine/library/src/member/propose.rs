@@ -59,7 +59,10 @@ impl Proposals {
         let keys = entry.spans.iter().map(|span| span.read(&entry.data).key());
         if keys.len() >= MIN_PREPARED_KEYS && !keys.clone().is_sorted() && queue.is_busy() {
             let keys = keys.map(|key| entry.data.slice_ref(key));
-            entry.base_heads = Some(Box::new(self.shared.reader.find_base_heads(keys)));
+            // The check follows the view, so that closing keeps the directory locked for the lookups.
+            let view = self.shared.reader.view();
+            self.shared.check()?;
+            entry.base_heads = Some(Box::new(view.find_base_heads(keys)));
         }
         let (ticket, result) = Ticket::with_result_cell();
         queue.push(Queued::new(Some(entry), ticket), origin)?;

@@ -125,18 +125,22 @@ fn a_transaction_verifies_a_page_once_until_that_expires() {
 fn a_get_reads_only_the_pages_of_its_value() {
     for len in [100, 4096, 10_000] {
         let options = Options::new().compression(false);
-        let (dir, store) = crate::setup::new_store(&options);
-        let mut batch = Batch::new();
+        // Pages cannot be evicted from a tmpfs.
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (store, mut batch) = (options.open(&dir).unwrap(), Batch::new());
         (0..(2 << 20) / len).for_each(|number| _ = batch.put(key(number as u32), vec![1; len]));
         store.write(&batch).and(store.close()).unwrap();
 
-        // A busy thread would verify the extent for its later reads, unless that has to be read from the device.
+        // A busy thread would verify the extent for its later reads, unless reads have missed the cache.
         for is_busy in [false, true] {
             let options = if is_busy { options.clone().total_memory_bytes(1 << 20) } else { options.clone() };
+            let database = fs::File::open(base::files::database(dir.path())).unwrap();
+            rustix::fs::fadvise(database, 0, None, rustix::fs::Advice::DontNeed).unwrap();
             let store = options.read_only(true).open(&dir).unwrap();
             let pages = on_other_thread(|| {
                 is_busy.then(spend_allowance);
-                count_pages(|| assert_eq!(store.get(key(100)).unwrap().unwrap().len(), len))
+                store.get(key(0)).unwrap().unwrap();
+                count_pages(|| assert_eq!(store.get(key(200)).unwrap().unwrap().len(), len))
             });
             assert!(
                 (1..=len.div_ceil(4096) as u64 + 1).contains(&pages.values),

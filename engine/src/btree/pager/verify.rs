@@ -95,7 +95,12 @@ impl Pager {
     /// would verify the run again next time, or if the run is probably not cached. A member's loops need the record.
     #[inline]
     pub(crate) fn prefers_part(&self, trust: Trust, mode: ReadMode) -> bool {
-        let is_cheaper = if self.exceeds_memory() { !mode.is_scan } else { trust != Trust::Unexpired };
+        let expires = trust != Trust::Unexpired;
+        let is_cheaper = if self.exceeds_memory() {
+            !mode.is_scan && (expires || self.is_cold_for_keys())
+        } else {
+            expires
+        };
         is_cheaper && self.map.cache.checks != CacheChecks::Always
     }
 
@@ -117,7 +122,7 @@ impl Pager {
         let range = PageRange::new(run.first + indexes.start as u32, indexes.len() as u32);
         self.check_cached(range, context)?;
         if context.mode.verifies_again {
-            REPEATED_BYTES.set(REPEATED_BYTES.get() + range.bytes() as u64);
+            REPEATED_BYTES.set(REPEATED_BYTES.get() + bytes.len() as u64);
         }
         #[cfg(any(test, feature = "testing"))]
         crate::page_counts::on_run(range.first.0, self.mapped(range)?);

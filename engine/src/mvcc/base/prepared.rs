@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::{BaseState, Numbers};
 use crate::error::Error;
-use crate::mvcc::{Contents, Head, Reader, Store};
+use crate::mvcc::{Contents, Head, Store, View};
 
 /// This bounds the memory.
 const MAX_KEYS: usize = 32 << 10;
 
-/// The result of [`Reader::find_base_heads`]. It never changes the result of a write, and pins no view.
+/// The result of [`View::find_base_heads`]. It never changes the result of a write, and pins no view.
 #[derive(Default)]
 pub struct BaseHeads {
     revision: i64,
@@ -33,12 +33,11 @@ impl BaseHeads {
     }
 }
 
-impl Reader {
+impl View {
     /// Looks up keys that will be changed, unless the puts are blind or may wait for the device. The writer repeats a
     /// lookup that fails.
     pub fn find_base_heads(&self, keys: impl Iterator<Item = Bytes>) -> BaseHeads {
-        let view = self.view();
-        let contents = view.contents().verifying();
+        let contents = self.contents().verifying();
         let puts_read = |base: &BaseState| base.data_bytes > 0 && base.last_blind_put < base.floor.main;
         if !contents.base().is_some_and(puts_read) || contents.is_cold() {
             return BaseHeads::default();

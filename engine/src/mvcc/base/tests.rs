@@ -161,7 +161,7 @@ fn a_put_uses_the_lookup_of_another_thread_only_while_it_is_current() {
     sweep_all(&mut store);
     store.checkpoint_now().unwrap();
     let reader = store.reader();
-    let find = |number| reader.find_base_heads([key(number).into()].into_iter());
+    let find = |number| reader.view().find_base_heads([key(number).into()].into_iter());
     let put = |store: &mut Store, heads, number| {
         store.offer_base_heads(heads);
         let mut write = store.begin();

@@ -16,7 +16,7 @@
 //! revisions are nearly dense, so the search starts at an interpolated position, which is usually correct.
 //!
 //! An extent is closed where it fills its pages best. From 16 KiB on, it is closed when the next record would start
-//! another page and at most 1% would stay empty. Records of 8 KiB and more seldom end that well, and a read from the
+//! another page and at most 1% would stay empty. Records of 8 KiB and more seldom end that well, and a member's read from the
 //! device loads the whole extent, so for them a 16th may stay empty. An extent never exceeds 64 KiB, unless it is a
 //! single larger record. An extent below 16 KiB that a checkpoint has closed is continued in a copy. Extents are shorter
 //! for deletions and repacking on a full disk ([`Length`]).

@@ -11,9 +11,9 @@ use super::read_text;
 
 /// They have a journal or a log, or they copy on write.
 const ALWAYS: &str = "bcachefs btrfs f2fs gfs2 jfs nilfs2 ocfs2 reiserfs ubifs xfs zfs";
-/// Linux writes no journal for them, even if the format has one. fuse2fs writes none either.
+/// Linux writes no journal for them, even if the format has one. Nor do their drivers for FUSE, or fuse2fs.
 const NEVER: &str = "affs bfs exfat ext2 hfs hfsplus minix msdos ntfs ntfs3 omfs sysv udf ufs vfat \
-    fuse.exfat fuse.ext2 fuse.ext3 fuse.ext4 fuse.fuse-ext2 fuse.fuse2fs";
+    fuse.exfat fuse.ext2 fuse.ext3 fuse.ext4 fuse.fuse-ext2 fuse.fuse2fs fuseblk";
 /// The mount options with which a journal is not written, or not replayed.
 const DISABLING: &str = "checkpoint=disable disable_roll_forward nointegrity noload norecovery";
 /// Bounds the descent, in case a path leads back to a higher layer.
@@ -58,7 +58,8 @@ impl Journaling {
     }
 }
 
-/// The type of a file system without a journal that holds `dir`, also below an overlay or a loop device.
+/// The type of a file system without a journal that holds `dir`, also below an overlay, a loop device, or a FUSE
+/// file system that names its directory.
 pub fn file_system_without_journal(root: &Path, dir: &Path) -> Option<String> {
     let table = read_text(&root.join("proc/self/mountinfo"))?;
     let mounts: Vec<_> = table.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
@@ -84,6 +85,9 @@ pub fn file_system_without_journal(root: &Path, dir: &Path) -> Option<String> {
         paths.extend(
             mount.super_options.get("upperdir").into_iter().flatten().map(|dir| unescape(dir).into()),
         );
+        let below_fuse =
+            mount.mount_source.iter().filter(|it| mount.fs_type.starts_with("fuse") && it.starts_with('/'));
+        paths.extend(below_fuse.map(|dir| PathBuf::from(unescape(dir))).filter(|dir| dir.is_dir()));
         paths.extend(images(&device, MAX_LAYERS));
     }
     None
@@ -124,7 +128,7 @@ mod tests {
             ("vfat", "rw", "sda1", Off),
             ("exfat", "rw", "sda1", Off),
             ("fuse.ext4", "rw", "image", Off),
-            ("fuseblk", "rw", "sda1", Unknown),
+            ("fuseblk", "rw", "sda1", Off),
             ("xfs", "rw", "sda1", On),
             ("f2fs", "checkpoint=disable:10", "sda1", Off),
         ] {
@@ -135,19 +139,21 @@ mod tests {
 
     #[test]
     fn a_lower_layer_without_a_journal_is_found() {
-        let files = machine(&[("a b/image", ""), ("top/upper/file", ""), ("overlay/file", "")]);
+        let files =
+            machine(&[("a b/image", ""), ("top/upper/file", ""), ("overlay/file", ""), ("fuse/file", "")]);
         let base = files.path().canonicalize().unwrap().display().to_string();
         for (bottom, expected) in [("vfat", Some("vfat")), ("xfs", None)] {
             let table = format!(
                 "1 0 8:1 / / rw - xfs /dev/sda1 rw\n2 1 8:2 / {base}/a\\040b rw - {bottom} /dev/sda2 rw\n\
                  3 1 0:40 / {base}/top rw - btrfs /dev/dm-0 rw\n\
-                 4 1 0:41 / {base}/overlay rw - overlay none rw,upperdir={base}/top/upper\n"
+                 4 1 0:41 / {base}/overlay rw - overlay none rw,upperdir={base}/top/upper\n\
+                 5 1 0:42 / {base}/fuse rw - fuse {base}/top rw\n"
             );
             let image = format!("{base}/a b/image\n");
             let backing_file = "sys/class/block/dm-0/slaves/loop0/loop/backing_file";
             let root = machine(&[("proc/self/mountinfo", &table), (backing_file, &image)]);
             let found = |dir| file_system_without_journal(root.path(), &files.path().join(dir));
-            for dir in ["a b", "top", "overlay"] {
+            for dir in ["a b", "top", "overlay", "fuse"] {
                 assert_eq!(found(dir).as_deref(), expected, "{dir}");
             }
             assert_eq!(found("."), None);
