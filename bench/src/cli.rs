@@ -38,6 +38,9 @@ enum Command {
     TxnMixed(Box<Load<load::TxnMixedArguments>>),
     /// A mix of single puts and single reads.
     Mixed(Box<Load<load::MixedArguments>>),
+    /// YCSB's workloads A to F, or a property file of YCSB. Every value that is read is verified.
+    #[command(after_help = YCSB_HELP)]
+    Ycsb(Box<Load<load::YcsbArguments>>),
     /// Lease grants, keep-alives and revokes.
     Lease(Box<Load<load::LeaseLoad>>),
     /// Logins as --user, with the right password or with wrong ones.
@@ -73,6 +76,10 @@ enum Command {
     Report(report::Arguments),
 }
 
+const YCSB_HELP: &str = "Workloads: a (50 % reads, 50 % updates), b (95 % reads, 5 % updates), c (reads), d (95 % reads of the \
+    latest keys, 5 % inserts), e (95 % scans, 5 % inserts), f (50 % reads, 50 % read-modify-writes). Their values have 1,000 \
+    bytes, and their distribution is zipf unless it is latest.";
+
 const SSD_HELP: &str = "Exit codes: 0 measured; 1 the disk failed, was full, or returned stale or wrong data; 2 the request cannot be \
     carried out; 130 interrupted.";
 
@@ -100,6 +107,7 @@ pub fn run() -> ExitCode {
         Command::TxnPut(load) => run_load(Kind::TxnPut { operations: load.own.operations }, &load.shared),
         Command::TxnMixed(load) => Kind::txn_mixed(&load.own).and_then(|kind| run_load(kind, &load.shared)),
         Command::Mixed(load) => Kind::mixed(&load.own).and_then(|kind| run_load(kind, &load.shared)),
+        Command::Ycsb(load) => Plan::ycsb(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Lease(load) => run_load(Kind::Lease(load.own), &load.shared),
         Command::Login(load) => run_load(Kind::Login { wrong: load.own.wrong }, &load.shared),
         Command::Stm(load) => Plan::stm(&load.own, &load.shared).and_then(|plan| load::run(&plan)),

@@ -28,6 +28,7 @@ mod process;
 mod put_load;
 mod recording;
 mod report;
+pub mod runner;
 mod scrape;
 mod server;
 pub mod ssd;
@@ -37,7 +38,9 @@ pub use calls::Login;
 pub use cli::{definition, run};
 #[cfg(feature = "compare")]
 pub use compare::program::run as run_compare;
-pub use load::control_plane_writes;
+pub use load::job::Found;
+pub use load::job::store::Store;
+pub use load::{control_plane_writes, ycsb_rates};
 pub use preset::{CheckError, CheckRequest, EtcdCheck};
 pub use put_load::{PutFigures, PutLoad};
 pub use scrape::read_local_metrics;

@@ -141,7 +141,7 @@ impl Document for Check {
             "{}\n{}\n\n{}\n",
             self.title(),
             self.server.line(),
-            self.figure().picture.table()
+            self.figure().picture.table().expect("a chart of percentiles has a table")
         ));
         self.lines.iter().for_each(print_line);
     }

@@ -136,7 +136,7 @@ fn assert_tags_are_closed(html: &str) {
 fn figure(picture: impl Into<Picture>) -> String {
     let sections = vec![Section::new("only", "Only").with(Figure::new("title", picture))];
     let html = Page { sections, ..Page::default() }.html();
-    html[html.find("<figure").unwrap()..html.find("</section>").unwrap()].to_owned()
+    html[html.find("<figure").expect("a figure")..html.find("</section>").expect("its end")].to_owned()
 }
 
 /// Bars, lines and a knee that have `text` and both values wherever one fits.

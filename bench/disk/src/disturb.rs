@@ -243,7 +243,7 @@ impl BackgroundLoad {
     /// Calls `own` while the load is running. Also returns the load's bytes per second.
     fn beside<T>(self, dir: &Path, runner: &Runner<'_>, own: impl FnOnce() -> T) -> Result<(T, f64)> {
         let path = &dir.join(self.name());
-        let (result, bytes) = runner.beside(|| self.run(path, runner), own);
+        let (result, bytes) = runner.beside(|| self.run(path, runner), own)?;
         Ok((result, bytes.map_err(Error::io("use", path))? as f64 / runner.elapsed().as_secs_f64()))
     }
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::bytes;
 use bench::measure::{
-    Error, Result, Setup, Stop, WalMethod, free_bytes, guard, is_stream, note, parse_duration, public_path,
-    write_json,
+    Error, Result, Setup, Stop, Storage, WalMethod, free_bytes, guard, is_stream, note, parse_duration,
+    public_path, write_json,
 };
 use clap::Args;
 
@@ -53,6 +53,8 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
         let verdict = verdict::conclude(&measurement, arguments.target.program(), &document, &thresholds);
         document.verdict = Some(stalls.with_doubts(verdict, document.kind));
         document.check = Some(measurement);
+    } else if let Some(reason) = Storage::of(&arguments.dir).missing_journal {
+        note(format_args!("graven-disk: {reason}"));
     }
     publish(&document, arguments)?;
     Ok(document.verdict.map_or(Outcome::Fit, |verdict| verdict.outcome.into()))

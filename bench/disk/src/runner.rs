@@ -118,10 +118,11 @@ impl<'a> Runner<'a> {
         &self,
         other: impl FnOnce() -> U + Send,
         own: impl FnOnce() -> T,
-    ) -> (T, U) {
+    ) -> Result<(T, U)> {
         thread::scope(|scope| {
-            let other = scope.spawn(|| self.until_return(other));
-            (self.until_return(own), join(other))
+            let other = thread::Builder::new().spawn_scoped(scope, || self.until_return(other));
+            let other = other.map_err(|error| Error::Wrong(format!("cannot start a thread: {error}")))?;
+            Ok((self.until_return(own), join(other)))
         })
     }
 
@@ -237,7 +238,7 @@ mod tests {
         };
         assert_eq!(runner.repeat(lower).unwrap(), 3);
         let [one, other] = [(); 2].map(|()| Runner::endless(&stop));
-        assert_eq!(one.beside(|| one.sleep(Duration::MAX), || 1), (1, false));
-        assert_eq!(other.beside(|| 1, || other.sleep(Duration::MAX)), (false, 1));
+        assert_eq!(one.beside(|| one.sleep(Duration::MAX), || 1).unwrap(), (1, false));
+        assert_eq!(other.beside(|| 1, || other.sleep(Duration::MAX)).unwrap(), (false, 1));
     }
 }

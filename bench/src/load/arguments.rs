@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 
-use super::keys::{Distribution, KeyFormat};
+use super::distribution::Distribution;
+use super::embedded::EngineArguments;
+use super::keys::KeyFormat;
 use super::schedule::{Part, parse_time};
 use super::values::ValueSizes;
 use super::workload::ReadOptions;
@@ -82,12 +84,14 @@ pub(crate) struct LoadArguments {
     /// Send all requests to the one of --endpoints that is the leader at the start.
     #[arg(long, help_heading = SERVER)]
     pub(crate) target_leader: bool,
+    #[command(flatten)]
+    pub(crate) engine: EngineArguments,
 
     /// The number of connections.
     #[arg(long, visible_alias = "conns", value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = LOAD)]
     pub(crate) connections: u32,
     /// Requests in flight, spread over the connections. With --rate this is a limit: further requests wait, and the
-    /// wait counts as latency. [default: 1; with --rate 10000]
+    /// wait counts as latency. [default: 1; with --rate 10000, or 64 on the engine]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = LOAD)]
     pub(crate) clients: Option<u32>,
     /// Measure this many requests.
@@ -115,9 +119,9 @@ pub(crate) struct LoadArguments {
     /// Begin the warm-up at this time, within an hour: 2030-01-31T12:00:00Z, or seconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = LOAD)]
     pub(crate) start_at: Option<SystemTime>,
-    /// Run the load for this long before the measurement starts.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "1s", help_heading = LOAD)]
-    pub(crate) warm_up: Duration,
+    /// Run the load for this long before the measurement starts. [default: 1s; 0 with YCSB's operationcount]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, help_heading = LOAD)]
+    pub(crate) warm_up: Option<Duration>,
     /// The number of threads. Each gets a share of the connections and clients.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), help_heading = LOAD)]
     pub(crate) threads: u32,
@@ -125,9 +129,16 @@ pub(crate) struct LoadArguments {
     /// The number of keys. [default: 100000]
     #[arg(long, visible_alias = "key-space-size", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1 << 40), help_heading = DATA)]
     pub(crate) key_space: Option<u64>,
-    /// How keys are chosen.
-    #[arg(long, value_enum, default_value_t = Distribution::Uniform, help_heading = DATA)]
-    pub(crate) distribution: Distribution,
+    /// Put every key of the key space once before the measurement. `ycsb` always does, and so do loads that read with
+    /// --engine or --batch.
+    #[arg(long, help_heading = DATA)]
+    pub(crate) fill: bool,
+    /// The keys that each request of `put`, `range`, `mixed` or `ycsb` reads or writes atomically.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = DATA)]
+    pub(crate) batch: u32,
+    /// How keys are chosen. [default: uniform]
+    #[arg(long, value_enum, help_heading = DATA)]
+    pub(crate) distribution: Option<Distribution>,
     /// The format of the keys.
     #[arg(long, value_enum, default_value_t = KeyFormat::Plain, help_heading = DATA)]
     pub(crate) keys: KeyFormat,
@@ -135,8 +146,9 @@ pub(crate) struct LoadArguments {
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20), help_heading = DATA)]
     pub(crate) key_size: Option<u32>,
     /// The size of a random value, a range of sizes (64-1024), or `pods` for generated pods of 3 to 20 KB.
-    #[arg(long, visible_alias = "val-size", value_name = "BYTES", default_value = "256", help_heading = DATA)]
-    pub(crate) value_size: ValueSizes,
+    /// [default: 256]
+    #[arg(long, visible_alias = "val-size", value_name = "BYTES", help_heading = DATA)]
+    pub(crate) value_size: Option<ValueSizes>,
     /// Write among keys that are not from graven-bench. With `kubernetes`, compact the history of any other keys.
     #[arg(long, help_heading = DATA)]
     pub(crate) allow_other_keys: bool,

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::driver::Ending;
+use super::embedded::EngineResults;
 use super::limit::{Cause, Limit, ThreadUsage};
 use super::plan::{End, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
@@ -17,6 +18,7 @@ use crate::client::Target;
 use crate::document::{FORMAT, VERSION};
 use crate::measure::machine::Machine;
 use crate::measure::{Latencies, Summary, Timeline, units};
+use crate::runner::series::{Point, Trend};
 
 pub(crate) const KIND: &str = "load";
 
@@ -62,6 +64,9 @@ impl Server {
 
     /// The line for the terminal.
     pub(crate) fn line(&self) -> String {
+        if self.endpoints.is_empty() {
+            return self.title();
+        }
         let name = self.name.as_ref().map_or(String::new(), |name| format!(" ({name})"));
         format!("server {} at {}{name}", self.version, self.endpoints.join(", "))
     }
@@ -136,7 +141,10 @@ impl Settings {
             (_, Some(count)) => format!("{count} parts, "),
             _ => String::new(),
         };
-        format!("{parts}{pace} on {}", units::counted_plain(*connections as u64, "connection"))
+        match connections {
+            0 => pace,
+            _ => format!("{parts}{pace} on {}", units::counted_plain(*connections as u64, "connection")),
+        }
     }
 }
 
@@ -172,9 +180,36 @@ pub(crate) struct Results {
     pub(crate) generator: Option<ThreadUsage>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) limit: Option<Limit>,
+    /// The requests that a cluster has completed in each second.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) completed: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) engine: Option<EngineResults>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trend: Option<Trend>,
 }
 
 impl Results {
+    /// The completed requests over time, without an incomplete last second. Older documents have none.
+    pub(super) fn rates(&self) -> Vec<Point> {
+        let point = |(second, count): (usize, &u64)| Point {
+            start: second as f64,
+            seconds: 1.0,
+            rate: *count as f64,
+        };
+        match &self.engine {
+            Some(engine) => Point::of(&engine.series, |it| it.calls),
+            None => self.completed.iter().enumerate().take(self.seconds as usize).map(point).collect(),
+        }
+    }
+
+    pub(super) fn find_trend(&mut self) {
+        self.trend = match &self.engine {
+            Some(engine) => Some(Trend::of_stores(&engine.series, |it| it.calls, 1)),
+            None => (!self.completed.is_empty()).then(|| Trend::of(&self.rates())),
+        };
+    }
+
     /// Whether there are several primary kinds and their counts add up to `requests`.
     pub(crate) fn kinds_add_up(&self) -> bool {
         let primary_kinds: Vec<u64> =
@@ -291,7 +326,9 @@ impl Document {
             Pace::Open { per_second, is_fixed } => (Some(per_second), is_fixed),
         };
         let (total, duration) = match plan.end {
-            End::Total(total) => (Some(total), None),
+            End::Total(total) => {
+                (Some(total), plan.job.as_ref().and_then(|job| job.max_time).map(|time| time.as_secs_f64()))
+            }
             End::After(duration) => (None, Some(duration.as_secs_f64())),
         };
         Document {
@@ -318,7 +355,7 @@ impl Document {
                 key_bytes: plan.key_bytes(),
                 distribution: format!("{:?}", plan.distribution).to_lowercase(),
                 value_bytes: plan.value_sizes.to_string(),
-                details: plan.kind.details(),
+                details: plan.details(),
                 seed: plan.seed,
                 part: Some(plan.part).filter(|part| *part != Part::WHOLE),
                 cluster: None,
@@ -335,6 +372,7 @@ impl Document {
                 kinds: stats
                     .kinds()
                     .enumerate()
+                    .filter(|(at, _)| plan.job.as_ref().is_none_or(|job| job.shares[*at] > 0.0))
                     .map(|(at, (name, timeline))| KindResults {
                         name: name.to_owned(),
                         aside: stats.secondary.contains(&at),
@@ -364,6 +402,9 @@ impl Document {
                 member: None,
                 generator: Some(stats.usage),
                 limit: None,
+                completed: stats.completed.clone(),
+                engine: None,
+                trend: None,
             },
         }
     }
@@ -428,7 +469,8 @@ impl Document {
     fn lag(&self) -> Option<(f64, f64)> {
         let Settings { rate, total, duration_seconds, .. } = self.load;
         let (rate, own_rate) = (rate?, self.load.own_rate()?);
-        let planned = total.map(|total| total as f64 / rate).or(duration_seconds)?;
+        let planned =
+            total.map(|total| total as f64 / rate).into_iter().chain(duration_seconds).reduce(f64::min)?;
         // Each thread draws the times of its own share of the total.
         let chance = total.map_or(0.0, |_| 3.0 * (planned * self.load.threads as f64 / own_rate).sqrt());
         (self.ending == Ending::Complete).then_some((self.results.seconds - planned, chance))
@@ -447,6 +489,7 @@ impl Document {
             Some(Cause::Clients) => "--clients is too low for",
             Some(Cause::Generator) => "the generator did not keep up with",
             Some(Cause::Machine) => "this machine did not keep up with",
+            _ if self.results.engine.is_some() => "the engine did not keep up with",
             _ => "the server did not keep up with",
         };
         Some(format!(
@@ -464,7 +507,8 @@ impl Document {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let empty = self.results.counts.iter().find(|count| count.what == EMPTY_READS);
         let empty = empty.map(|Count { what, count }| format!("{} {what}", units::number(*count as f64)));
-        self.lag_warning().into_iter().chain(empty).chain(self.pause_warning()).collect()
+        let remarks = self.results.engine.iter().flat_map(|engine| engine.remarks.clone());
+        self.lag_warning().into_iter().chain(empty).chain(remarks).chain(self.pause_warning()).collect()
     }
 
     pub(crate) fn lost_a_server(&self) -> bool {

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::keys::Distribution;
+use super::distribution::Distribution;
+use super::job::calls::JobCalls;
 use super::plan::Plan;
+use super::response;
+use super::schedule::{RngPurpose, random};
 use super::workload::{Put, RequestSource, Workload as _};
 use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
@@ -19,12 +22,18 @@ pub(super) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     // The load must not repeat these values, because a server that compresses would gain from it.
     let plan = Plan { distribution: Distribution::Sequential, seed: !plan.seed, ..plan.clone() };
     let mut puts = Put::new(RequestSource::new(&plan, 0, &Arc::default()));
-    let next_put = |message: &mut Vec<u8>| _ = puts.next(message, &mut Vec::new());
+    let preload = plan.job.as_ref().map(|job| job.preload(plan.key_space, 0));
+    let mut of_job = preload.map(|job| JobCalls::new(&job, random(plan.seed, 0, RngPurpose::Requests), 1));
+    let next_put = |message: &mut Vec<u8>| match &mut of_job {
+        Some(calls) => calls.encode_next(message),
+        None => _ = puts.next(message, &mut Vec::new()),
+    };
     let mut calls = FillCalls::new(plan.part.share(plan.key_space), next_put, Instant::now());
     let mut client = Client::connect(&plan.target, plan.connections.min(CLIENTS))?;
     while calls.unsent > 0 || !calls.rejected.is_empty() {
         drive(&mut client, CLIENTS, stop, None, &mut calls)?;
     }
+    plan.job.iter().for_each(|job| job.records.add_preload(plan.key_space, calls.first_revision));
     Ok(())
 }
 
@@ -36,12 +45,22 @@ struct FillCalls<F> {
     rejected: Vec<Vec<u8>>,
     accepted_at: Instant,
     resume_at: Instant,
+    /// The lowest of all puts.
+    first_revision: i64,
 }
 
 impl<F> FillCalls<F> {
     fn new(unsent: u64, next_put: F, now: Instant) -> FillCalls<F> {
         let sent = vec![Vec::new(); CLIENTS];
-        FillCalls { next_put, unsent, sent, rejected: Vec::new(), accepted_at: now, resume_at: now }
+        FillCalls {
+            next_put,
+            unsent,
+            sent,
+            rejected: Vec::new(),
+            accepted_at: now,
+            resume_at: now,
+            first_revision: i64::MAX,
+        }
     }
 }
 
@@ -64,7 +83,10 @@ impl<F: FnMut(&mut Vec<u8>)> CallSource for FillCalls<F> {
 
     fn done(&mut self, done: CallResult<'_>) -> Result<()> {
         match done.response {
-            Ok(_) => self.accepted_at = done.at,
+            Ok(response) => {
+                self.accepted_at = done.at;
+                self.first_revision = self.first_revision.min(response::revision(response).unwrap_or(0));
+            }
             Err(_) if done.is_backpressure() && done.at < self.accepted_at + MAX_BACKPRESSURE => {
                 self.rejected.push(std::mem::take(&mut self.sent[done.client]));
                 self.resume_at = done.at + BACKOFF;

@@ -1,5 +1,6 @@
 //! Key generation.
 
+use core::fmt::NumBuffer;
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,18 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::distribution::{Distribution, Skew, Zipf, ycsb_hash};
 use super::schedule::Part;
-
-/// How keys are chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Distribution {
-    /// In order, wrapping around at the end.
-    Sequential,
-    /// Each key with the same probability.
-    Uniform,
-    /// A few keys very often, most keys rarely (Zipf's law with exponent 0.99, as in YCSB).
-    Zipf,
-}
 
 /// The format of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -27,7 +18,17 @@ pub(crate) enum KeyFormat {
     Plain,
     /// Like Kubernetes objects: /registry/pods/NAMESPACE/NAME.
     Kubernetes,
+    /// YCSB's `user` and the hash of the number, padded to at least the size.
+    #[value(skip)]
+    Hashed,
+    /// The same with the number itself.
+    #[value(skip)]
+    Ordered,
 }
+
+pub(super) const YCSB_PREFIX: &str = "user";
+/// YCSB's zipfian distribution hashes this many ranks onto the keys.
+const SCRAMBLED_RANKS: u64 = 10_000_000_000;
 
 /// The prefix of all objects of Kubernetes.
 const REGISTRY: &str = "/registry/";
@@ -51,16 +52,13 @@ impl KeyFormat {
         into.clear();
         match self {
             // `write!` pads one character at a time, which is several times slower.
-            KeyFormat::Plain => {
-                let prefix = self.prefix(size);
-                into.extend_from_slice(prefix.as_bytes());
-                into.resize(size.max(prefix.len() + number.max(1).ilog10() as usize + 1), b'0');
-                let (mut rest, mut end) = (number, into.len());
-                while rest > 0 {
-                    end -= 1;
-                    into[end] += (rest % 10) as u8;
-                    rest /= 10;
-                }
+            KeyFormat::Plain | KeyFormat::Hashed | KeyFormat::Ordered => {
+                let number = if self == KeyFormat::Hashed { ycsb_hash(number) } else { number };
+                let mut buffer = NumBuffer::new();
+                let digits = number.format_into(&mut buffer).as_bytes();
+                into.extend_from_slice(self.prefix(size).as_bytes());
+                into.resize(size.saturating_sub(digits.len()).max(into.len()), b'0');
+                into.extend_from_slice(digits);
             }
             KeyFormat::Kubernetes => {
                 let name = number.wrapping_mul(NAME_FACTOR);
@@ -76,6 +74,7 @@ impl KeyFormat {
             KeyFormat::Plain if size >= PLAIN.len() + MIN_DIGITS => PLAIN,
             KeyFormat::Plain => "",
             KeyFormat::Kubernetes => REGISTRY,
+            KeyFormat::Hashed | KeyFormat::Ordered => YCSB_PREFIX,
         }
     }
 
@@ -85,6 +84,10 @@ impl KeyFormat {
             KeyFormat::Plain => {
                 let digits = key.strip_prefix(PLAIN.as_bytes()).filter(|digits| digits.len() >= MIN_DIGITS);
                 digits.unwrap_or(key).iter().all(u8::is_ascii_digit)
+            }
+            KeyFormat::Hashed | KeyFormat::Ordered => {
+                let digits = key.strip_prefix(YCSB_PREFIX.as_bytes());
+                digits.is_some_and(|digits| !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
             }
             KeyFormat::Kubernetes => {
                 let name = key.last_chunk::<16>().and_then(|name| str::from_utf8(name).ok());
@@ -102,13 +105,15 @@ impl KeyFormat {
 pub(crate) struct Keys {
     key_format: KeyFormat,
     size: usize,
-    space: u64,
+    pub(super) space: u64,
+    /// The key space, and the keys that were inserted after it.
+    count: u64,
     choice: Choice,
     part: Part,
 }
 
 #[derive(Clone)]
-enum Choice {
+pub(super) enum Choice {
     /// The counter is shared by all threads.
     Sequential(Arc<AtomicU64>),
     Uniform,
@@ -117,6 +122,20 @@ enum Choice {
         /// Coprime with the size of the key space, so multiplying by it maps distinct ranks to distinct keys.
         stride: u64,
     },
+    /// YCSB's zipfian distribution, over keys of which some do not exist yet.
+    Scrambled {
+        zipf: Zipf,
+        keys: u64,
+    },
+    Latest(Zipf),
+    Hotspot(Skew),
+    Exponential(Skew),
+}
+
+impl Choice {
+    pub(super) fn scrambled(keys: u64) -> Choice {
+        Choice::Scrambled { zipf: Zipf::new(SCRAMBLED_RANKS), keys }
+    }
 }
 
 impl Keys {
@@ -132,8 +151,32 @@ impl Keys {
             Distribution::Sequential => Choice::Sequential(counter.clone()),
             Distribution::Uniform => Choice::Uniform,
             Distribution::Zipf => Choice::Zipf { zipf: Zipf::new(space), stride: stride(space) },
+            Distribution::Latest => Choice::Latest(Zipf::new(space)),
+            Distribution::Hotspot => Choice::Hotspot(Skew::HOTSPOT),
+            Distribution::Exponential => Choice::Exponential(Skew::EXPONENTIAL),
         };
-        Keys { key_format, size, space, choice, part: Part::WHOLE }
+        Keys { key_format, size, space, count: space, choice, part: Part::WHOLE }
+    }
+
+    pub(super) fn with(self, choice: Choice) -> Keys {
+        Keys { choice, ..self }
+    }
+
+    /// The keys below `count` exist. As in YCSB, only some distributions choose those beyond the key space.
+    pub(super) fn grow(&mut self, count: u64) {
+        if count > self.count {
+            self.count = count;
+            if let Choice::Latest(zipf) = &mut self.choice {
+                *zipf = Zipf::new(count);
+            }
+        }
+    }
+
+    /// The size of the last key of the key space.
+    pub(super) fn bytes(&self) -> usize {
+        let mut key = Vec::new();
+        self.write(self.space - 1, &mut key);
+        key.len()
     }
 
     /// Leaves out the sequential keys of the other parts.
@@ -159,6 +202,15 @@ impl Keys {
                 let number = u128::from(zipf.rank(random)) * u128::from(*stride) % u128::from(self.space);
                 number as u64
             }
+            Choice::Scrambled { zipf, keys } => loop {
+                let number = ycsb_hash(zipf.rank(random)) % keys;
+                if number < self.count {
+                    break number;
+                }
+            },
+            Choice::Latest(zipf) => self.count - 1 - zipf.rank(random),
+            Choice::Hotspot(skew) => skew.hotspot(self.space, random),
+            Choice::Exponential(skew) => self.count - 1 - skew.exponential(self.space, self.count, random),
         }
     }
 
@@ -169,7 +221,12 @@ impl Keys {
 
     /// Replaces the contents of `into` with key `number`.
     pub(crate) fn write(&self, number: u64, into: &mut Vec<u8>) {
-        self.key_format.write(number % self.space, self.size, into);
+        self.write_any(number % self.space, into);
+    }
+
+    /// The same without wrapping around at the end of the key space.
+    pub(super) fn write_any(&self, number: u64, into: &mut Vec<u8>) {
+        self.key_format.write(number, self.size, into);
     }
 }
 
@@ -183,47 +240,6 @@ fn stride(space: u64) -> u64 {
         a
     };
     (from..).find(|stride| common_divisor(*stride, space) == 1).expect("a coprime number exists")
-}
-
-/// Draws Zipf-distributed ranks in constant time (Gray et al., "Quickly generating billion-record synthetic
-/// databases").
-#[derive(Clone, Copy, Debug)]
-struct Zipf {
-    space: f64,
-    alpha: f64,
-    zeta: f64,
-    eta: f64,
-}
-
-const THETA: f64 = 0.99;
-/// The zeta sum is exact up to this term. An integral approximates the rest closely enough.
-const MAX_EXACT_TERMS: u64 = 100_000;
-
-impl Zipf {
-    fn new(space: u64) -> Zipf {
-        let zeta = |n: u64| {
-            let exact: f64 = (1..=n.min(MAX_EXACT_TERMS)).map(|rank| (rank as f64).powf(-THETA)).sum();
-            let tail = |x: f64| x.powf(1.0 - THETA) / (1.0 - THETA);
-            exact + if n > MAX_EXACT_TERMS { tail(n as f64) - tail(MAX_EXACT_TERMS as f64) } else { 0.0 }
-        };
-        let (n, whole) = (space as f64, zeta(space));
-        let eta = (1.0 - (2.0 / n).powf(1.0 - THETA)) / (1.0 - zeta(2) / whole);
-        Zipf { space: n, alpha: 1.0 / (1.0 - THETA), zeta: whole, eta }
-    }
-
-    /// Rank 0 is the most popular.
-    fn rank(&self, random: &mut ChaCha8Rng) -> u64 {
-        let u: f64 = random.random();
-        let scaled = u * self.zeta;
-        if scaled < 1.0 {
-            return 0;
-        }
-        if scaled < 1.0 + 0.5f64.powf(THETA) {
-            return 1;
-        }
-        let rank = (self.space * (self.eta * u - self.eta + 1.0).powf(self.alpha)) as u64;
-        rank.min(self.space as u64 - 1)
-    }
 }
 
 #[cfg(test)]
@@ -272,9 +288,9 @@ mod tests {
         }
         let mut sorted: Vec<usize> = counts.values().copied().collect();
         sorted.sort_unstable_by(|a, b| b.cmp(a));
-        let zeta: f64 = (1..=space).map(|rank| (rank as f64).powf(-THETA)).sum();
+        let zeta: f64 = (1..=space).map(|rank| (rank as f64).powf(-0.99)).sum();
         for rank in [1, 2] {
-            let expected = count as f64 * (rank as f64).powf(-THETA) / zeta;
+            let expected = count as f64 * (rank as f64).powf(-0.99) / zeta;
             let found = sorted[rank - 1] as f64;
             assert!((found / expected - 1.0).abs() < 0.06, "rank {rank}: {found} of {expected}");
         }

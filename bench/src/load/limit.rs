@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::document::Document;
 use super::plan::{Kind, OPEN_CLIENTS};
 use crate::measure::units::{bytes, micros, number, percent};
+use crate::runner::limit::{self, Evidence};
 
 /// From this utilization on, a thread, a machine or a disk is saturated.
 const SATURATED: f64 = 0.8;
@@ -39,6 +40,8 @@ pub(crate) enum Cause {
     /// Of the server's cgroup.
     CpuQuota,
     Server,
+    /// A limit of this process's cgroup on I/O or on CPU time.
+    Cgroup,
 }
 
 /// The shares of one thread of the generator, from 0 to 1.
@@ -69,8 +72,32 @@ impl Limit {
         Limit::at_peak(document)
     }
 
+    pub(super) fn of_engine(document: &Document, evidence: &Evidence<'_>) -> Limit {
+        if document.load.rate.is_some() && document.failed() == 0 && document.keeps_up() {
+            return Limit { by: Cause::Rate, text: "the requested rate".to_owned() };
+        }
+        let (finding, device_share) = (evidence.finding(), evidence.total.device_share());
+        let (by, name) = match finding.limit {
+            limit::Limit::Cpu => (Cause::Machine, "the CPU".to_owned()),
+            limit::Limit::Cgroup => (Cause::Cgroup, "a cgroup".to_owned()),
+            limit::Limit::Stage => (Cause::Disk, "the disk".to_owned()),
+            _ if evidence.total.device.is_some() && device_share >= SATURATED => {
+                let text = format!(
+                    "the disk, which had requests for {} of the time",
+                    percent(device_share.min(1.0))
+                );
+                return Limit { by: Cause::Disk, text };
+            }
+            _ => (Cause::Clients, format!("perhaps --clients {}", document.load.clients)),
+        };
+        Limit { by, text: format!("{name}. {}", finding.reason) }
+    }
+
     /// The limit of a load that could not go faster.
     pub(super) fn at_peak(document: &Document) -> Limit {
+        if let (Some(_), Some(measured)) = (&document.results.engine, &document.results.limit) {
+            return measured.clone();
+        }
         let (by, text) = cause(document);
         Limit { by, text }
     }

@@ -10,11 +10,17 @@
 //! operations, which may span several calls ([`stm`], [`lease`]) or expect events on streams ([`watching`],
 //! [`kubernetes`]). The [`driver`] runs a scenario on one thread and records its [`Stats`](stats::Stats). [`run`] merges
 //! the threads' results into a [`document`], from which the table and the HTML page are rendered.
+//!
+//! A [`job`] describes operations on keys for any target, and verifies every value. [`ycsb`] makes one from properties,
+//! and [`embedded`] runs one on the engine.
 
 mod arguments;
+mod distribution;
 mod document;
 mod driver;
+pub(crate) mod embedded;
 mod fill;
+pub(crate) mod job;
 mod join;
 mod keys;
 mod kubernetes;
@@ -39,16 +45,17 @@ mod table;
 mod values;
 mod watching;
 mod workload;
+mod ycsb;
 
 use std::time::{Duration, SystemTime};
 
 pub(crate) use arguments::{
-    Files, Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
-    rate,
+    Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments, rate,
 };
+pub(crate) use distribution::{Distribution, Lengths};
 pub(crate) use document::{Count, Document, Ending, KIND, Results, Server};
 pub(crate) use join::join;
-pub(crate) use keys::{Distribution, KeyFormat};
+pub(crate) use keys::{KeyFormat, Keys};
 pub(crate) use kubernetes::Cluster;
 pub use kubernetes::control_plane_writes;
 pub(crate) use lease::LeaseLoad;
@@ -59,15 +66,16 @@ pub(crate) use plan::{End, Kind, OPEN_CLIENTS, Pace, Plan, range_options};
 pub(crate) use process::Process;
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
 pub(crate) use run::{measure, measure_during, run};
-pub(crate) use schedule::Part;
 pub(crate) use snapshot::SnapshotLoad;
 pub(crate) use stats::Trace;
 pub(crate) use stm::StmLoad;
-pub(crate) use values::{ValueSizes, renew};
+pub(crate) use values::ValueSizes;
 pub(crate) use watching::{
     STAMP_BYTES, WATCH_LATENCY_RATE, WatchGetArguments, WatchOptions, watch_latency_default,
 };
 pub(crate) use workload::ReadOptions;
+pub(crate) use ycsb::YcsbArguments;
+pub use ycsb::ycsb_rates;
 
 use crate::measure::Timeline;
 use crate::measure::report::Page;

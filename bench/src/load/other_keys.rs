@@ -1,14 +1,17 @@
 //! Checks that a load does not write among the keys of an application, nor compact their history.
 //!
-//! Keys from earlier loads are recognized by their names, so a load can be repeated on the same server.
+//! Keys from earlier loads are recognized by their names, and those of YCSB also by their values, so
+//! a load can be repeated on the same server.
 
 use std::time::Instant;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
+use api::mvccpb::KeyValue;
 use prost::Message;
 use server_base::prefix::end_of;
 
-use super::plan::Plan;
+use super::job::values::Values;
+use super::plan::{Kind, Plan};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
@@ -16,6 +19,7 @@ use crate::measure::Stop;
 
 /// etcd counts all remaining keys for each page, so pages are large.
 const PAGE_KEYS: i64 = 50_000;
+const PAGE_VALUES: i64 = 200;
 
 /// Reads the names of all keys below the load's prefix, or between its first and last key if it has no prefix.
 ///
@@ -27,12 +31,14 @@ pub(super) fn check(plan: &Plan, stop: &Stop) -> Result<()> {
         plan.key_format.write(number, plan.key_size, &mut key);
         key
     };
-    let (is_ours, remedy) = (&mut |key: &[u8]| plan.key_format.generates(key), "other --keys");
+    let is_ours = &mut |key: &[u8]| plan.key_format.generates(key);
+    let remedy = if matches!(plan.kind, Kind::Ycsb { .. }) { "--engine" } else { "other --keys" };
     match plan.key_format.prefix(plan.key_size) {
         "" => {
             let (first, last) = (key(0), key(plan.key_space - 1));
             let place = format!("from {} to {}", first.escape_ascii(), last.escape_ascii());
-            Scan { is_ours, remedy, next: Some(first), end: successor(&last), place }.run(plan, stop)
+            Scan { is_ours, remedy, next: Some(first), end: successor(&last), place, reads_values: false }
+                .run(plan, stop)
         }
         prefix => check_prefix(plan, prefix, remedy, stop, is_ours),
     }
@@ -47,7 +53,8 @@ pub(super) fn check_prefix(
     is_ours: &mut dyn FnMut(&[u8]) -> bool,
 ) -> Result<()> {
     let (next, end) = (Some(prefix.into()), end_of(prefix.as_bytes()));
-    Scan { is_ours, remedy, next, end, place: format!("below {prefix}") }.run(plan, stop)
+    let reads_values = matches!(plan.kind, Kind::Ycsb { .. });
+    Scan { is_ours, remedy, next, end, place: format!("below {prefix}"), reads_values }.run(plan, stop)
 }
 
 /// For a load that compacts or defragments the whole store. Fails with [`Error::Usage`] if there is any key that does
@@ -86,6 +93,8 @@ struct Scan<'a> {
     end: Vec<u8>,
     /// The range and the endpoint, for messages.
     place: String,
+    /// An application may well have a key such as `user42`.
+    reads_values: bool,
 }
 
 impl Scan<'_> {
@@ -101,8 +110,8 @@ impl CallSource for Scan<'_> {
         let request = RangeRequest {
             key: key.into(),
             range_end: self.end.clone().into(),
-            limit: PAGE_KEYS,
-            keys_only: true,
+            limit: if self.reads_values { PAGE_VALUES } else { PAGE_KEYS },
+            keys_only: !self.reads_values,
             ..RangeRequest::default()
         };
         message.extend(request.encode_to_vec());
@@ -119,7 +128,10 @@ impl CallSource for Scan<'_> {
         };
         let response = done.response.map_err(|failure| unreadable(failure))?;
         let page = RangeResponse::decode(response).map_err(|error| unreadable(&error))?;
-        if let Some(other) = page.kvs.iter().find(|kv| !(self.is_ours)(&kv.key)) {
+        let has_our_value =
+            |kv: &KeyValue| !kv.value.is_empty() && Values::OF_CLUSTERS.is_right(&kv.key, &kv.value);
+        let is_other = |kv: &&KeyValue| !(self.is_ours)(&kv.key) || (self.reads_values && !has_our_value(kv));
+        if let Some(other) = page.kvs.iter().find(is_other) {
             return Err(Error::Usage(format!(
                 "the load would write {place}, where the key \"{}\" is not from graven-bench; use a test cluster or \
                  {remedy}, or give --allow-other-keys",

@@ -7,6 +7,7 @@ use crate::measure::report::{
     Block, Curve, Fact, Figure, HeatMap, Line, Lines, Page, Percentiles, Section, Verdict,
 };
 use crate::measure::{Align, Table, Timeline, Tone, units};
+use crate::runner::series;
 
 /// A page with the key results, the percentiles, and their course over time.
 pub(super) fn page(document: &Document) -> Page {
@@ -19,6 +20,9 @@ pub(super) fn page(document: &Document) -> Page {
     reasons.extend(document.error_text());
     let warnings = document.warnings();
     reasons.extend(warnings.clone());
+    let trend = results.trend.clone().unwrap_or_default();
+    reasons.extend(trend.falls.iter().map(|fall| format!("The rate fell {}.", fall.time_text())));
+    reasons.extend(results.limit.iter().map(|limit| format!("Limit: {}", limit.text)));
     if failed > 0 {
         reasons.push(format!("{} failed", units::counted(failed as usize, "request")));
     }
@@ -26,7 +30,7 @@ pub(super) fn page(document: &Document) -> Page {
     let is_missed = search.is_some_and(|search| search.rate.is_none());
     let tone = if (document.error_text().is_some() || is_missed) && !is_interrupted {
         Tone::Bad
-    } else if is_interrupted || failed > 0 || !warnings.is_empty() {
+    } else if is_interrupted || failed > 0 || !warnings.is_empty() || !trend.falls.is_empty() {
         Tone::Warn
     } else {
         Tone::Good
@@ -42,14 +46,15 @@ pub(super) fn page(document: &Document) -> Page {
             Fact::new("longest", units::micros(summary.max_us)),
         ],
     };
+    let at = match &document.server.endpoints[..] {
+        [] => String::new(),
+        endpoints => format!(" at {}", endpoints.join(", ")),
+    };
     let mut facts = vec![
         Fact::new("load", table::describe(load)),
-        Fact::new(
-            "server",
-            format!("{} at {}", document.server.title(), document.server.endpoints.join(", ")),
-        ),
+        Fact::new("target", format!("{}{at}", document.server.title())),
         Fact::new("client", table::client(document))
-            .why("the load generator competes with a local server for CPU"),
+            .why("the load generator competes with a local target for CPU"),
     ];
     facts.extend(table::process(document).map(|process| Fact::new("server process", process)));
     for line in table::others(results) {
@@ -65,7 +70,7 @@ pub(super) fn page(document: &Document) -> Page {
         sections.insert(1, Section::new("setup", "What was measured").with(std::mem::take(&mut facts)));
     }
     Page {
-        title: format!("{} at {}", load.name, document.server.endpoints.join(", ")),
+        title: format!("{}{}", load.name, if at.is_empty() { " on the engine" } else { &at }),
         subtitle: format!("{}, {}", document.server.title(), document.load.pace()),
         verdict: Some(verdict),
         facts,
@@ -133,13 +138,32 @@ fn over_time(document: &Document) -> Section {
     if all.is_empty() {
         return section.with("No request succeeded.");
     }
-    section = section.with(Figure::new("Latency over time", HeatMap { timeline: all, ..HeatMap::default() }));
-    let throughput =
-        Lines { x: "seconds".to_owned(), unit: "requests/s".to_owned(), lines, ..Lines::default() };
-    section.with(
-        Figure::new("Requests started per second", throughput)
-            .caption("The last second is usually incomplete."),
-    )
+    let falls = results.trend.iter().flat_map(|trend| &trend.falls);
+    let spans = Vec::from_iter(falls.map(|fall| fall.span(results.seconds)));
+    let points = Vec::from_iter(results.rates().iter().map(|it| (it.start + it.seconds / 2.0, it.rate)));
+    let chart = |lines| Lines {
+        x: "seconds".to_owned(),
+        unit: "requests/s".to_owned(),
+        lines,
+        spans: spans.clone(),
+        ..Lines::default()
+    };
+    let has_rates = points.len() > 1;
+    if has_rates {
+        let completed = vec![Line { name: "all".to_owned(), points }];
+        section = section.with(Figure::new("Requests completed per second", chart(completed)));
+    }
+    if !has_rates || lines.len() > 1 {
+        let caption = "The last second is usually incomplete.";
+        section = section.with(Figure::new("Requests started per second", chart(lines)).caption(caption));
+    }
+    section = section.with(Figure::new("Latency over time", HeatMap { timeline: all, spans: spans.clone() }));
+    if let Some(series @ [first, ..]) = results.engine.as_ref().map(|engine| &engine.series[..]) {
+        section
+            .blocks
+            .extend(series::figures(series, first.start, &spans, None).into_iter().map(Block::from));
+    }
+    section
 }
 
 fn failures(document: &Document) -> Option<Section> {

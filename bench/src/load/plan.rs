@@ -3,12 +3,18 @@
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
 use server_base::prefix;
 
 use super::arguments::{Files, LoadArguments, MixedArguments, RangeArguments, TxnMixedArguments};
-use super::keys::{Distribution, KeyFormat};
+use super::distribution::{Distribution, Lengths};
+use super::embedded::{self, EngineArguments};
+use super::job::calls::MAX_BATCH;
+use super::job::values::Values;
+use super::job::{Action, Job};
+use super::keys::{KeyFormat, Keys};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
 use super::process::Process;
@@ -23,12 +29,15 @@ use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
 use crate::measure::units;
+use crate::runner::counters::memory_bytes;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
 pub(crate) const OPEN_CLIENTS: usize = 10_000;
 const DURATION: Duration = Duration::from_secs(10);
+const WARM_UP: Duration = Duration::from_secs(1);
 const KEY_BYTES: usize = 16;
 const KEY_SPACE: u64 = 100_000;
+const VALUE_SIZES: ValueSizes = ValueSizes { min: 256, max: 256, are_pods: false };
 
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
@@ -68,6 +77,9 @@ pub(crate) enum Kind {
         page: u32,
     },
     Replay(ReplayLoad),
+    Ycsb {
+        details: String,
+    },
 }
 
 impl Kind {
@@ -92,6 +104,7 @@ impl Kind {
             Kind::Kubernetes(_) => Kind::KUBERNETES,
             Kind::List { .. } => "list",
             Kind::Replay(_) => Kind::REPLAY,
+            Kind::Ycsb { .. } => "ycsb",
         }
     }
 
@@ -127,6 +140,7 @@ impl Kind {
             Kind::Kubernetes(cluster) => vec![cluster.details()],
             Kind::List { page } => vec![format!("pages of {page}")],
             Kind::Replay(load) => vec![load.details()],
+            Kind::Ycsb { details } => vec![details.clone()],
         };
         if let Some(options) = self.read_options() {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
@@ -172,7 +186,7 @@ impl Kind {
     fn writes_key_space(&self) -> bool {
         match self {
             Kind::Put | Kind::TxnPut { .. } | Kind::Stm(_) | Kind::Watch(_) | Kind::WatchLatency(_) => true,
-            Kind::Replay(_) | Kind::Kubernetes(_) => true,
+            Kind::Replay(_) | Kind::Kubernetes(_) | Kind::Ycsb { .. } => true,
             Kind::TxnMixed { reads, .. } | Kind::Mixed { reads, .. } => *reads < 1.0,
             Kind::Lease(load) => load.keys_per_lease > 0,
             Kind::Snapshot(load) => load.puts.is_some(),
@@ -243,6 +257,10 @@ pub(crate) struct Plan {
     /// Whether the load first checks that it does not write among the keys of an application.
     pub(crate) checks_other_keys: bool,
     pub(crate) files: Files,
+    /// The operations of `ycsb`, of a load with batches, and of any load on the engine.
+    pub(crate) job: Option<Job>,
+    /// It replaces `target`.
+    pub(crate) engine: Option<EngineArguments>,
 }
 
 fn usage<T>(message: impl Display) -> Result<T> {
@@ -252,12 +270,113 @@ fn usage<T>(message: impl Display) -> Result<T> {
 impl Plan {
     /// Fails with [`Error::Usage`] if the flags conflict.
     pub(crate) fn new(kind: Kind, arguments: &LoadArguments) -> Result<Plan> {
+        let plan = Plan::without_job(kind, arguments)?;
+        match (&plan.engine, arguments.batch) {
+            (None, 1) => Ok(plan),
+            (engine, _) => {
+                let job =
+                    plan.job_of_keys(if engine.is_some() { "--engine" } else { "--batch" }, arguments)?;
+                plan.with_job(job)
+            }
+        }
+    }
+
+    /// `flag` is the one that needs a job.
+    fn job_of_keys(&self, flag: &str, arguments: &LoadArguments) -> Result<Job> {
+        let (reads, operations) = match self.kind {
+            Kind::Put => (0.0, None),
+            Kind::Range(_) => (1.0, None),
+            Kind::Mixed { reads, .. } => (reads, None),
+            Kind::TxnPut { operations } => (0.0, Some(operations)),
+            Kind::TxnMixed { operations, reads, .. } => (reads, Some(operations)),
+            _ => return usage(format_args!("{flag} cannot be used with {}: leave it out", self.kind.name())),
+        };
+        let options = self.kind.read_options().cloned().unwrap_or_default();
+        let has_batches = arguments.batch > 1 || operations > Some(1);
+        let unsupported = [
+            (options.count_only, "--count-only"),
+            (options.keys_only, "--keys-only"),
+            (options.newest_first, "--newest-first"),
+            (options.serializable && self.engine.is_none(), "--serializable"),
+            (self.value_sizes.are_pods, "--value-size pods"),
+            (options.fixed.is_some() && has_batches, "KEY and batches"),
+        ];
+        if let Some((_, other)) = unsupported.into_iter().find(|(is_given, _)| *is_given) {
+            return usage(format_args!("{flag} cannot be used with {other}: leave one out"));
+        }
+        if operations.is_some() && arguments.batch > 1 {
+            return usage("--batch cannot be used with transactions: give --operations");
+        }
+        let sizes = Lengths::uniform(self.value_sizes.min as u64, self.value_sizes.max as u64);
+        let mut job = self.new_job(self.keys(&Arc::default()), sizes, arguments);
+        job.shares = [0.0, 1.0 - reads, 0.0, 0.0, 0.0];
+        job.shares[if options.fixed.is_some() { Action::Scan } else { Action::Read } as usize] = reads;
+        let limit = if options.limit == 0 { u64::MAX } else { options.limit };
+        job.scan_keys = Lengths::uniform(limit, limit);
+        job.range = options.fixed.map(|(key, end)| {
+            let end = if end.is_empty() { [&key[..], b"\0"].concat() } else { end };
+            (key, end)
+        });
+        if let Some(operations) = operations {
+            (job.batch, job.is_consecutive) = (operations as usize, true);
+            job.names = &["txn range", "txn put", "insert", "txn range", "read-modify-write"];
+        }
+        Ok(job)
+    }
+
+    pub(super) fn new_job(&self, keys: Keys, field_bytes: Lengths, arguments: &LoadArguments) -> Job {
+        let salt = if self.engine.is_some() { self.seed } else { Values::OF_CLUSTERS.salt };
+        Job { batch: arguments.batch as usize, ..Job::new(keys, field_bytes, salt) }
+    }
+
+    pub(super) fn with_job(mut self, job: Job) -> Result<Plan> {
+        let copies = if self.engine.is_some() { embedded::VALUE_COPIES } else { 2 };
+        let in_flight = (self.clients as u64 * copies).saturating_mul(job.batch as u64 * job.record_bytes());
+        if self.engine.is_some() {
+            embedded::check(&self, &job)?;
+        } else if self.part != Part::WHOLE {
+            return usage("--part cannot be used with --batch: use txn-put or txn-mixed");
+        } else if job.batch > MAX_BATCH {
+            return usage(format_args!(
+                "--batch {} is more than the {MAX_BATCH} of etcd's transactions",
+                job.batch
+            ));
+        }
+        if in_flight > memory_bytes() / 2 {
+            return usage(
+                "--clients times --batch times --value-size would take over half of the memory: lower one",
+            );
+        }
+        // Only values that the job has written can be verified.
+        let reads = job.has(Action::Read) || job.has(Action::Scan) || matches!(self.kind, Kind::Ycsb { .. });
+        self.fills |= reads;
+        Ok(Plan { job: Some(job), ..self })
+    }
+
+    pub(super) fn keys(&self, counter: &Arc<AtomicU64>) -> Keys {
+        Keys::new(self.key_format, self.key_size, self.key_space, self.distribution, counter)
+            .of_part(self.part)
+    }
+
+    pub(super) fn without_job(kind: Kind, arguments: &LoadArguments) -> Result<Plan> {
+        let engine = Some(arguments.engine.clone()).filter(|it| it.engine.is_some());
         let connections = arguments.connections as usize;
         let part = arguments.part.unwrap_or(Part::WHOLE);
-        if (arguments.find_rate || arguments.part.is_some()) && !kind.has_single_calls() {
+        let is_ycsb = matches!(kind, Kind::Ycsb { .. });
+        if (arguments.find_rate && !is_ycsb || arguments.part.is_some()) && !kind.has_single_calls() {
             return usage(
                 "--part and --find-rate need one of the loads put, range, mixed, txn-put and txn-mixed",
             );
+        }
+        let options = kind.read_options();
+        if arguments.fill && !(is_ycsb || kind.has_single_calls() || options.is_some()) {
+            return usage(format_args!("--fill cannot be used with {}: leave it out", kind.name()));
+        }
+        if arguments.fill
+            && engine.is_none()
+            && options.is_some_and(|it| it.fixed.as_ref().is_some_and(|it| it.0 != [0]))
+        {
+            return usage("--fill writes the key space, but KEY selects other keys; leave one out");
         }
         if arguments.total.is_some_and(|total| total < part.count) {
             return usage(format_args!("--part {part} needs a --total of at least {}", part.count));
@@ -270,6 +389,10 @@ impl Plan {
         };
         let clients = match (arguments.clients, pace) {
             (Some(clients), _) => clients as usize,
+            (None, Pace::Closed) if engine.is_some() => arguments.threads as usize,
+            (None, Pace::Open { .. }) if engine.is_some() => {
+                embedded::OPEN_CLIENTS.max(arguments.threads as usize)
+            }
             (None, Pace::Closed) => connections,
             (None, Pace::Open { .. }) => OPEN_CLIENTS.max(connections),
         };
@@ -280,7 +403,7 @@ impl Plan {
             ));
         }
         let threads = arguments.threads as usize;
-        if threads > connections {
+        if threads > connections && engine.is_none() {
             return usage(format_args!(
                 "--threads {threads} is more than --connections {connections}: each thread needs its own connection"
             ));
@@ -312,8 +435,9 @@ impl Plan {
             (None, duration) => End::After(duration.unwrap_or(DURATION)),
         };
         arguments.files.check_beside([])?;
-        let fills = kind.read_options().is_some_and(|options| options.fill);
-        let checks_other_keys = (fills || kind.writes_key_space()) && !arguments.allow_other_keys;
+        let fills = arguments.fill;
+        let writes = fills || arguments.batch > 1 || kind.writes_key_space();
+        let checks_other_keys = writes && !arguments.allow_other_keys;
         let plan = Plan {
             kind,
             target: arguments.servers.target()?,
@@ -328,18 +452,20 @@ impl Plan {
             part,
             start_at: arguments.start_at,
             max_p99: arguments.p99,
-            warm_up: arguments.warm_up,
+            warm_up: arguments.warm_up.unwrap_or(WARM_UP),
             key_format: arguments.keys,
             key_size,
             key_space,
-            distribution: arguments.distribution,
-            value_sizes: arguments.value_size,
+            distribution: arguments.distribution.unwrap_or(Distribution::Uniform),
+            value_sizes: arguments.value_size.unwrap_or(VALUE_SIZES),
             // Short enough to type, and exact in every reader of JSON.
             seed: arguments.seed.unwrap_or_else(|| RandomState::new().hash_one(0) >> 32),
             fills,
             checks_other_keys,
             trace: None,
             files: arguments.files.clone(),
+            job: None,
+            engine,
         };
         if let Some(process) = plan.process {
             let ports: Vec<u16> = plan.target.endpoints.iter().map(|endpoint| endpoint.port).collect();
@@ -422,6 +548,13 @@ impl Plan {
         }
     }
 
+    /// The options specific to the load, as text.
+    pub(super) fn details(&self) -> String {
+        let job = self.job.as_ref().filter(|job| job.batch > 1 && !job.is_consecutive);
+        let parts = [Some(self.kind.details()), job.map(|job| format!("batches of {}", job.batch))];
+        Vec::from_iter(parts.into_iter().flatten().filter(|part| !part.is_empty())).join(", ")
+    }
+
     /// The actual size of a key.
     pub(crate) fn key_bytes(&self) -> usize {
         let mut key = Vec::new();
@@ -446,9 +579,6 @@ pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
         }
         Some((key, end)) if !end.is_empty() && *end != [0] && end <= key => {
             return usage("the range ends before it begins: give KEY and then a larger RANGE_END");
-        }
-        Some(_) if arguments.read_flags.fill => {
-            return usage("--fill writes the key space, but KEY selects other keys; leave one out");
         }
         _ => {}
     }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant, SystemTime};
 use super::arguments::Files;
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{Driver, ThreadResult, ThreadShare};
+use super::embedded::{Session, open_graven};
 use super::fill::fill;
+use super::job::calls::JobCalls;
 use super::kubernetes::{ControlPlane, Listing};
 use super::lease::Leases;
 use super::login::Logins;
@@ -17,7 +19,7 @@ use super::plan::{End, Kind, Plan};
 use super::process::ProcessMonitor;
 use super::replay::Replay;
 use super::scenario::{Scenario, SingleCalls};
-use super::schedule::{self, Clock, Part, time_until};
+use super::schedule::{self, Clock, Part, RngPurpose, time_until};
 use super::search::find_rate;
 use super::snapshot::{self, BackgroundPuts, SnapshotLoad, Streams};
 use super::stats::{LiveLatencies, Stats};
@@ -43,13 +45,16 @@ const METER_LEAD: Duration = Duration::from_secs(5);
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     let mut progress = Progress::new(1);
-    let mut measure =
-        |stage: &str, plan: &Plan| measure_as(Some(stage), plan, &stop, &mut progress, &mut |_| {});
+    let mut session = plan.engine.as_ref().map(|_| Session::open(plan, &mut open_graven)).transpose()?;
+    let mut measure = |stage: &str, plan: &Plan| match &mut session {
+        Some(session) => session.measure(stage, plan),
+        None => measure_as(Some(stage), plan, &stop, &mut progress, &mut |_| {}),
+    };
     let document = match plan.max_p99 {
         Some(bound) => find_rate(plan, bound, measure)?,
         None => measure(plan.kind.name(), plan)?,
     };
-    drop(progress);
+    drop((progress, session));
     document.print();
     let Files { json, html, hdr } = &plan.files;
     write_files(&document, json.as_deref(), html.as_deref())?;
@@ -150,6 +155,7 @@ fn measure_as(
     document.load.cluster = cluster;
     document.pauses = pauses;
     document.explain(meter);
+    document.results.find_trend();
     Ok(document)
 }
 
@@ -314,7 +320,8 @@ fn thread(
         plan.thread_position(number),
     );
     let clients = share(plan.clients);
-    let part = ThreadShare { clients, end, trace: plan.trace.clone(), arrivals };
+    let max_time = plan.job.as_ref().and_then(|job| job.max_time);
+    let part = ThreadShare { clients, end, max_time, trace: plan.trace.clone(), arrivals };
     let source = || RequestSource::new(plan, number, counter);
     let client = &mut client;
     match &plan.kind {
@@ -336,6 +343,10 @@ fn thread(
         _ => {}
     }
     let clock = ready()?;
+    if let Some(job) = &plan.job {
+        let calls = JobCalls::new(job, schedule::random(plan.seed, number, RngPurpose::Requests), clients);
+        return drive(client, calls, part, clock, stop, shown);
+    }
     match &plan.kind {
         Kind::Lease(load) => drive(
             client,

@@ -38,11 +38,18 @@ pub(crate) struct Stats {
     pub(crate) streamed: Option<Streamed>,
     /// That of the busiest thread.
     pub(crate) usage: ThreadUsage,
+    /// The primary successes that have ended in each second.
+    pub(super) completed: Vec<u64>,
 }
 
 impl Stats {
     pub(crate) fn new(kinds: &[&'static str]) -> Stats {
         Stats { kinds: kinds.iter().map(|name| (*name, Timeline::new())).collect(), ..Stats::default() }
+    }
+
+    /// Takes the timelines of the first kinds.
+    pub(super) fn of(kinds: &[&'static str], timelines: Vec<Timeline>, duration: Duration) -> Stats {
+        Stats { kinds: kinds.iter().copied().zip(timelines).collect(), duration, ..Stats::default() }
     }
 
     /// Records a success. Times are relative to the start of the measurement.
@@ -61,6 +68,7 @@ impl Stats {
         self.kinds[kind].1.record_many_at(started, latency, count);
         if self.headline.is_none_or(|headline| headline == kind) && !self.secondary.contains(&kind) {
             self.recent.record_many(latency, count);
+            add_at(&mut self.completed, completed_at.as_secs() as usize, count);
         }
         self.duration = self.duration.max(completed_at);
     }
@@ -104,6 +112,11 @@ impl Stats {
         for (text, count) in &other.failures {
             self.add_failures(text, *count);
         }
+        other
+            .completed
+            .iter()
+            .enumerate()
+            .for_each(|(second, count)| add_at(&mut self.completed, second, *count));
         self.usage = self.usage.busier(other.usage);
         self.wrong += other.wrong;
         self.lost_connections += other.lost_connections;
@@ -157,6 +170,11 @@ impl Stats {
         self.primary().for_each(|timeline| all.merge(timeline.total()));
         all
     }
+}
+
+pub(super) fn add_at(counts: &mut Vec<u64>, index: usize, count: u64) {
+    counts.resize(counts.len().max(index + 1), 0);
+    counts[index] = counts[index].saturating_add(count);
 }
 
 /// One load thread's latencies for the progress line. It only hands off its samples, and the main thread computes the

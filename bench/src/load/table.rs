@@ -63,10 +63,14 @@ pub(super) fn process(document: &Document) -> Option<String> {
 
 /// One line for each result that is specific to the load.
 pub(super) fn others(results: &Results) -> Vec<String> {
-    let mut lines = Vec::new();
-    if let Some(limit) = &results.limit {
-        lines.push(format!("limit: {}", limit.text));
-        lines.push(format!("compression: {}", Activity::compression(results.member.as_ref())));
+    let mut lines = Vec::from_iter(results.trend.iter().flat_map(|trend| trend.lines("requests/s")));
+    lines.extend(results.limit.iter().map(|limit| format!("limit: {}", limit.text)));
+    match &results.engine {
+        Some(engine) => lines.extend(engine.lines()),
+        None if results.limit.is_some() => {
+            lines.push(format!("compression: {}", Activity::compression(results.member.as_ref())));
+        }
+        None => {}
     }
     if let Some(stages) = &results.stages {
         lines.push(format!("serial CPU per write: {}", stages.times()));
@@ -105,6 +109,7 @@ pub(super) fn client(document: &Document) -> String {
     let Settings { client, threads, seed, joined_parts, .. } = &document.load;
     let seed = if joined_parts.is_some() { String::new() } else { format!(", seed {seed}") };
     let threads = units::counted_plain(*threads as u64, "thread");
+    let client = if document.results.engine.is_some() { "with the engine" } else { client };
     format!(
         "{client}, {threads}, {} of CPU {}{seed}",
         units::micros(document.results.client_cpu_us),

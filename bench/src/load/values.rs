@@ -6,6 +6,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::manifests::{Manifests, POD_BYTES, RUNNING};
+use crate::measure::parse_bytes;
 
 /// An inclusive range of value sizes, all equally likely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +26,15 @@ impl FromStr for ValueSizes {
         }
         let wrong = || "give a number of bytes, or a range such as 64-1024, or pods".to_owned();
         let (min, max) = text.split_once('-').unwrap_or((text, text));
-        let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
+        let whole = |bytes: f64| (bytes.fract() == 0.0).then_some(bytes as usize);
+        let number =
+            |text: &str| text.parse().ok().or_else(|| parse_bytes(text).and_then(whole)).ok_or_else(wrong);
         let sizes = ValueSizes { min: number(min)?, max: number(max)?, are_pods: false };
         if sizes.min > sizes.max {
             return Err(wrong());
         }
-        if sizes.max > NOISE_BYTES {
-            return Err(format!("no value may be larger than {NOISE_BYTES} bytes"));
+        if sizes.max > MAX_VALUE_BYTES {
+            return Err(format!("no value may be larger than {MAX_VALUE_BYTES} bytes"));
         }
         Ok(sizes)
     }
@@ -44,7 +47,7 @@ impl std::fmt::Display for ValueSizes {
 }
 
 /// Larger than any request that a server accepts, and not a multiple of a common size, so that values differ.
-const NOISE_BYTES: usize = (4 << 20) + 61;
+pub(super) const MAX_VALUE_BYTES: usize = (4 << 20) + 61;
 
 /// Generated pods, or incompressible values that are sliced from one random buffer.
 pub(crate) struct Values {
@@ -64,7 +67,7 @@ struct Pods {
 impl Values {
     pub(crate) fn new(sizes: ValueSizes, mut random: ChaCha8Rng) -> Values {
         // A small buffer stays in the CPU cache, but large values need a large one.
-        let bytes = (sizes.max * 4).next_power_of_two().clamp(64 << 10, NOISE_BYTES) + 61;
+        let bytes = (sizes.max * 4).next_power_of_two().clamp(64 << 10, MAX_VALUE_BYTES) + 61;
         let mut noise = vec![0; bytes];
         random.fill(&mut noise[..]);
         let pods = || Pods { manifests: Manifests::new(random.random()), count: 0, last: Vec::new() };

@@ -7,7 +7,6 @@ pub mod cpu;
 mod device_counter;
 mod direct_io;
 pub mod disks;
-pub mod fio;
 pub mod guard;
 pub mod hdr_log;
 mod latencies;

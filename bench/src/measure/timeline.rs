@@ -51,7 +51,7 @@ impl Timeline {
     /// Records `count` equal samples.
     pub(crate) fn record_many_at(&mut self, since_start: Duration, latency: Duration, count: u64) {
         self.total.record_many(latency, count);
-        let index = (since_start.as_nanos() / self.interval.as_nanos()) as usize;
+        let index = (since_start.as_nanos() as u64 / (self.interval.as_nanos() as u64).max(1)) as usize;
         while self.closed.len() + self.open.len() <= index {
             self.extend();
         }

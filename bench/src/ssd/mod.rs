@@ -5,39 +5,32 @@
 //! |---|---|
 //! | `run` | the order of the stages; start here |
 //! | `plan` | the bounds on space, memory and writes that follow from the flags |
-//! | `ceilings`, `test_files` | the device without the engine |
-//! | `commits`, `reads` | the device through the engine |
-//! | `values` | values that can be verified |
-//! | `session`, `callers`, `usage` | the stores, the threads of one measurement, and the kernel's counters meanwhile |
-//! | `limit` | what kept a rate from being higher |
+//! | `ceilings`, `test_files`, `aio` | the device without the engine |
+//! | `stores` | the device through the engine: aged stores, and the jobs on them |
 //! | `report`, `page` | the results |
-//! | `bus_error` | the cleanup after a mapped page could not be read |
+//!
+//! The `runner` makes all measurements, and names their limits.
 
-mod bus_error;
-mod callers;
+mod aio;
 mod ceilings;
-mod commits;
-mod limit;
 pub mod page;
 mod plan;
-mod reads;
 pub mod report;
 mod run;
 mod session;
+mod stores;
 mod test_files;
-mod usage;
-mod values;
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 pub use report::text;
 pub use run::run;
 
 use crate::measure::{parse_bytes, parse_duration};
-use crate::ssd::values::HEADER_BYTES;
 
 pub(crate) const MIN_SPACE_BYTES: u64 = 64 << 20;
 pub(crate) const MIN_WRITE_BYTES: u64 = 1 << 30;
@@ -54,12 +47,15 @@ pub struct Arguments {
     #[arg(long, value_name = "SIZE", value_delimiter = ',', value_parser = value_size)]
     #[arg(default_value = "256,4KiB,64KiB")]
     pub(crate) value_size: Vec<u64>,
-    /// Commit to this many stores, up to 64 [default: as many as raise the rate].
+    /// Commit to this many stores, up to 64 [default: one for each CPU, up to 16].
     #[arg(long, value_name = "COUNT", value_parser = stores)]
     pub(crate) stores: Option<usize>,
-    /// Use this many threads for each store, up to 1024 [default: as many as raise the rate].
+    /// Use this many threads for each store, up to 1024 [default: the fastest of 1 to 64].
     #[arg(long, value_name = "COUNT", value_parser = threads)]
     pub(crate) threads: Option<usize>,
+    /// Commit this many keys at once [default: 1 with --threads; else the faster of 1 and up to 512KiB].
+    #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::from(1..=1_000_000))]
+    pub(crate) batch: Option<usize>,
     /// The most that the files take at one time [default: 16GiB, or half of the free space].
     #[arg(long, value_name = "SIZE", value_parser = space)]
     pub(crate) space: Option<u64>,
@@ -82,7 +78,7 @@ pub struct Arguments {
 
 fn value_size(text: &str) -> Result<u64, &'static str> {
     let is_whole = parse_bytes(text).is_some_and(|bytes| bytes.fract() == 0.0);
-    let found = size_in(text, HEADER_BYTES as u64..=MAX_VALUE_BYTES).filter(|_| is_whole);
+    let found = size_in(text, 16..=MAX_VALUE_BYTES).filter(|_| is_whole);
     found.ok_or("give whole bytes from 16 to 1MiB, such as 256 or 4KiB")
 }
 

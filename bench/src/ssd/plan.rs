@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use crate::load::embedded::VALUE_COPIES;
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Result};
+use crate::runner::MAX_THREADS;
 use crate::ssd::{Arguments, MIN_SPACE_BYTES, MIN_WRITE_BYTES};
 
 const DEFAULT_SPACE_BYTES: u64 = 16 << 30;
@@ -22,15 +24,19 @@ const STORE_CHANGES_BYTES: (u64, u64) = (4 << 20, 1 << 30);
 const PROGRAM_MEMORY_BYTES: u64 = 8 << 20;
 const STORE_MEMORY_BYTES: u64 = 6 << 20;
 const THREAD_MEMORY_BYTES: u64 = 64 << 10;
-/// A put in progress has this many copies of its value.
-const VALUE_COPIES: u64 = 5;
-const MAX_THREADS: usize = 4096;
+const MAX_DEFAULT_STORES: usize = 16;
+/// The most bytes of a batch that the run chooses itself.
+pub(crate) const MAX_BATCH_BYTES: u64 = 512 << 10;
+/// A record takes about this much beyond its value.
+pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 96;
 
-/// The stores and threads of one measurement of commits.
+/// The callers of one measurement of commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) stores: usize,
     pub(crate) threads_per_store: usize,
+    /// The keys of a commit.
+    pub(crate) batch: usize,
 }
 
 impl Shape {
@@ -44,6 +50,7 @@ impl Shape {
 pub(crate) struct Resources {
     /// The machine's memory, or the cgroup's limit.
     pub(crate) memory_bytes: u64,
+    pub(crate) cpus: usize,
     pub(crate) free_bytes: u64,
     /// What a sparse image below the directory has room for.
     pub(crate) writable_bytes: u64,
@@ -52,8 +59,9 @@ pub(crate) struct Resources {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) value_bytes: Vec<u64>,
-    pub(crate) stores: Option<usize>,
+    pub(crate) stores: usize,
     pub(crate) threads_per_store: Option<usize>,
+    batch: Option<usize>,
     pub(crate) space_bytes: u64,
     pub(crate) write_bytes: u64,
     pub(crate) memory_bytes: u64,
@@ -70,22 +78,28 @@ impl Plan {
         let default_write = (arguments.max_time.as_secs_f64() * DEFAULT_WRITE_BYTES_PER_SECOND) as u64;
         let default_write = default_write.min(resources.writable_bytes).max(MIN_WRITE_BYTES);
         let write_bytes = arguments.write.unwrap_or(default_write);
-        let plan = Plan {
+        let mut plan = Plan {
             value_bytes,
-            stores: arguments.stores,
+            stores: arguments.stores.unwrap_or(resources.cpus.min(MAX_DEFAULT_STORES)),
             threads_per_store: arguments.threads,
+            batch: arguments.batch,
             space_bytes: arguments.space.unwrap_or(default_space.min(write_bytes)),
             write_bytes,
             memory_bytes: resources.memory_bytes,
             time: arguments.max_time,
         };
+        // Each size writes the empty files of its stores several times.
+        let has_budget = |plan: &Plan| plan.stores as u64 * EMPTY_STORE_BYTES <= plan.write_bytes / 16;
+        while arguments.stores.is_none() && plan.stores > 1 && (plan.check().is_err() || !has_budget(&plan)) {
+            plan.stores /= 2;
+        }
         plan.check()?;
         Ok(plan)
     }
 
     fn check(&self) -> Result<()> {
-        let shape = self.first_shape();
-        let Shape { stores, threads_per_store } = shape;
+        let shape = self.least_shape();
+        let Shape { stores, threads_per_store, batch } = shape;
         let value_bytes = self.value_bytes.last().copied().unwrap_or(0);
         let too_much_memory = |subject: String, shape: Shape, remedy: &str| {
             let (needed, memory) = (bytes(self.memory_for(shape, value_bytes)), bytes(self.memory_bytes));
@@ -93,8 +107,10 @@ impl Plan {
                 "{subject} would need {needed}, which is over a quarter of the memory of {memory}: {remedy}"
             )
         };
-        let least = Shape { stores: 1, threads_per_store: 1 };
-        let without_threads = Shape { threads_per_store: 1, ..shape };
+        let least = Shape { stores: 1, threads_per_store: 1, batch: 1 };
+        let without_threads = Shape { stores, ..least };
+        let threads = format!("--threads {threads_per_store}")
+            + &self.batch.map_or(String::new(), |_| format!(" with --batch {batch}"));
         let problem = if !self.has_memory_for(least, value_bytes) {
             let subject = format!("one store with --value-size {value_bytes}");
             too_much_memory(subject, least, "raise the memory limit")
@@ -102,13 +118,17 @@ impl Plan {
             too_much_memory(format!("--stores {stores}"), without_threads, "give fewer")
         } else if shape.threads() > MAX_THREADS {
             format!("--stores times --threads is more than {MAX_THREADS}: lower one of them")
+        } else if batch as u64 * (value_bytes + RECORD_OVERHEAD_BYTES) > graven::MAX_WRITE_BYTES as u64 {
+            format!(
+                "--batch {batch} would write over {} at once: give fewer",
+                bytes(graven::MAX_WRITE_BYTES as u64)
+            )
         } else if !self.has_memory_for(shape, value_bytes) {
-            let subject = format!("--threads {threads_per_store}");
-            too_much_memory(subject, shape, "give fewer, or a smaller --value-size")
+            too_much_memory(threads, shape, "give fewer, or a smaller --value-size")
         } else if !self.has_space_for(without_threads, value_bytes) {
             self.too_little_space(&format!("--stores {stores}"), without_threads, value_bytes)
         } else if !self.has_space_for(shape, value_bytes) {
-            self.too_little_space(&format!("--threads {threads_per_store}"), shape, value_bytes)
+            self.too_little_space(&threads, shape, value_bytes)
         } else {
             return Ok(());
         };
@@ -122,9 +142,29 @@ impl Plan {
         )
     }
 
-    /// The fewest stores and threads that the flags allow.
-    pub(crate) fn first_shape(&self) -> Shape {
-        Shape { stores: self.stores.unwrap_or(1), threads_per_store: self.threads_per_store.unwrap_or(1) }
+    /// The fewest threads and keys that the flags allow.
+    fn least_shape(&self) -> Shape {
+        let (threads_per_store, batch) = (self.threads_per_store.unwrap_or(1), self.batch.unwrap_or(1));
+        Shape { stores: self.stores, threads_per_store, batch }
+    }
+
+    /// The shapes to try, from one commit at a time to batches of `batch_bytes`.
+    pub(crate) fn shapes(&self, value_bytes: u64, batch_bytes: u64) -> Vec<Shape> {
+        let least = self.least_shape();
+        if self.threads_per_store.is_some() {
+            return vec![least];
+        }
+        let batch =
+            self.batch.unwrap_or((batch_bytes / (value_bytes + RECORD_OVERHEAD_BYTES)).max(1) as usize);
+        let mut shapes = vec![least];
+        for (threads_per_store, batch) in [(8, least.batch), (64, least.batch), (2, batch), (8, batch)] {
+            let fewer =
+                |shape: &Shape| Some(Shape { threads_per_store: shape.threads_per_store / 2, ..*shape });
+            let smaller = std::iter::successors(Some(Shape { threads_per_store, batch, ..least }), fewer);
+            let fitting = smaller.take_while(|it| it.threads() > 0).find(|it| self.fits(*it, value_bytes));
+            shapes.extend(fitting.filter(|shape| !shapes.contains(shape)));
+        }
+        shapes
     }
 
     pub(crate) fn fits(&self, shape: Shape, value_bytes: u64) -> bool {
@@ -141,7 +181,8 @@ impl Plan {
 
     fn memory_for(&self, shape: Shape, value_bytes: u64) -> u64 {
         let stores = shape.stores as u64 * (self.changes_bytes(shape.stores) + STORE_MEMORY_BYTES);
-        let threads = shape.threads() as u64 * (THREAD_MEMORY_BYTES + VALUE_COPIES * value_bytes);
+        let threads =
+            shape.threads() as u64 * (THREAD_MEMORY_BYTES + VALUE_COPIES * commit_bytes(shape, value_bytes));
         PROGRAM_MEMORY_BYTES + stores + threads
     }
 
@@ -172,7 +213,12 @@ impl Plan {
 
 /// Each thread must be able to put a few values.
 fn min_space_for(shape: Shape, value_bytes: u64) -> u64 {
-    shape.stores as u64 * MIN_STORE_SPACE_BYTES + shape.threads() as u64 * value_bytes * 8
+    shape.stores as u64 * MIN_STORE_SPACE_BYTES
+        + shape.threads() as u64 * commit_bytes(shape, value_bytes) * 8
+}
+
+fn commit_bytes(shape: Shape, value_bytes: u64) -> u64 {
+    shape.batch as u64 * (value_bytes + RECORD_OVERHEAD_BYTES)
 }
 
 #[cfg(test)]
@@ -191,7 +237,7 @@ pub(crate) mod tests {
         let command = Command::parse_from(["ssd", "dir"].into_iter().chain(flags.split_whitespace()));
         Plan::new(
             &command.arguments,
-            Resources { memory_bytes, free_bytes: 100 << 30, writable_bytes: u64::MAX },
+            Resources { memory_bytes, cpus: 4, free_bytes: 100 << 30, writable_bytes: u64::MAX },
         )
     }
 
@@ -202,11 +248,27 @@ pub(crate) mod tests {
             ("--threads 1024", 1024, "--threads 1024 would need"),
             ("--stores 8 --threads 1024", 1 << 20, "--stores times --threads"),
             ("--stores 2 --space 64MiB", 1024, "a larger --space"),
+            ("--batch 1000", 1 << 20, "--batch 1000 would write"),
             ("", 32, "raise the memory limit"),
         ] {
             let error = plan(flags, mebibytes << 20).unwrap_err().to_string();
             assert!(error.contains(expected), "{flags}: {error}");
         }
+    }
+
+    #[test]
+    fn tries_threads_and_batches_within_the_flags_and_the_memory() {
+        let shapes = |flags, mebibytes: u64| {
+            let shapes = plan(flags, mebibytes << 20).unwrap().shapes(4000, 64 << 10);
+            Vec::from_iter(
+                shapes.iter().map(|it| format!("{}x{}x{}", it.stores, it.threads_per_store, it.batch)),
+            )
+        };
+        assert_eq!(shapes("", 1 << 16), ["4x1x1", "4x8x1", "4x64x1", "4x2x16", "4x8x16"]);
+        assert_eq!(shapes("--batch 5 --stores 1", 1 << 16), ["1x1x5", "1x8x5", "1x64x5", "1x2x5"]);
+        assert_eq!(shapes("--threads 3", 1 << 16), ["4x3x1"]);
+        assert_eq!(shapes("--threads 3 --write 1GiB", 1 << 16), ["2x3x1"]);
+        assert_eq!(shapes("", 128), ["2x1x1", "2x8x1", "2x16x1", "2x2x16", "2x4x16"]);
     }
 
     #[test]

@@ -4,11 +4,16 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::load::embedded::beside_memory;
 use crate::measure::report::Fact;
-use crate::measure::units::{bytes, micros, number, percent, rounded, seconds};
+use crate::measure::units::{bytes, counted_plain, micros, number, percent, rounded, seconds};
 use crate::measure::{
     Align, Format, Latencies, Setup, Table, printable, public_command, public_path, run_facts,
 };
+pub use crate::runner::counters::Counters;
+use crate::runner::limit::fullest_stage;
+pub use crate::runner::limit::{Ceiling, DeviceLoad, Limit, Traffic};
+use crate::runner::series::{Fall, Trend};
 
 /// The format of all reports of `graven-bench`.
 pub const FORMAT: Format = Format { program: "graven-bench", version: 1 };
@@ -57,6 +62,15 @@ pub struct Report {
     pub ceilings: Vec<Ceiling>,
     /// What it does through the engine, in the order of the measurements.
     pub rows: Vec<Row>,
+    /// The stores of the rows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aged: Vec<Aged>,
+    /// The whole run, with a sample for each second and for each shorter measurement.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub series: Vec<Counters>,
+    /// The periods in which the device was far slower than its ceilings, with rates in bytes a second.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub falls: Vec<Fall>,
     /// Sentences that a reader must see beside the results.
     pub remarks: Vec<String>,
 }
@@ -67,10 +81,13 @@ pub struct Report {
 pub struct Settings {
     /// The sizes of the values.
     pub value_bytes: Vec<u64>,
-    /// `--stores`. `None`: as many as raise the rate.
+    /// `--stores`, if it was given.
     pub stores: Option<usize>,
-    /// `--threads`. `None`: as many as raise the rate.
+    /// `--threads`, if it was given.
     pub threads: Option<usize>,
+    /// `--batch`, if it was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<usize>,
     /// The most that the files take at one time.
     pub space_bytes: u64,
     /// The most that the run may write.
@@ -98,39 +115,22 @@ pub enum Ending {
     Failed,
 }
 
-/// What the device does without the engine, under one load.
+/// The stores of one size of values, after they were preloaded and overwritten.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ceiling {
-    /// The kind of operation.
-    pub load: DeviceLoad,
-    /// The size of an operation.
-    pub block_bytes: u64,
-    /// The operations in flight.
-    pub depth: usize,
-    /// The length of the measurement.
-    pub seconds: f64,
-    /// The rate of operations.
-    pub operations_per_second: f64,
-    /// The rate of their bytes.
-    pub bytes_per_second: f64,
-    /// Of one operation.
-    pub latency: Latencies,
-    /// What the device did meanwhile. `None` if it has no counters.
-    pub device: Option<Traffic>,
-    /// What kept the rate from being higher. A cgroup or the CPU can keep a load from reaching the device's limit.
-    pub limit: Limit,
-}
-
-/// The operations of a [`Ceiling`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DeviceLoad {
-    /// Direct overwrites in order. Those of one block have `RWF_DSYNC`, and `fdatasync` follows the larger ones.
-    #[default]
-    DurableWrite,
-    /// Direct reads at random offsets.
-    RandomRead,
+pub struct Aged {
+    /// The size of a value.
+    pub value_bytes: u64,
+    /// The number of stores.
+    pub stores: usize,
+    /// The keys of all of them.
+    pub keys: u64,
+    /// The random overwrites before the first row.
+    pub overwrites: u64,
+    /// The size of their files.
+    pub file_bytes: u64,
+    /// Whether the space has ended the preload before its time.
+    pub is_bounded_by_space: bool,
 }
 
 /// One measurement through the engine.
@@ -153,7 +153,7 @@ pub struct Row {
     pub started: f64,
     /// Its end. The pauses between its rounds are not part of `seconds`.
     pub ended: f64,
-    /// The length of the measurement, including the work that the stores had deferred.
+    /// The length of the measurement, without its warm-up.
     pub seconds: f64,
     /// Keys that were written or read.
     pub operations_per_second: f64,
@@ -165,7 +165,7 @@ pub struct Row {
     pub device: Option<Traffic>,
     /// The bytes that the device wrote, or read for a load of reads, for each byte of a value.
     pub device_bytes_per_byte: Option<f64>,
-    /// The device's traffic as a share of the nearest ceiling, where 1 is all of it.
+    /// The device's traffic as a share of the nearest ceiling, where 1 is all of it. `None` if no ceiling has held.
     pub share_of_ceiling: Option<f64>,
     /// The processors that this process kept busy.
     pub busy_cpus: f64,
@@ -173,6 +173,12 @@ pub struct Row {
     pub limit: Limit,
     /// The evidence for `limit`, in one sentence.
     pub reason: String,
+    /// The sum of its samples, with the times of the stores' stages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub counters: Option<Counters>,
+    /// Of a result's commits, in keys a second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trend: Option<Trend>,
 }
 
 /// The operations of a [`Row`].
@@ -186,41 +192,6 @@ pub enum Load {
     Read,
     /// The same, while other threads commit.
     ReadBesideWrites,
-}
-
-/// The device's own counts during a measurement.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Traffic {
-    /// Bytes written.
-    pub written_bytes_per_second: f64,
-    /// Bytes read.
-    pub read_bytes_per_second: f64,
-    /// Requests to write.
-    pub writes_per_second: f64,
-    /// Requests to read.
-    pub reads_per_second: f64,
-    /// Flushes of its cache. `None` if the kernel does not count them.
-    pub flushes_per_second: Option<f64>,
-}
-
-/// What kept a rate from being higher.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Limit {
-    /// The bytes that the device transfers in a second.
-    DeviceBytes,
-    /// The time or the rate of the device's syncs.
-    DeviceSyncs,
-    /// The time or the rate of the device's small reads.
-    DeviceReads,
-    /// The processors.
-    Cpu,
-    /// A cgroup's limit on I/O or on CPU time.
-    Cgroup,
-    /// The evidence points to none of these, or to several.
-    #[default]
-    Unknown,
 }
 
 impl Report {
@@ -250,6 +221,21 @@ impl Report {
         self.setup.drive_name().unwrap_or_else(|| printable(&self.dir))
     }
 
+    /// A sentence on the stores of each size.
+    pub(super) fn aged_lines(&self) -> Vec<String> {
+        let line = |aged: &Aged| {
+            let [keys, overwrites] = [aged.keys, aged.overwrites].map(|count| rounded(count as f64));
+            format!(
+                "Values of {}: {} with {keys} keys, after {overwrites} overwrites: {}.{}",
+                bytes(aged.value_bytes),
+                counted_plain(aged.stores as u64, "store"),
+                beside_memory(aged.file_bytes, self.settings.memory_bytes),
+                if aged.is_bounded_by_space { " A larger --space would make them larger." } else { "" },
+            )
+        };
+        self.aged.iter().map(line).collect()
+    }
+
     /// The result of each load and size.
     pub fn best_rows(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|row| row.best)
@@ -267,17 +253,6 @@ impl Ending {
     }
 }
 
-impl Ceiling {
-    /// For example `random reads of 4 KiB`.
-    pub fn name(&self) -> String {
-        let operations = match self.load {
-            DeviceLoad::DurableWrite => "durable writes",
-            DeviceLoad::RandomRead => "random reads",
-        };
-        format!("{operations} of {}", bytes(self.block_bytes))
-    }
-}
-
 impl Row {
     /// For example `commits of 4 KiB`.
     pub fn name(&self) -> String {
@@ -289,23 +264,21 @@ impl Row {
         }
     }
 
+    /// For example `log, 12 % busy and 80 % waiting`.
+    pub fn fullest_stage(&self) -> Option<String> {
+        fullest_stage(self.counters.as_ref()?)
+    }
+
+    /// The evidence for the limit, the fullest stage, and the steady state.
+    pub(super) fn details(&self) -> Vec<String> {
+        let stage = self.fullest_stage().map(|stage| format!("fullest stage: {stage}"));
+        let trend = self.trend.iter().flat_map(|trend| trend.lines("keys/s"));
+        [printable(&self.reason)].into_iter().chain(stage).chain(trend).collect()
+    }
+
     /// The keys in flight.
     pub fn depth(&self) -> usize {
         self.threads.saturating_mul(self.keys_per_call)
-    }
-}
-
-impl Limit {
-    /// For example `the device's bytes`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Limit::DeviceBytes => "the device's bytes",
-            Limit::DeviceSyncs => "the device's syncs",
-            Limit::DeviceReads => "the device's reads",
-            Limit::Cpu => "the CPU",
-            Limit::Cgroup => "a cgroup",
-            Limit::Unknown => "unknown",
-        }
     }
 }
 
@@ -323,7 +296,8 @@ pub fn text(report: &Report) -> String {
     let mut parts = vec![[report.setup.line(), machine, run].join("\n")];
 
     let (commits, reads): (Vec<_>, Vec<_>) = report.rows.iter().partition(|row| row.load == Load::Commit);
-    let commits = row_table(&commits, ["stores", "all threads"], |row| [row.stores, row.threads]);
+    let counts = |row: &Row| [row.stores, row.threads, row.keys_per_call];
+    let commits = row_table(&commits, ["stores", "all threads", "batch"], counts);
     let reads = row_table(&reads, ["threads", "depth"], |row| [row.threads, row.depth()]);
     let tables = [
         ("The device without the engine", ceilings(report)),
@@ -338,7 +312,10 @@ pub fn text(report: &Report) -> String {
     let remarks: Vec<_> =
         warning.iter().chain(&report.error).chain(&report.remarks).map(|it| printable(it)).collect();
     parts.extend(
-        [results, remarks].into_iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")),
+        [report.aged_lines(), results, remarks]
+            .into_iter()
+            .filter(|lines| !lines.is_empty())
+            .map(|lines| lines.join("\n")),
     );
     parts.join("\n\n")
 }
@@ -351,7 +328,7 @@ fn result(row: &Row) -> String {
         rounded(row.operations_per_second),
         number(row.bytes_per_second / MIB),
         row.limit.name(),
-        printable(&row.reason),
+        row.details().join("\n  "),
     )
 }
 
@@ -376,7 +353,7 @@ fn ceilings(report: &Report) -> Table {
     table
 }
 
-fn row_table(rows: &[&Row], names: [&str; 2], counts: impl Fn(&Row) -> [usize; 2]) -> Table {
+fn row_table<const N: usize>(rows: &[&Row], names: [&str; N], counts: impl Fn(&Row) -> [usize; N]) -> Table {
     let mut table =
         table("value", &[&names, &["ops/s", "MiB/s"], &PERCENTILES, &["device B/B", "of ceiling"]]);
     for row in rows {
@@ -387,7 +364,9 @@ fn row_table(rows: &[&Row], names: [&str; 2], counts: impl Fn(&Row) -> [usize; 2
         cells.extend(rates(row.operations_per_second, row.bytes_per_second, &row.latency));
         cells.push(row.device_bytes_per_byte.map_or_else(|| "unknown".to_owned(), number));
         cells.push(share_text(row));
-        cells.push(row.limit.name().to_owned());
+        let stage = row.counters.as_ref().and_then(Counters::fullest_stage);
+        let stage = stage.map_or(String::new(), |(name, _)| format!(" ({})", printable(name)));
+        cells.push(format!("{}{stage}", row.limit.name()));
         table.row(cells);
     }
     table

@@ -2,30 +2,26 @@
 
 use std::time::Duration;
 
-use base::host::Cgroups;
-
 use crate::measure::units::{bytes, number};
-use crate::measure::{
-    BLOCK, DirOwner, DirectIo, Error, Progress, Reserve, Result, SpaceGuard, SpaceNeed, Stop, Storage,
-    WorkDir, check_outputs, guard, machine, note,
-};
-use crate::ssd::bus_error::clean_up_after_bus_error;
-use crate::ssd::limit::{Ceilings, MAX_SHARE};
+use crate::measure::{DirectIo, Error, Progress, Result, SpaceNeed, Storage, check_outputs, note};
+use crate::runner::counters::{Counters, memory_bytes};
+use crate::runner::limit::{Ceilings, SLOWER_SHARE};
+use crate::runner::{self, OWNER, Runner};
 use crate::ssd::plan::{Plan, Resources};
-use crate::ssd::reads::{Readers, Source};
 use crate::ssd::report::{DeviceLoad, Ending, Load, MIN_RELIABLE_SECONDS, Report, Settings};
 use crate::ssd::session::Session;
-use crate::ssd::usage::{Machine, Usage};
-use crate::ssd::{Arguments, ceilings, commits, reads};
+use crate::ssd::stores::{Readers, Stores};
+use crate::ssd::test_files::TestFiles;
+use crate::ssd::{Arguments, ceilings};
 
-const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another DIR" };
-/// The shares of the run's time at which the commits and the reads end.
-const END_OF_COMMITS: f64 = 0.67;
-const END_OF_READS: f64 = 0.96;
-/// A stage gets at least this share of the run for all sizes, even if earlier ones have taken too long.
-const MIN_STAGE_SHARE: f64 = 0.15;
-/// A drive has left its cache if its rate of writes has fallen below this share.
-const FALL_SHARE: f64 = 0.7;
+/// The share of the run's time at which the last size ends. The sizes get at least the second share together, even if
+/// earlier stages have taken too long.
+const END_OF_SIZES: f64 = 0.98;
+const MIN_SIZES_SHARE: f64 = 0.4;
+/// The shares of the time of a size. The rest is for closing and for repeated ceilings.
+const AGING_SHARE: f64 = 0.22;
+const COMMITS_SHARE: f64 = 0.48;
+const READS_SHARE: f64 = 0.17;
 /// The file system's own writes add less than this to those of the process.
 const MAX_DEVICE_FACTOR: f64 = 1.3;
 const MAX_METADATA_BYTES: f64 = (32 << 20) as f64;
@@ -36,51 +32,41 @@ const MAX_METADATA_BYTES: f64 = (32 << 20) as f64;
 /// Without a report, if the run was rejected before it began.
 pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     let dir = &arguments.dir;
-    guard::check_dir(dir, arguments.allow_tmpfs)?;
-    guard::check_no_member(dir)?;
     check_outputs([("--json", arguments.json.as_deref()), ("--html", arguments.html.as_deref())])?;
-    let stop = Stop::listen()?;
-    // This comes before the plan, because it frees the space that a killed run has left.
-    let work = WorkDir::create(dir, OWNER)?;
-    let (guard, groups) = (SpaceGuard::new(dir, Reserve::Small), Cgroups::own());
-    let plan = plan(arguments, &guard, &groups)?;
     // No other thread exists yet. An eighth keeps the free memory of all arenas below a 32nd of the memory.
-    server_base::allocator::configure(plan.memory_bytes / 8);
-    clean_up_after_bus_error(work.path())?;
-
-    let machine = Machine::of(dir, &groups);
-    let mut report = Report { settings: settings(&plan, &machine), ..Report::new(dir) };
+    server_base::allocator::configure(memory_bytes() / 8);
+    // This comes before the plan, because it frees the space that a killed run has left.
+    let mut runner = Runner::new(dir, arguments.allow_tmpfs)?;
+    let plan = plan(arguments, &runner)?;
+    let mut report = Report { settings: settings(arguments, &plan, &runner), ..Report::new(dir) };
     note(plan.announcement());
-    let progress = Progress::new(2 + 2 * plan.value_bytes.len());
-    let mut session = Session::new(&plan, machine, &work, guard, stop, progress);
-    let mut ceilings = Ceilings::default();
-    report.too_short_for_cache = true;
-    let result = DirectIo::probe(work.path()).and_then(|direct_io| {
-        let storage = Storage::of(dir);
-        report.loses_writes = storage.memory.is_some() || storage.dropped_syncs.is_some();
-        report.may_read_a_cache = direct_io != DirectIo::Verified;
-        report.remarks.extend(remarks_on_storage(&storage, &direct_io));
-        measure(&mut session, &direct_io, &mut ceilings, &mut report)
-    });
+    (runner.progress, runner.whole_time) = (Progress::new(1 + 3 * plan.value_bytes.len()), Some(plan.time));
+    let mut session = Session::new(&plan, runner);
+    let result = measure(&mut session, arguments, &mut report);
 
-    report.ceilings = ceilings.all;
-    report.seconds = session.elapsed().as_secs_f64();
-    report.written_bytes = session.written_bytes();
+    report.series = std::mem::take(&mut session.runner.series);
+    add_falls(&mut report, &session.ceilings);
+    report.rows = session.rows(&report.falls);
+    let Session { runner, ceilings, .. } = session;
+    report.seconds = runner.machine.elapsed().as_secs_f64();
+    report.written_bytes = runner.machine.written_bytes();
     (report.ending, report.error) = match &result {
         Ok(()) => (Ending::Complete, None),
         Err(Error::Interrupted) => (Ending::Interrupted, None),
         Err(error) => (Ending::Failed, Some(public_text(error, arguments))),
     };
-    report.remarks.extend(remark_on_other_writes(&session.usage()));
+    report.ceilings = ceilings.all;
+    report.remarks.extend(remark_on_other_writes(&Counters::sum(&report.series)));
     let remarks = remarks_on_results(&report);
     report.remarks.extend(remarks);
     Ok((report, result))
 }
 
-fn plan(arguments: &Arguments, guard: &SpaceGuard, groups: &Cgroups) -> Result<Plan> {
-    let of_machine = Some(machine::memory_bytes()).filter(|bytes| *bytes > 0);
+fn plan(arguments: &Arguments, runner: &Runner) -> Result<Plan> {
+    let guard = &runner.guard;
     let resources = Resources {
-        memory_bytes: of_machine.into_iter().chain(groups.memory_limit()).min().unwrap_or(1 << 30),
+        memory_bytes: memory_bytes(),
+        cpus: runner.machine.resources.cpus,
         free_bytes: guard.max_peak_bytes()?,
         writable_bytes: guard.max_written_bytes(),
     };
@@ -95,13 +81,14 @@ fn plan(arguments: &Arguments, guard: &SpaceGuard, groups: &Cgroups) -> Result<P
     Ok(plan)
 }
 
-fn settings(plan: &Plan, machine: &Machine) -> Settings {
-    let resources = machine.resources();
+fn settings(arguments: &Arguments, plan: &Plan, runner: &Runner) -> Settings {
+    let resources = runner.machine.resources.clone();
     let quota = resources.quota_cpus.map(|cpus| format!("{} CPUs", number(cpus)));
     Settings {
         value_bytes: plan.value_bytes.clone(),
-        stores: plan.stores,
-        threads: plan.threads_per_store,
+        stores: arguments.stores,
+        threads: arguments.threads,
+        batch: arguments.batch,
         space_bytes: plan.space_bytes,
         max_written_bytes: plan.write_bytes,
         max_seconds: plan.time.as_secs_f64(),
@@ -111,57 +98,60 @@ fn settings(plan: &Plan, machine: &Machine) -> Settings {
     }
 }
 
-/// `ceilings` and `report` have what was measured, also after an error.
-fn measure(
-    session: &mut Session<'_>,
-    direct_io: &DirectIo,
-    ceilings: &mut Ceilings,
-    report: &mut Report,
-) -> Result<()> {
-    let plan = session.plan;
-    session.progress.stage("the device's ceilings");
-    let depths: Vec<usize> = Readers::all(plan).into_iter().map(Readers::depth).collect();
-    ceilings::measure(session, direct_io, &depths, ceilings)?;
-
-    for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
-        session.progress.stage(&format!("commits of {}", bytes(value_bytes)));
-        let time = time_of_size(session, END_OF_COMMITS, done);
-        commits::measure(session, ceilings, value_bytes, time, &mut report.rows)?;
-    }
-    for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
-        session.progress.stage(&format!("reads of {}", bytes(value_bytes)));
-        let time = time_of_size(session, END_OF_READS, done);
-        if reads::measure(session, ceilings, value_bytes, time, &mut report.rows)? == Source::Cache {
-            report.rows.retain(|row| row.load == Load::Commit || row.value_bytes != value_bytes);
-            report.remarks.push(format!(
-                "The reads of {} are left out: the device counted too few of them, so a cache served them.",
-                bytes(value_bytes)
-            ));
+/// `session` and `report` have what was measured, also after an error.
+fn measure(session: &mut Session<'_>, arguments: &Arguments, report: &mut Report) -> Result<()> {
+    let (plan, storage) = (session.plan, Storage::of(&arguments.dir));
+    let direct_io = DirectIo::probe(session.runner.path())?;
+    report.loses_writes =
+        storage.memory.is_some() || storage.dropped_syncs.is_some() || storage.missing_journal.is_some();
+    report.may_read_a_cache = direct_io != DirectIo::Verified;
+    report.remarks.extend(runner::remarks_on(&storage));
+    report.remarks.extend(match &direct_io {
+        DirectIo::Verified => None,
+        DirectIo::Unverified(why) => Some(format!("A cache may have served the reads, because {why}.")),
+        DirectIo::Unavailable(why) => {
+            Some(format!("Reads and unsynced writes have no ceiling, because {why}."))
         }
-    }
+    });
 
-    if session.time_until(1.0).is_zero() {
-        return Ok(());
-    }
-    session.progress.stage("the ceiling of writes again");
-    let first = ceilings.large(DeviceLoad::DurableWrite).expect("it was measured first");
-    let last_rate = ceilings::repeat_writes(session, direct_io, first.block_bytes)?;
-    if last_rate < FALL_SHARE * first.bytes_per_second {
-        report.too_short_for_cache = false;
-        report.remarks.push(format!(
-            "Large writes fell from {}/s to {}/s during the run: the drive has left its cache or spent its credit, or \
-             another program has used it. The rows are compared with the first rate.",
-            bytes(first.bytes_per_second as u64),
-            bytes(last_rate as u64),
-        ));
+    session.runner.progress.stage("the device's ceilings");
+    let dir = session.runner.create_dir("ceilings")?;
+    let files = TestFiles::create(dir.path(), &direct_io, session.new_seed())?;
+    let depths = Vec::from_iter(Readers::all(plan).into_iter().map(Readers::depth));
+    ceilings::measure(session, &files, direct_io.is_available().then_some(&depths[..]))?;
+    for (done, &value_bytes) in plan.value_bytes.iter().enumerate() {
+        let sizes = plan.value_bytes.len() as u32;
+        let time = (session.time_until(END_OF_SIZES) / (sizes - done as u32))
+            .max(plan.share(MIN_SIZES_SHARE) / sizes);
+        measure_size(session, &files, value_bytes, time, report)?;
     }
     Ok(())
 }
 
-/// The time for one size in the stage that ends at the share `end` of the run, after `done` other sizes.
-fn time_of_size(session: &Session<'_>, end: f64, done: usize) -> Duration {
-    let sizes = session.plan.value_bytes.len() as u32;
-    (session.time_until(end) / (sizes - done as u32)).max(session.plan.share(MIN_STAGE_SHARE) / sizes)
+fn measure_size(
+    session: &mut Session<'_>,
+    files: &TestFiles,
+    value_bytes: u64,
+    time: Duration,
+    report: &mut Report,
+) -> Result<()> {
+    let (size, commits_time) = (bytes(value_bytes), time.mul_f64(COMMITS_SHARE));
+    let Some(mut stores) = Stores::create(session, "stores", value_bytes, session.plan.stores, commits_time)?
+    else {
+        return Ok(());
+    };
+    session.runner.progress.stage(&format!("preload of {size}"));
+    report.aged.push(stores.age(session, time.mul_f64(AGING_SHARE))?);
+    session.runner.progress.stage(&format!("commits of {size}"));
+    stores.measure_commits(session, commits_time)?;
+    ceilings::repeat_writes(session, files)?;
+    session.runner.progress.stage(&format!("reads of {size}"));
+    if !stores.measure_reads(session, time.mul_f64(READS_SHARE))? {
+        let cause = "the device counted too few of them, so a cache served them";
+        report.remarks.push(format!("The reads of {size} are left out: {cause}."));
+    }
+    stores.remove(session)?;
+    ceilings::repeat_exceeded(session, files, value_bytes)
 }
 
 /// A report can be published, so it does not have the directory's whole path.
@@ -172,30 +162,47 @@ fn public_text(error: &Error, arguments: &Arguments) -> String {
     text.replace(&work(&arguments.dir), &OWNER.directory())
 }
 
-fn remarks_on_storage(storage: &Storage, direct_io: &DirectIo) -> Vec<String> {
-    let mut remarks = Vec::new();
-    remarks.extend(
-        storage
-            .memory
-            .iter()
-            .map(|memory| format!("The directory is on {memory}, so no drive was measured.")),
-    );
-    remarks
-        .extend(storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable.")));
-    let doubts = storage.unknown.iter().chain(&storage.doubt);
-    remarks.extend(doubts.map(|why| format!("Cannot tell whether syncs reach a disk. {why}")));
-    match direct_io {
-        DirectIo::Verified => {}
-        DirectIo::Unverified(why) => {
-            remarks.push(format!("A cache may have served the reads, because {why}."))
+/// The time series shows when the device was far slower, and the repeated ceilings show smaller falls.
+fn add_falls(report: &mut Report, ceilings: &Ceilings) {
+    let rate = |bytes_per_second: f64| bytes(bytes_per_second as u64) + "/s";
+    let cause = "The drive has left its cache or spent its credit, or another program has used it.";
+    let mut has_writes_fallen = false;
+    // The ceilings of reads go on to depths at which a device is slower by itself.
+    let first_commits =
+        report.series.iter().position(|it| !it.stages.is_empty()).unwrap_or(report.series.len());
+    for (load, what, from) in
+        [(DeviceLoad::DurableWrite, "writes", 0), (DeviceLoad::RandomRead, "reads", first_commits)]
+    {
+        for fall in ceilings.falls(&report.series[from..], load) {
+            let (time, during, ceiling) = (fall.time_text(), rate(fall.during), rate(fall.before));
+            report.remarks.push(format!(
+                "The rate of {what} fell {time}: {during}, below a ceiling of {ceiling}. {cause}"
+            ));
+            report.falls.push(fall);
+            has_writes_fallen |= load == DeviceLoad::DurableWrite;
         }
-        DirectIo::Unavailable(why) => remarks.push(format!("Reads have no ceiling, because {why}.")),
     }
-    remarks
+    let Some(first) =
+        ceilings.best(|it| it.load == DeviceLoad::DurableWrite && it.is_large() && it.repeated_at.is_none())
+    else {
+        return;
+    };
+    let mut repeated =
+        ceilings.all.iter().filter(|it| (it.load, it.block_bytes) == (first.load, first.block_bytes));
+    let slower = repeated.find(|it| it.bytes_per_second < SLOWER_SHARE * first.bytes_per_second);
+    if let Some(slower) = slower.filter(|_| !has_writes_fallen) {
+        let (from, to, at) =
+            (rate(first.bytes_per_second), rate(slower.bytes_per_second), slower.repeated_at);
+        report.remarks.push(format!(
+            "Large writes fell from {from} to {to} before second {:.0}. {cause}",
+            at.unwrap_or(0.0)
+        ));
+    }
+    report.too_short_for_cache = !has_writes_fallen && slower.is_none();
 }
 
-fn remark_on_other_writes(usage: &Usage) -> Option<String> {
-    let (all, own) = (usage.written_bytes(), usage.own_written_bytes);
+fn remark_on_other_writes(total: &Counters) -> Option<String> {
+    let (all, own) = (total.written_bytes, total.own_written_bytes);
     (all > own * MAX_DEVICE_FACTOR + MAX_METADATA_BYTES).then(|| {
         format!(
             "The device wrote {}, and this process only {}. The rest is from other programs, the file system or a \
@@ -210,8 +217,8 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
     let mut remarks = Vec::new();
     if report.too_short_for_cache {
         remarks.push(format!(
-            "The run was too short to leave the drive's cache, if it has one: it wrote {}, and no fall of the rate was \
-             seen. graven-disk endure measures the rate after the cache.",
+            "The run was too short to leave the drive's cache, if it has one: it wrote {}, and its ceiling of writes \
+             did not fall. graven-disk endure measures the rate after the cache.",
             bytes(report.written_bytes)
         ));
     }
@@ -220,9 +227,9 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
                       a larger --write.";
         remarks.push(remark.to_owned());
     }
-    if report.best_rows().any(|row| row.share_of_ceiling.is_some_and(|share| share > MAX_SHARE)) {
-        let remark = "Some results are far above their ceiling: the speed of the device or the load of the machine has \
-                      changed during the run.";
+    if report.ending == Ending::Complete && report.best_rows().any(|row| row.share_of_ceiling.is_none()) {
+        let remark = "Some results have no share, because they have no ceiling or stayed above it when it was measured \
+                      again.";
         remarks.push(remark.to_owned());
     }
     if report.ending == Ending::Complete && lacks_deep_reads(report) {
@@ -238,11 +245,10 @@ fn remarks_on_results(report: &Report) -> Vec<String> {
     remarks
 }
 
-/// Whether the reads of some size have not reached the depth of the ceilings.
+/// Whether the reads of some size have not reached the depth of those of another.
 fn lacks_deep_reads(report: &Report) -> bool {
-    let ceilings = report.ceilings.iter().filter(|it| it.load == DeviceLoad::RandomRead);
-    let depth = ceilings.filter(|it| it.block_bytes == BLOCK as u64).map(|it| it.depth).max().unwrap_or(0);
     let reads = || report.rows.iter().filter(|row| row.load == Load::Read);
+    let depth = reads().map(|row| row.depth()).max().unwrap_or(0);
     let has_depth = |value_bytes| reads().any(|row| row.value_bytes == value_bytes && row.depth() >= depth);
     reads().any(|row| !has_depth(row.value_bytes))
 }
@@ -254,11 +260,9 @@ mod tests {
 
     #[test]
     fn the_writes_of_others_get_a_remark() {
-        let remark = |device_mebibytes: u64| {
-            let traffic =
-                crate::measure::Traffic { written_bytes: device_mebibytes << 20, ..Default::default() };
-            let own_written_bytes = f64::from(1 << 30);
-            remark_on_other_writes(&Usage { device: Some(traffic), own_written_bytes, ..Usage::default() })
+        let remark = |device_mebibytes: u32| {
+            let (written_bytes, own_written_bytes) = (f64::from(device_mebibytes << 20), f64::from(1 << 30));
+            remark_on_other_writes(&Counters { written_bytes, own_written_bytes, ..Counters::default() })
         };
         assert_eq!(remark(1100), None);
         assert!(remark(2048).unwrap().starts_with("The device wrote 2 GiB, and this process only 1 GiB."));
@@ -266,8 +270,6 @@ mod tests {
 
     #[test]
     fn notices_a_size_whose_reads_lack_the_greatest_depth() {
-        let ceiling =
-            Ceiling { load: DeviceLoad::RandomRead, block_bytes: 4096, depth: 8, ..Ceiling::default() };
         let read = |value_bytes, threads| Row {
             load: Load::Read,
             value_bytes,
@@ -275,16 +277,57 @@ mod tests {
             keys_per_call: 1,
             ..Row::default()
         };
-        let report = |rows| Report { ceilings: vec![ceiling.clone()], rows, ..Report::default() };
+        let report = |rows| Report { rows, ..Report::default() };
         assert!(!lacks_deep_reads(&report(vec![read(256, 1), read(256, 8)])));
         assert!(lacks_deep_reads(&report(vec![read(256, 8), read(4096, 1)])));
     }
 
     #[test]
-    fn a_doubt_about_the_storage_is_a_remark() {
-        let mut storage = Storage::default();
-        storage.doubt = Some("The image is deleted.".to_owned());
-        let remarks = remarks_on_storage(&storage, &DirectIo::Verified);
-        assert_eq!(remarks, ["Cannot tell whether syncs reach a disk. The image is deleted."]);
+    fn slow_reads_are_a_fall_only_after_the_ceilings() {
+        let falls = |first_commits: u32| {
+            let sample = |second: u32| Counters {
+                start: second.into(),
+                seconds: 1.0,
+                read_bytes: if (5..9).contains(&second) { 1e7 } else { 2e8 },
+                device: Some(runner::counters::Requests { busy_seconds: 1.0, ..Default::default() }),
+                stages: (second == first_commits).then(Default::default).into_iter().collect(),
+                ..Counters::default()
+            };
+            let mut report = Report { series: (0..20).map(sample).collect(), ..Report::default() };
+            let reads = Ceiling {
+                load: DeviceLoad::RandomRead,
+                block_bytes: 1 << 20,
+                bytes_per_second: 2e8,
+                ..Ceiling::default()
+            };
+            add_falls(&mut report, &Ceilings { all: vec![reads], mixed_load: None });
+            report.falls.len()
+        };
+        assert_eq!([falls(1), falls(12)], [1, 0]);
+    }
+
+    #[test]
+    fn a_run_is_too_short_for_the_cache_only_if_no_fall_was_seen() {
+        let ceiling = |bytes_per_second, repeated_at| Ceiling {
+            block_bytes: 1 << 20,
+            bytes_per_second,
+            repeated_at,
+            ..Ceiling::default()
+        };
+        let remarks = |slow: std::ops::Range<u32>, repeated| {
+            let sample = |second: u32| {
+                let device = Some(runner::counters::Requests { busy_seconds: 1.0, ..Default::default() });
+                let written_bytes = if slow.contains(&second) { 8e6 } else { 2e8 };
+                Counters { start: second.into(), seconds: 1.0, written_bytes, device, ..Counters::default() }
+            };
+            let mut report = Report { series: (0..20).map(sample).collect(), ..Report::default() };
+            let all = vec![ceiling(2e8, None), ceiling(repeated, Some(18.0))];
+            add_falls(&mut report, &Ceilings { all, mixed_load: None });
+            assert_eq!(report.too_short_for_cache, report.remarks.is_empty());
+            report.remarks.concat()
+        };
+        assert_eq!(remarks(0..0, 1.9e8), "");
+        assert!(remarks(8..12, 1.9e8).contains("fell at second 8, and recovered at second 12"));
+        assert!(remarks(0..0, 1e8).contains("before second 18"));
     }
 }

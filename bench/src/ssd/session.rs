@@ -1,184 +1,134 @@
-//! What all measurements of a run use: the work directory, the clock, the budget of writes, and the progress.
+//! What all measurements of a run share: the runner, the budgets of time and writes, the ceilings, and the rows so far.
 
-use std::fs::File;
-use std::path::Path;
-use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::time::Duration;
 
-use graven::{Options, Store};
-use rustix::fs::{Advice, fadvise};
-
-use crate::measure::units::{bytes, seconds};
-use crate::measure::{Error, Progress, Result, ScratchDir, SpaceGuard, Stop, WorkDir, printable};
-use crate::ssd::callers::{Callers, Calls, Poll, no_thread};
+use crate::load::job::values::scramble;
+use crate::runner::counters::{Counters, ratio};
+use crate::runner::limit::{Ceilings, Evidence, Finding, Limit, Traffic, Work};
+use crate::runner::series::{Fall, Trend};
+use crate::runner::{Measured, Runner, Schedule};
 use crate::ssd::plan::Plan;
-use crate::ssd::usage::{Machine, Meter, Usage};
-use crate::ssd::values::wrong_data;
+use crate::ssd::report::{Load, Row};
 
+/// A ceiling holds for a row that exceeds it by no more than this.
+pub(super) const MAX_SHARE: f64 = 1.05;
+const MIN_READS: u64 = 16;
 /// About a fifth of a run writes nothing, so a measurement may write more than its share of the time allows.
 const WRITE_SHARE_FACTOR: f64 = 1.25;
-/// This much of the budget is kept for the measurements that write although it is spent, such as the last ceiling.
+/// This much of the budget is kept for what writes although it is spent, such as closing a store.
 const KEPT_BYTES: u64 = 256 << 20;
 
-pub(crate) struct Session<'a> {
-    pub(crate) plan: &'a Plan,
-    pub(crate) machine: Machine,
-    work: &'a WorkDir,
-    guard: SpaceGuard,
-    stop: Stop,
-    pub(crate) progress: Progress,
-    started: Instant,
-    whole_run: Meter,
+pub(super) struct Session<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) runner: Runner,
+    pub(super) ceilings: Ceilings,
+    /// For each ceiling, whether it has reached a limit of the device.
+    pub(super) of_device: Vec<bool>,
+    /// Each with its callers' runnable share. Their limits are named at the end, when all ceilings are known.
+    pub(super) rows: Vec<(Row, f64)>,
+    /// The start of the run, in seconds since the Unix epoch.
+    begun: f64,
+    seed: u64,
 }
 
 impl<'a> Session<'a> {
-    pub(crate) fn new(
-        plan: &'a Plan,
-        machine: Machine,
-        work: &'a WorkDir,
-        guard: SpaceGuard,
-        stop: Stop,
-        progress: Progress,
-    ) -> Session<'a> {
-        let whole_run = machine.start_meter();
-        Session { plan, machine, work, guard, stop, progress, started: Instant::now(), whole_run }
+    pub(super) fn new(plan: &'a Plan, runner: Runner) -> Session<'a> {
+        let begun = base::text::since_epoch().saturating_sub(runner.machine.elapsed());
+        let (seed, begun) = (begun.as_nanos() as u64, begun.as_secs_f64());
+        Session {
+            plan,
+            runner,
+            ceilings: Ceilings::default(),
+            of_device: Vec::new(),
+            rows: Vec::new(),
+            begun,
+            seed,
+        }
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
+    pub(super) fn new_seed(&mut self) -> u64 {
+        self.seed = scramble(self.seed.wrapping_add(1));
+        self.seed
     }
 
     /// The time until this share of the run is over.
-    pub(crate) fn time_until(&self, share: f64) -> Duration {
-        self.plan.share(share).saturating_sub(self.elapsed())
-    }
-
-    /// Of the whole run so far.
-    pub(crate) fn usage(&self) -> Usage {
-        self.machine.usage_since(&self.whole_run)
-    }
-
-    pub(crate) fn written_bytes(&self) -> u64 {
-        self.usage().written_bytes() as u64
+    pub(super) fn time_until(&self, share: f64) -> Duration {
+        self.plan.share(share).saturating_sub(self.runner.machine.elapsed())
     }
 
     /// What is left of the budget.
-    pub(crate) fn writable_bytes(&self) -> u64 {
-        self.plan.write_bytes.saturating_sub(self.written_bytes() + KEPT_BYTES)
+    pub(super) fn writable_bytes(&self) -> u64 {
+        self.plan.write_bytes.saturating_sub(self.runner.machine.written_bytes() + KEPT_BYTES)
     }
 
-    /// The part of the budget for a measurement of this length.
-    pub(crate) fn allowance(&self, time: Duration) -> u64 {
+    /// A measurement of this length, with its part of the budget.
+    pub(super) fn schedule(&self, time: Duration) -> Schedule {
         let time_left = self.time_until(1.0).max(self.plan.share(0.1));
         let share = (time.div_duration_f64(time_left) * WRITE_SHARE_FACTOR).min(0.5);
-        (self.writable_bytes() as f64 * share) as u64
+        Schedule { written_bytes: (self.writable_bytes() as f64 * share) as u64, ..Schedule::lasting(time) }
     }
 
-    /// Fails after Ctrl-C, or if the free space is short.
-    pub(crate) fn check(&self) -> Result<()> {
-        self.stop.check()?;
-        self.guard.ensure_free(0)
+    /// Adds a row that has its load, size, stores, threads and keys per call. Returns its rate.
+    pub(super) fn add_row(&mut self, mut row: Row, measured: &Measured) -> f64 {
+        let (total, last) = (measured.total(), measured.series.last().cloned().unwrap_or_default());
+        (row.started, row.ended) = (self.begun + total.start, self.begun + last.start + last.seconds);
+        row.seconds = total.seconds;
+        row.operations_per_second = total.per_second(total.keys);
+        row.bytes_per_second = row.operations_per_second * row.value_bytes as f64;
+        row.latency = measured.latencies();
+        row.device = Traffic::of(&total);
+        let device_bytes = if row.load == Load::Commit { total.written_bytes } else { total.read_bytes };
+        row.device_bytes_per_byte =
+            total.device.map(|_| ratio(device_bytes, total.keys * row.value_bytes as f64));
+        row.busy_cpus = total.per_second(total.cpu_seconds);
+        row.trend =
+            row.best.then(|| Trend::of_stores(&measured.series, |it| it.keys, row.stores).after(total.start));
+        let rate = row.operations_per_second;
+        self.rows.push((Row { counters: Some(total), ..row }, measured.runnable_share()));
+        rate
     }
 
-    pub(crate) fn create_dir(&self, name: &str) -> Result<ScratchDir> {
-        self.check()?;
-        self.work.scratch_dir(name)
+    pub(super) fn evidence<'e>(
+        &'e self,
+        work: Work,
+        total: &'e Counters,
+        runnable_share: f64,
+    ) -> Evidence<'e> {
+        Evidence {
+            work,
+            total,
+            runnable_share,
+            ceilings: &self.ceilings,
+            resources: &self.runner.machine.resources,
+        }
     }
 
-    /// Also commits the removal, so that the next measurement does not pay for it.
-    pub(crate) fn remove_dir(&self, dir: ScratchDir) -> Result<()> {
-        drop(dir);
-        let work = self.work.path();
-        File::open(work).and_then(|work| work.sync_all()).map_err(Error::io("sync", work))
+    /// Each row with its limit, by the ceilings so far.
+    pub(super) fn findings(&self) -> impl Iterator<Item = (&Row, Finding<'_>)> {
+        self.rows.iter().filter_map(|(row, runnable_share)| {
+            let work = match row.load {
+                Load::Commit => Work::Commits { stores: row.stores },
+                Load::Read | Load::ReadBesideWrites => Work::Reads { depth: row.depth() },
+            };
+            Some((row, self.evidence(work, row.counters.as_ref()?, *runnable_share).finding()))
+        })
     }
 
-    /// Runs the callers for `time`, or until the device has got `max_bytes`. The meter has started with them.
-    pub(crate) fn start(
-        &mut self,
-        callers: Callers<'_>,
-        time: Duration,
-        max_bytes: u64,
-    ) -> Result<(Calls, Meter)> {
-        self.check()?;
-        let Session { plan, machine, guard, stop, progress, started, whole_run, .. } = self;
-        let poll = |meter: &Meter| {
-            stop.check()?;
-            guard.ensure_free(0)?;
-            progress.update_text(started.elapsed().div_duration_f64(plan.time), || {
-                let left = plan.time.saturating_sub(started.elapsed()).as_secs_f64().ceil().max(1.0);
-                let written = machine.usage_since(whole_run).written_bytes() as u64;
-                format!("{} written, {} left", bytes(written), seconds(left))
-            });
-            Ok(if meter.device.max_written_bytes() > max_bytes { Poll::End } else { Poll::Continue })
+    pub(super) fn rows(&self, falls: &[Fall]) -> Vec<Row> {
+        let complete = |(row, Finding { limit, reason, nearest }): (&Row, Finding<'_>)| {
+            let share_of_ceiling = nearest.map(|(_, share)| share).filter(|share| *share <= MAX_SHARE);
+            let (start, end) = (row.started - self.begun, row.ended - self.begun);
+            let is_during =
+                |fall: &Fall| fall.from_seconds < end && fall.to_seconds.is_none_or(|to| start < to);
+            let doubt = if limit == Limit::Stage && falls.iter().any(is_during) {
+                Some("The device was far slower than its ceilings at this time.")
+            } else {
+                (row.load != Load::Commit && row.latency.count() < MIN_READS)
+                    .then_some("There were too few reads to tell.")
+            };
+            let (limit, reason) = doubt.map_or((limit, reason), |doubt| (Limit::Unknown, doubt.to_owned()));
+            Row { limit, reason, share_of_ceiling, ..row.clone() }
         };
-        callers.run(time, || machine.start_meter(), poll)
+        self.findings().map(complete).collect()
     }
-
-    /// Like [`Session::start`], for callers that leave no work behind.
-    pub(crate) fn measure(
-        &mut self,
-        callers: Callers<'_>,
-        time: Duration,
-        max_bytes: u64,
-    ) -> Result<(Calls, Usage)> {
-        let (calls, meter) = self.start(callers, time, max_bytes)?;
-        Ok((calls, self.machine.usage_since(&meter)))
-    }
-}
-
-/// A store that plans for this little memory reads exactly the pages that it needs, as one that exceeds the memory does.
-/// Otherwise it would read ahead, and `get_many` would wait for one page at a time.
-pub(crate) const SMALL_MEMORY_BYTES: u64 = 1 << 20;
-
-pub(crate) fn failed(error: graven::Error) -> Error {
-    let text = printable(&error.to_string());
-    match error {
-        graven::Error::Corrupt { .. } => wrong_data(&text),
-        graven::Error::NoSpace { .. } => {
-            Error::Wrong("the disk is full: free some space, or give a smaller --space".to_owned())
-        }
-        _ => Error::Wrong(format!("the store failed: {text}")),
-    }
-}
-
-/// Opens a closed store for reading, with none of its pages in the page cache.
-pub(crate) fn open_uncached(dir: &Path) -> Result<Store> {
-    evict(dir).map_err(Error::io("evict the files of", dir))?;
-    let opened = Options::new().read_only(true).total_memory_bytes(SMALL_MEMORY_BYTES).open(dir);
-    let store = opened.map_err(|error| match error {
-        // This process has just closed it.
-        graven::Error::Unusable { .. } | graven::Error::NotFound { .. } => {
-            wrong_data(&printable(&error.to_string()))
-        }
-        error => failed(error),
-    })?;
-    // Opening may have read ahead.
-    evict(dir).map_err(Error::io("evict the files of", dir))?;
-    Ok(store)
-}
-
-/// The kernel keeps pages that are mapped or dirty. A closed store has none.
-fn evict(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            evict(&entry.path())?;
-        } else {
-            fadvise(File::open(entry.path())?, 0, None, Advice::DontNeed)?;
-        }
-    }
-    Ok(())
-}
-
-/// Runs `work` on a thread for each item, because opening and closing mostly wait for the device.
-pub(crate) fn in_parallel<T: Send, R: Send>(
-    items: impl IntoIterator<Item = T>,
-    work: impl Fn(T) -> Result<R> + Sync,
-) -> Result<Vec<R>> {
-    thread::scope(|scope| {
-        let work = &work;
-        let start = |item| thread::Builder::new().spawn_scoped(scope, move || work(item)).map_err(no_thread);
-        let threads = items.into_iter().map(start).collect::<Result<Vec<_>>>()?;
-        threads.into_iter().map(|thread| thread.join().expect("a panic ends the process")).collect()
-    })
 }

@@ -1,26 +1,31 @@
-//! The files for large writes and for reads without the engine. Each block says where it belongs and which write it is
-//! from, so that every read is verified.
+//! The files for the ceilings. Each block says where it belongs and which write it is from, so that every read is
+//! verified.
 
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::Instant;
 
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
+use crate::load::job::store::wrong_data;
+use crate::load::job::values::{Values, scramble};
 use crate::measure::{AlignedBuffer, BLOCK, DirectIo, Error, Result};
-use crate::ssd::callers::{Caller, timed};
-use crate::ssd::values::{HEADER_BYTES, Values, header, scramble, set_header, wrong_data};
+use crate::runner::{Call, Caller};
+use crate::ssd::aio::{Direction, Queue};
 
+/// A block starts with its number and its version.
+const HEADER_BYTES: usize = 16;
+const ONE_BLOCK: Call = Call { kind: 0, keys: 1, latency: None };
 /// Each writer has a file of its own, because writes to one file can wait for each other.
 pub(crate) const WRITERS: usize = 4;
 /// Writes are multiples of this size.
 pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
 
-pub(crate) struct TestFiles<'a> {
-    dir: &'a Path,
+pub(crate) struct TestFiles {
+    dir: PathBuf,
     files: Vec<TestFile>,
     /// The contents of every chunk, except for the headers of its blocks.
     contents: Vec<u8>,
@@ -36,8 +41,8 @@ struct TestFile {
     written_chunks: AtomicU64,
 }
 
-impl<'a> TestFiles<'a> {
-    pub(crate) fn create(dir: &'a Path, direct_io: &DirectIo) -> Result<TestFiles<'a>> {
+impl TestFiles {
+    pub(crate) fn create(dir: &Path, direct_io: &DirectIo, seed: u64) -> Result<TestFiles> {
         let create = |number| {
             let file =
                 File::create_new(dir.join(format!("file-{number}"))).map_err(Error::io("write in", dir))?;
@@ -50,71 +55,61 @@ impl<'a> TestFiles<'a> {
         };
         let files = (0..WRITERS).map(create).collect::<Result<_>>()?;
         let mut contents = vec![0; CHUNK_BYTES as usize];
-        Values::new(CHUNK_BYTES).fill(0, 0, &mut contents);
-        let first_number = header(&contents[BLOCK..]).map_or(0, |(random, _)| random / 2);
-        Ok(TestFiles { dir, files, contents, first_number })
+        Values { salt: seed }.fill(b"", 0, &mut contents);
+        Ok(TestFiles { dir: dir.to_owned(), files, contents, first_number: scramble(seed) / 2 })
     }
 
     /// Callers that extend the files to at most `max_bytes` in all, but each by at least one chunk.
-    pub(crate) fn fillers(&self, max_bytes: u64) -> impl Iterator<Item = Caller<'_>> {
+    pub(crate) fn fillers(&self, max_bytes: u64) -> impl Iterator<Item = impl Caller> {
         let max_chunks = (max_bytes / WRITERS as u64 / CHUNK_BYTES).max(1);
-        (0..WRITERS).map(move |index| -> Caller<'_> {
+        (0..WRITERS).map(move |index| {
             let (own, mut buffer) = (&self.files[index], self.buffer(CHUNK_BYTES));
-            Box::new(move || {
+            move || {
                 let chunk = own.filled_chunks.load(Ordering::Relaxed);
                 if chunk == max_chunks {
                     return Ok(None);
                 }
-                let latency = self.write(index, chunk, 0, buffer.as_mut_slice())? + self.sync(index)?;
+                self.write(index, chunk, 0, buffer.as_mut_slice())?;
                 own.filled_chunks.store(chunk + 1, Ordering::Relaxed);
                 own.written_chunks.store(chunk + 1, Ordering::Relaxed);
-                Ok(Some(latency))
-            })
+                self.sync(index)
+            }
         })
     }
 
     /// Callers that overwrite the filled files in order, with a sync after each write. A write that would pass the end of
     /// a file is split.
-    pub(crate) fn writers(&self, write_bytes: u64) -> impl Iterator<Item = Caller<'_>> {
-        (0..WRITERS).map(move |index| -> Caller<'_> {
-            let mut buffer = self.buffer(write_bytes);
-            let own = &self.files[index];
-            Box::new(move || {
+    pub(crate) fn writers(&self, write_bytes: u64) -> impl Iterator<Item = impl Caller> {
+        (0..WRITERS).map(move |index| {
+            let (own, mut buffer) = (&self.files[index], self.buffer(write_bytes));
+            move || {
                 let (chunks, mut rest) = (own.filled_chunks.load(Ordering::Relaxed), buffer.as_mut_slice());
-                let mut latency = Duration::ZERO;
                 while !rest.is_empty() {
                     let written = own.written_chunks.load(Ordering::Acquire);
                     let length = rest.len().min(((chunks - written % chunks) * CHUNK_BYTES) as usize);
                     let part;
                     (part, rest) = rest.split_at_mut(length);
-                    latency += self.write(index, written % chunks, written / chunks, part)?;
+                    self.write(index, written % chunks, written / chunks, part)?;
                     own.written_chunks.store(written + length as u64 / CHUNK_BYTES, Ordering::Release);
                 }
-                Ok(Some(latency + self.sync(index)?))
-            })
+                self.sync(index)
+            }
         })
     }
 
-    /// Callers that read at random offsets, and verify what they get. `read_bytes` divides a chunk.
-    pub(crate) fn readers(&self, read_bytes: u64, count: usize) -> impl Iterator<Item = Caller<'_>> {
-        let seed = self.first_number.wrapping_add(self.written_bytes()) ^ scramble(read_bytes + count as u64);
-        (0..count).map(move |reader| -> Caller<'_> {
-            let mut buffer = AlignedBuffer::new(read_bytes as usize);
-            let mut random = scramble(seed.wrapping_add(reader as u64));
-            Box::new(move || {
-                random = scramble(random.wrapping_add(1));
-                let index = (random >> 48) as usize % WRITERS;
-                let own = &self.files[index];
-                let file_bytes = own.filled_chunks.load(Ordering::Relaxed) * CHUNK_BYTES;
-                let offset = random % (file_bytes / read_bytes) * read_bytes;
-                let oldest = own.version_at(offset);
-                let read = timed(|| own.file.read_exact_at(buffer.as_mut_slice(), offset));
-                let (latency, ()) = read.map_err(Error::io("read in", self.dir))?;
-                // A writer may be replacing the chunk.
-                self.verify(index, offset, oldest..=own.version_at(offset) + 1, buffer.as_slice())?;
-                Ok(Some(latency))
-            })
-        })
+    /// A caller that keeps `depth` requests at random offsets in flight. `bytes` divides a chunk. It verifies what it
+    /// reads, and writes what a block already has.
+    pub(super) fn random(
+        &self,
+        direction: Direction,
+        bytes: u64,
+        depth: usize,
+        seed: u64,
+    ) -> Result<Random<'_>> {
+        let queue =
+            Queue::new(depth, bytes as usize).map_err(Error::io("start asynchronous I/O in", &self.dir))?;
+        let (requests, free) = (vec![(0, 0, 0, Instant::now()); depth], (0..depth).collect());
+        Ok(Random { files: self, direction, queue, requests, free, random: scramble(seed) })
     }
 
     pub(crate) fn written_bytes(&self) -> u64 {
@@ -133,25 +128,31 @@ impl<'a> TestFiles<'a> {
         self.first_number + offset / BLOCK as u64 * WRITERS as u64 + index as u64
     }
 
-    fn write(&self, index: usize, chunk: u64, version: u64, bytes: &mut [u8]) -> Result<Duration> {
-        let start = chunk * CHUNK_BYTES;
+    fn set_headers(&self, index: usize, start: u64, version: u64, bytes: &mut [u8]) {
         for (block, offset) in bytes.chunks_mut(BLOCK).zip((start..).step_by(BLOCK)) {
-            set_header(block, self.block_number(index, offset), version);
+            block[..8].copy_from_slice(&self.block_number(index, offset).to_le_bytes());
+            block[8..HEADER_BYTES].copy_from_slice(&version.to_le_bytes());
         }
-        let written = timed(|| self.files[index].file.write_all_at(bytes, start));
-        Ok(written.map_err(Error::io("write in", self.dir))?.0)
     }
 
-    fn sync(&self, index: usize) -> Result<Duration> {
-        Ok(timed(|| self.files[index].file.sync_data()).map_err(Error::io("sync in", self.dir))?.0)
+    fn write(&self, index: usize, chunk: u64, version: u64, bytes: &mut [u8]) -> Result<()> {
+        self.set_headers(index, chunk * CHUNK_BYTES, version, bytes);
+        let written = self.files[index].file.write_all_at(bytes, chunk * CHUNK_BYTES);
+        written.map_err(|error| Error::io("write in", &self.dir)(error))
+    }
+
+    fn sync(&self, index: usize) -> Result<Option<Call>> {
+        let synced = self.files[index].file.sync_data();
+        synced.map(|()| Some(ONE_BLOCK)).map_err(|error| Error::io("sync in", &self.dir)(error))
     }
 
     fn verify(&self, index: usize, start: u64, versions: RangeInclusive<u64>, bytes: &[u8]) -> Result<()> {
         for (block, offset) in bytes.chunks(BLOCK).zip((start..).step_by(BLOCK)) {
             let expected = &self.contents[(offset % CHUNK_BYTES) as usize..][..BLOCK];
-            let problem = match header(block) {
-                Some((number, _)) if number != self.block_number(index, offset) => "is another block",
-                Some((_, version)) if !versions.contains(&version) => "is from another write",
+            let word = |at: usize| u64::from_le_bytes(block.as_chunks().0[at]);
+            let problem = match (word(0), word(1)) {
+                (number, _) if number != self.block_number(index, offset) => "is another block",
+                (_, version) if !versions.contains(&version) => "is from another write",
                 _ if block[HEADER_BYTES..] != expected[HEADER_BYTES..] => "has other bytes than were written",
                 _ => continue,
             };
@@ -169,6 +170,62 @@ impl TestFile {
     }
 }
 
+/// See [`TestFiles::random`].
+pub(super) struct Random<'f> {
+    files: &'f TestFiles,
+    direction: Direction,
+    queue: Queue,
+    /// For each slot: the file, the offset, its version and the start of the request.
+    requests: Vec<(usize, u64, u64, Instant)>,
+    free: Vec<usize>,
+    random: u64,
+}
+
+impl Random<'_> {
+    fn failed(&self, error: std::io::Error) -> Error {
+        Error::io(if self.direction == Direction::Read { "read in" } else { "write in" }, &self.files.dir)(
+            error,
+        )
+    }
+}
+
+impl Caller for Random<'_> {
+    fn call(&mut self) -> Result<Option<Call>> {
+        while let Some(slot) = self.free.pop() {
+            self.random = scramble(self.random.wrapping_add(1));
+            let (index, buffer) = ((self.random >> 48) as usize % WRITERS, self.queue.buffer(slot));
+            let (own, bytes) = (&self.files.files[index], buffer.len() as u64);
+            let offset =
+                self.random % (own.filled_chunks.load(Ordering::Relaxed) * CHUNK_BYTES / bytes) * bytes;
+            let version = own.version_at(offset);
+            if self.direction == Direction::Write {
+                buffer
+                    .copy_from_slice(&self.files.contents[(offset % CHUNK_BYTES) as usize..][..buffer.len()]);
+                self.files.set_headers(index, offset, version, buffer);
+            }
+            self.requests[slot] = (index, offset, version, Instant::now());
+            self.queue.submit(slot, self.direction, &own.file, offset).map_err(|error| self.failed(error))?;
+        }
+        self.drain()
+    }
+
+    fn drain(&mut self) -> Result<Option<Call>> {
+        if self.free.len() == self.requests.len() {
+            return Ok(None);
+        }
+        let slot = self.queue.wait().map_err(|error| self.failed(error))?;
+        let (index, offset, oldest, started) = self.requests[slot];
+        let latency = Some(started.elapsed());
+        if self.direction == Direction::Read {
+            // A writer may be replacing the chunk.
+            let newest = self.files.files[index].version_at(offset) + 1;
+            self.files.verify(index, offset, oldest..=newest, self.queue.buffer(slot))?;
+        }
+        self.free.push(slot);
+        Ok(Some(Call { latency, ..ONE_BLOCK }))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,17 +233,21 @@ mod tests {
     #[test]
     fn a_read_finds_a_lost_overwrite() {
         let dir = tempfile::tempdir().unwrap();
-        let files = TestFiles::create(dir.path(), &DirectIo::Unavailable(String::new())).unwrap();
+        let files = TestFiles::create(dir.path(), &DirectIo::Unavailable(String::new()), 1).unwrap();
         for mut filler in files.fillers(0) {
-            while filler().unwrap().is_some() {}
+            while filler.call().unwrap().is_some() {}
         }
         let path = dir.path().join("file-2");
         let old = std::fs::read(&path).unwrap();
         for mut writer in files.writers(2 * CHUNK_BYTES) {
-            writer().unwrap();
+            writer.call().unwrap();
         }
-        let read_all = || files.readers(BLOCK as u64, 200).try_for_each(|mut reader| reader().map(drop));
-        read_all().unwrap();
+        let all = |direction| {
+            let mut caller = files.random(direction, BLOCK as u64, 8, 1)?;
+            (0..200).try_for_each(|_| caller.call().map(drop))
+        };
+        let read_all = || all(Direction::Read);
+        all(Direction::Write).and_then(|()| read_all()).unwrap();
         std::fs::write(&path, old).unwrap();
         let error = read_all().unwrap_err().to_string();
         assert!(error.contains("stale or wrong data") && error.ends_with("is from another write"), "{error}");

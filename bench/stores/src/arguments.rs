@@ -41,7 +41,6 @@ const ONLY_FOR_ROWS: &[&str] = &[
     "cache_mib",
     "keep",
     "prepare",
-    "plot",
     "perf_control",
 ];
 
@@ -78,7 +77,7 @@ pub struct Args {
     /// The keys in a commit of `updates`
     #[arg(long, default_value_t = 64, value_parser = value_parser!(u64).range(1..=MAX_COMMIT_KEYS))]
     pub commit_keys: u64,
-    /// The writers of `updates`
+    /// The writers of `updates`, and the clients of --ycsb
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..=MAX_THREADS))]
     pub threads: u64,
     /// Print the rate of each 10 s of `updates` to stderr
@@ -120,9 +119,11 @@ pub struct Args {
     /// Only prepare the directories for the first row that is not a load, and keep them
     #[arg(long)]
     pub prepare: bool,
-    /// Also draw the rates against --keys
-    #[arg(long, value_name = "SVG_FILE", conflicts_with = "prepare")]
-    pub plot: Option<PathBuf>,
+    /// Run YCSB's workloads A to F on Graven, RocksDB and LMDB, with --keys, --threads, --milliseconds and --memory-mib
+    #[cfg(feature = "ycsb")]
+    #[arg(long, requires = "keys", conflicts_with_all = ["rows", "footprint", "goals", "rounds", "keep", "prepare"])]
+    #[arg(conflicts_with_all = ["key_bytes", "value_bytes", "compressible"])]
+    pub ycsb: bool,
     /// Enable `perf record --delay -1 --control fifo:FIFO` only while a row is timed
     #[arg(long, value_name = "FIFO")]
     pub perf_control: Option<PathBuf>,
@@ -149,6 +150,10 @@ pub enum Child {
     /// Be one of the processes of `--footprint processes`
     #[command(hide = true)]
     ShortRuns(ShortRuns),
+    /// Run the workloads of `--ycsb` on one store
+    #[cfg(feature = "ycsb")]
+    #[command(hide = true)]
+    Ycsb { kind: Kind },
 }
 
 impl Args {

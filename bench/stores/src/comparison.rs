@@ -1,21 +1,20 @@
 //! The order of the turns, their repetition, and the checks of what they have read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
 use crate::arguments::Args;
 use crate::cgroup::Cgroup;
 use crate::data::{Checksum, Dataset};
 use crate::directory::{Directory, Stage};
+use crate::files;
 use crate::report::{Figure, Figures, Report};
 use crate::rows::Row;
 use crate::stores::{Kind, print_versions};
 use crate::table::{Line, MAX_STEAL_PERCENT, Table, rounded};
 use crate::turn::{Purpose, Turn};
-use crate::{files, plot};
 
 /// Measures all chosen rows and prints the tables. If one store fails, the others continue.
 pub fn run(args: &Args) -> Result<()> {
@@ -47,10 +46,6 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     comparison.table.print();
-    if let Some(path) = &args.plot {
-        fs::write(path, plot::draw(&comparison.table)?)
-            .with_context(|| format!("cannot write {}", path.display()))?;
-    }
     ensure!(failures == 0, "the tables are incomplete because of {failures} of the errors above");
     Ok(())
 }

@@ -18,7 +18,6 @@ mod directory;
 mod files;
 mod footprint;
 mod goals;
-mod plot;
 mod report;
 mod rows;
 mod stores;
@@ -27,6 +26,8 @@ mod timeline;
 mod turn;
 mod usage;
 mod workload;
+#[cfg(feature = "ycsb")]
+mod ycsb;
 
 use std::time::Duration;
 
@@ -43,6 +44,10 @@ fn main() -> Result<()> {
     }
     if let Some(Child::ShortRuns(runs)) = &args.child {
         return runs.run(&args.dir);
+    }
+    #[cfg(feature = "ycsb")]
+    if args.ycsb {
+        return ycsb::run(&args);
     }
     if let Some(cases) = &args.footprint {
         let duration = args.milliseconds.map(Duration::from_millis);

@@ -31,6 +31,7 @@ pub(crate) fn fields(document: &Value) -> String {
     found.retain(|field| !field.starts_with(".pauses.") && !field.contains(".steal_share"));
     // The recorded documents lack these optional fields.
     found.retain(|field| !field.starts_with(".results.limit.") && !field.starts_with(".results.generator."));
+    found.retain(|field| !field.starts_with(".results.trend.") && !field.starts_with(".results.completed"));
     found.retain(|field| field != ".server.name string" && field != ".servers[].program string");
     found.sort();
     found.dedup();

@@ -6,6 +6,7 @@
 mod cluster;
 mod cold;
 mod compare;
+mod engine;
 mod fake;
 mod golden;
 mod input;
@@ -25,6 +26,7 @@ mod snapshot;
 mod ssd;
 mod stm;
 mod watch;
+mod ycsb;
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

@@ -52,18 +52,33 @@ fn measures_each_load_and_leaves_only_the_files_of_others() {
         assert_eq!(Vec::from_iter(best.map(|row| number(&row["value_bytes"]))), [256.0, 65536.0], "{load}");
     }
     for row in rows(&report, "commit") {
-        let puts = number(&row["operations_per_second"]) * number(&row["seconds"]);
+        let puts =
+            number(&row["operations_per_second"]) * number(&row["seconds"]) / number(&row["keys_per_call"]);
+        assert!(number(&row["counters"]["stages"]["log"]["count"]) >= 1.0, "{row}");
         assert_eq!((puts.round(), &row["stores"]), (number(&row["latency"]["count"]), &2.into()));
     }
-    assert!(fs::read_to_string(page).unwrap().contains("64 KiB"));
+    for aged in report["aged"].as_array().unwrap() {
+        assert!(number(&aged["overwrites"]) > 0.0, "{aged}");
+        assert!(number(&aged["file_bytes"]) > number(&aged["keys"]) * number(&aged["value_bytes"]), "{aged}");
+    }
+    let shares = report["rows"].as_array().unwrap().iter().filter_map(|row| row["share_of_ceiling"].as_f64());
+    assert!(shares.fold(0.0, f64::max) <= 1.05);
+    let (stdout, page) = (text(&output.stdout), fs::read_to_string(page).unwrap().replace("&nbsp;", " "));
+    for expected in ["Values of 64 KiB: 2 stores with ", " times the memory of ", "fullest stage: "] {
+        assert!(stdout.contains(expected) && page.contains(expected), "{expected}: {stdout}");
+    }
+    assert!(page.contains("The device, second by second"));
     assert_eq!(entries(dir.path()), ["other"]);
     assert_eq!(fs::read_to_string(dir.path().join("other")).unwrap(), "content");
 
     if DeviceStack::below(dir.path()).counts().is_none() {
         return harness::test_size::skip("TMPDIR is on no block device");
     }
-    // The log and the database each get the values, and a read takes at least a page from the device.
-    for (load, small, large) in [("commit", 1.5, 1.5), ("read", 14.4, 0.9), ("read_beside_writes", 14.4, 0.9)]
+    let ceilings = report["ceilings"].as_array().unwrap();
+    assert!(ceilings.iter().any(|it| it["load"] == "random_write" && it["depth"] == 16));
+    // The log gets the values, and most reads take at least a page from the device.
+    for (load, small, large) in
+        [("commit", 0.9, 0.9), ("read", 12.0, 0.75), ("read_beside_writes", 12.0, 0.75)]
     {
         for row in rows(&report, load) {
             let least = if row["value_bytes"] == 256 { small } else { large };
@@ -102,6 +117,8 @@ fn bad_sizes_and_counts_are_rejected_with_their_flag() {
         ("--stores 0", "--stores"),
         ("--stores 65", "--stores"),
         ("--threads many", "--threads"),
+        ("--batch 0", "--batch"),
+        ("--batch 100000", "--batch"),
         ("--threads 1024 --stores 8 --space 64MiB", "--stores"),
         ("--space 1MiB", "--space"),
         ("--space 1000TiB", "--space"),

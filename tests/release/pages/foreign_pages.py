@@ -58,6 +58,8 @@ READS = """async urls => {
   }
   return readable;
 }"""
+# They have nothing secret, so any client may read them.
+PROBES = ["/health", "/livez", "/readyz", "/version"]
 PATHS = ["/v3/kv/range", "/debug/vars", "/metrics", "/health", "/livez", "/version"]
 
 
@@ -118,7 +120,8 @@ def test_a_page_whose_name_resolves_to_the_member(browser, *_):
             for url, paths in ports.items():
                 origin = url.replace("127.0.0.1", "rebound.test")
                 # The peer port knows no names.
-                expected = [origin + path for path in paths] if is_known and url != member.peer_url else []
+                is_allowed = is_known and url != member.peer_url
+                expected = [origin + path for path in paths if is_allowed or path in PROBES]
                 with tab(browser, f"{origin}/page") as call:
                     assert (readable := call(READS, [origin + path for path in paths])) == expected, (flags, readable)
                     if url == member.url:

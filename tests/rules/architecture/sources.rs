@@ -114,7 +114,8 @@ fn unsafe_code_is_in_the_listed_modules() {
     assert_eq!(
         modules,
         [
-            "bench/src/ssd/bus_error.rs",
+            "bench/src/runner/bus_error.rs",
+            "bench/src/ssd/aio.rs",
             "engine/src/btree/address_space.rs",
             "engine/src/btree/page/",
             "engine/src/btree/pager/held.rs",

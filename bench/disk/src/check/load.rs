@@ -49,8 +49,8 @@ impl Clock<'_> {
         &self,
         stage: &str,
         seconds: f64,
-        work: impl FnOnce() -> T + Send,
-    ) -> T {
+        work: impl FnOnce() -> bench::measure::Result<T> + Send,
+    ) -> bench::measure::Result<T> {
         let (from, mut progress) = (self.now(), Progress::new(1));
         let runner = Runner::endless(self.stop);
         // A blocked terminal must not delay the work, where it would look like a slow disk.
@@ -60,7 +60,7 @@ impl Clock<'_> {
                 progress.update_text((self.now() - from) / seconds, String::new);
             }
         };
-        runner.beside(work, show).1
+        runner.beside(work, show)?.1
     }
 
     /// The span that ends now. A pause of the machine that explains most of it does not count against the disk.
@@ -150,7 +150,8 @@ impl Clock<'_> {
             Ok(())
         };
         let writer = |bytes| append(bytes).map(|()| _ = uncommitted.fetch_add(bytes, Relaxed));
-        let (result, committed) = runner.beside(backend, || load(Box::new(writer), &committing));
+        let (result, committed) =
+            runner.beside(backend, || load(Box::new(writer), &committing)).map_err(io::Error::other)?;
         Ok((result?, committed.map(|()| commits)?))
     }
 }

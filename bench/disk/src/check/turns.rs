@@ -283,7 +283,8 @@ impl Run<'_> {
                 };
                 let database = || (0..count).take_while(|_| go_on()).map(commit).collect::<io::Result<_>>();
                 let (commits, log) = Runner::endless(clock.stop)
-                    .beside(|| clock.open_loop(writers, slots, &requests), database);
+                    .beside(|| clock.open_loop(writers, slots, &requests), database)
+                    .map_err(io::Error::other)?;
                 Ok((log?, commits?))
             }
         })?;

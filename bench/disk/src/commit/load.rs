@@ -220,7 +220,7 @@ impl TestLog {
             completions.close();
             requests.close();
             result
-        });
+        })?;
         committed?;
         self.series.pause();
         let (bytes_after, syncs_after) = self.written();

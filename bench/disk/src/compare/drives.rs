@@ -160,8 +160,7 @@ fn rate(drives: &[Drive], kind: &Measured) -> Row {
 }
 
 fn ceilings(drives: &[Drive]) -> Vec<Row> {
-    let key =
-        |ceiling: &Ceiling| (ceiling.load == DeviceLoad::RandomRead, ceiling.block_bytes, ceiling.depth);
+    let key = |ceiling: &Ceiling| (ceiling.load, ceiling.block_bytes, ceiling.depth);
     let mut kinds = Vec::from_iter(drives.iter().flat_map(|drive| &drive.report.ceilings));
     kinds.sort_by_key(|ceiling| key(ceiling));
     kinds.dedup_by_key(|ceiling| key(ceiling));
@@ -174,7 +173,7 @@ fn ceilings(drives: &[Drive]) -> Vec<Row> {
                 bytes(ceiling.bytes_per_second as u64) + "/s"
             };
             let may_be_cached = match kind.load {
-                DeviceLoad::DurableWrite => may_lead_by_its_cache(drives, report),
+                DeviceLoad::DurableWrite | DeviceLoad::RandomWrite => may_lead_by_its_cache(drives, report),
                 DeviceLoad::RandomRead => report.may_read_a_cache,
             };
             let Ceiling { bytes_per_second, seconds, limit, .. } = *ceiling;

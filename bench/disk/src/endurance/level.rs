@@ -1,12 +1,8 @@
 //! Finds the falls and the steady state of a rate in the samples of a load.
 
+use bench::runner::series::{MAX_RANGE, MAX_TREND, ROUNDS, is_steady};
 use serde::{Deserialize, Serialize};
 
-/// SNIA's Solid State Storage Performance Test Specification: in a steady state, five rounds differ by at most 20 % of
-/// their mean, and their line of best fit changes by at most 10 %.
-const ROUNDS: usize = 5;
-pub(super) const MAX_RANGE: f64 = 0.2;
-const MAX_TREND: f64 = 0.1;
 /// A rate below this multiple of another may belong to the same steady state.
 const MIN_FALL: f64 = 1.25;
 /// The rounds cover at least this share of the time since the fall, because a slow decline is flat in short rounds.
@@ -121,14 +117,6 @@ pub(crate) fn cache_end(samples: &[Sample], round: f64) -> Option<Sample> {
 pub(crate) fn is_at_rate(samples: &[Sample], round: f64, steady_rate: f64) -> bool {
     let end = last(samples).seconds;
     end >= round && rate(samples, end - round, end) < MIN_FALL * steady_rate
-}
-
-fn is_steady(rates: [f64; ROUNDS]) -> bool {
-    let mean = rates.iter().sum::<f64>() / ROUNDS as f64;
-    let range = rates.into_iter().fold(0.0, f64::max) - rates.into_iter().fold(f64::MAX, f64::min);
-    // The slope of least squares, over the four steps.
-    let trend = 4.0 * (2.0 * (rates[4] - rates[0]) + rates[3] - rates[1]) / 10.0;
-    range <= MAX_RANGE * mean && trend.abs() <= MAX_TREND * mean
 }
 
 pub(crate) fn last(samples: &[Sample]) -> Sample {

@@ -5,8 +5,9 @@ use bench::measure::report::{
 };
 use bench::measure::units::{micros, percent, rounded, seconds};
 use bench::measure::{Summary, Table};
+use bench::runner::series::MAX_RANGE;
 
-use super::level::{MAX_RANGE, rounds};
+use super::level::rounds;
 use super::{Endurance, Load, LoadResult, MIB, Sample, last, rate, written_axis};
 
 pub(crate) fn sections(endurance: &Endurance) -> Vec<Section> {

@@ -146,7 +146,8 @@ fn measure_reads(
             let name = format!("reads beside {} % of the writes", share * 100.0);
             session.write(&name, writers, round, &mut recording, |_| false).map(drop)
         };
-        let (written, read) = runner.beside(|| read_randomly(files, share.to_bits(), stalls, &runner), write);
+        let (written, read) =
+            runner.beside(|| read_randomly(files, share.to_bits(), stalls, &runner), write)?;
         let latencies = written.and(read.map_err(Error::io("read in", session.work.path())))?;
         let end = last(&recording.samples);
         let written_bytes_per_second =

@@ -107,7 +107,7 @@ impl<'a> Writers<'a> {
             stop.check().map(|()| None)
         };
         let writers = self.writers.iter_mut().zip(&completions);
-        let (ended_by, writes) = runner.beside(|| runner.in_threads(writers, write), supervise);
+        let (ended_by, writes) = runner.beside(|| runner.in_threads(writers, write), supervise)?;
         // Another sample could change the level that has ended the load.
         if !matches!(ended_by, Ok(Some(EndedBy::Done))) {
             recording.add(collect());

@@ -99,6 +99,9 @@ fn judge(dir: &Path, runs: &Runs, options: &Arguments) -> Result<Outcome> {
     missing_journal.iter().for_each(|reason| print_line(format_args!("unfit: {reason}")));
     if let Some(json) = &options.json {
         let mut document = document(&verdict, recorded, &conclusion, &setup);
+        if outcome != conclusion.outcome() {
+            document["honest"] = serde_json::Value::Null;
+        }
         document["missing_journal"] = missing_journal.into();
         write_json(&document, json)?;
     }

@@ -16,6 +16,7 @@ use super::stats::{EMPTY_READS, LiveLatencies, Stats};
 use crate::client::{Client, Event, Events};
 use crate::error::{Error, Result};
 use crate::measure::{Arrivals, Stop, cpu};
+use crate::runner::CATCH_UP_TIMEOUT;
 
 /// How often the loop checks for Ctrl-C, the end of the load and timeouts.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -25,8 +26,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The server counts as lost if it sends nothing for this long while requests are in flight.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an open loop keeps sending its backlog after the end of the load.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the operations in flight may take to finish, in a scenario that needs draining.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,6 +65,8 @@ pub(super) struct ThreadShare {
     /// The limit on operations in flight.
     pub(super) clients: usize,
     pub(super) end: End,
+    /// Ends a number of operations early.
+    pub(super) max_time: Option<Duration>,
     pub(super) trace: Option<Arc<super::Trace>>,
     /// The due times, relative to the start of the warm-up. `None` in a closed loop.
     pub(super) arrivals: Option<Arrivals>,
@@ -271,6 +272,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
             _ if self.part.trace.as_ref().and_then(|trace| trace.end.get()).is_some_and(|end| at >= *end) => {
                 false
             }
+            End::Total(_) if self.part.max_time.is_some_and(|time| at >= self.clock.start + time) => false,
             End::Total(_) => at < self.clock.start || self.left > 0,
             End::After(duration) => at < self.clock.start + duration,
         }

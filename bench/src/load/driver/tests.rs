@@ -61,7 +61,12 @@ fn run(clients: usize, arrivals: Option<Arrivals>, end: End, stall: Duration) ->
     let clock = Clock { begin, start: begin + SECOND };
     let stall_at = clock.start + SECOND;
     let mut server = Server { now: begin, stall: stall_at..stall_at + stall, calls: VecDeque::new() };
-    let driver = Driver::new(&mut server, Calls, ThreadShare { clients, end, trace: None, arrivals }, clock);
+    let driver = Driver::new(
+        &mut server,
+        Calls,
+        ThreadShare { clients, end, max_time: None, trace: None, arrivals },
+        clock,
+    );
     driver.run(&Stop::default(), &LiveLatencies::default()).unwrap()
 }
 

@@ -77,8 +77,7 @@ impl RequestSource {
         let random = |purpose| schedule::random(plan.seed, plan.thread_position(thread), purpose);
         RequestSource {
             random: random(RngPurpose::Requests),
-            keys: Keys::new(plan.key_format, plan.key_size, plan.key_space, plan.distribution, counter)
-                .of_part(plan.part),
+            keys: plan.keys(counter),
             values: Values::new(plan.value_sizes, random(RngPurpose::Values)),
         }
     }
@@ -196,9 +195,6 @@ pub(crate) struct ReadOptions {
     /// Sort the keys by their last change, the newest first.
     #[arg(long)]
     pub(crate) newest_first: bool,
-    /// Put every key of the key space once before the measurement.
-    #[arg(long)]
-    pub(crate) fill: bool,
 }
 
 impl ReadOptions {
@@ -398,7 +394,8 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
-    use crate::load::keys::{Distribution, KeyFormat};
+    use crate::load::distribution::Distribution;
+    use crate::load::keys::KeyFormat;
 
     fn response(revision: i64, keys: &[&'static str], count: i64, more: bool) -> Vec<u8> {
         let kvs = keys.iter().map(|key| KeyValue { key: (*key).into(), ..KeyValue::default() }).collect();

@@ -238,7 +238,7 @@ const MAX_TABLE_ROWS: usize = 60;
 
 impl Picture {
     /// The data of the chart as a table. `None` for a matrix, which is one already.
-    pub(super) fn table(&self) -> Option<Table> {
+    pub(crate) fn table(&self) -> Option<Table> {
         Some(match self {
             Picture::Percentiles(picture) => {
                 let row = |curve: &Curve| ([curve.name.clone()], curve.latencies.summary());

@@ -116,7 +116,7 @@ fn a_missing_journal_is_named_and_an_unknown_one_is_a_doubt() {
     };
     assert_eq!(found("ext4"), (false, false));
     fs::remove_file(tree.path("proc/fs/ext4/dm-0/options")).unwrap();
-    assert_eq!(["ext4", "fuseblk"].map(found), [(false, true); 2]);
+    assert_eq!(["ext4", "fuseblk"].map(found), [(false, true), (true, false)]);
     assert_eq!(["exfat", "xfs"].map(found), [(true, false), (false, false)]);
     fs::write(tree.path("sys/fs/ext4/dm-0/journal_task"), "<none>\n").unwrap();
     assert_eq!(found("ext4"), (true, false));

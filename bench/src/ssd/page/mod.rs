@@ -10,6 +10,7 @@ use crate::measure::report::{
 };
 use crate::measure::units::{bytes, counted_plain, micros, number, rounded, seconds};
 use crate::measure::{BLOCK, Cell, Latencies, Table, Tone, printable};
+use crate::runner::series;
 use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, MIB, Report, Row, share_text};
 
 const UNKNOWN: &str = "unknown";
@@ -18,6 +19,7 @@ const UNKNOWN: &str = "unknown";
 pub fn page(report: &Report) -> Page {
     let sections = [
         results(report),
+        over_time(report),
         commits_section(report),
         reads_section(report),
         ceilings(report),
@@ -99,12 +101,30 @@ fn results(report: &Report) -> Section {
             row.device_bytes_per_byte.map_or_else(|| UNKNOWN.to_owned(), number),
         ]);
         let limit = format!("Limit: {} ({})", row.limit.name(), callers_text(row));
-        limits.push(Fact::new(row.name(), limit).why(printable(&row.reason)));
+        limits.push(Fact::new(row.name(), limit).why(row.details().join("; ").replacen(".;", ";", 1)));
     }
     let explanation = "MiB/s counts only the bytes of the values. The share compares all that the device did with \
-                       the nearest of its ceilings, which vary by a few percent, so it can exceed 100 %. A latency is \
+                       the nearest of its ceilings, which vary by a few percent, so it can reach 105 %. A latency is \
                        that of one call. The amplification is the device's bytes for each byte of a value.";
-    section.with(table).with(explanation).with(limits)
+    let mut section = section.with(table).with(explanation).with(limits);
+    section.blocks.extend(report.aged_lines().into_iter().map(Block::from));
+    section
+}
+
+fn over_time(report: &Report) -> Section {
+    let mut section = Section::new("time", "Second by second");
+    if let Some(last) = report.series.last() {
+        let spans = Vec::from_iter(report.falls.iter().map(|fall| fall.span(last.start + last.seconds)));
+        let figures = series::figures(&report.series, 0.0, &spans, write_ceiling(report).map(threshold));
+        section = section
+            .with("The run has the ceilings, and then the preload, the commits and the reads of each size.");
+        section.blocks.extend(figures.into_iter().map(Block::from));
+    }
+    section
+}
+
+fn threshold(bytes_per_second: f64) -> Threshold {
+    Threshold { at: bytes_per_second / MIB, label: format!("ceiling: {}", byte_rate(bytes_per_second)) }
 }
 
 fn ceilings(report: &Report) -> Section {
@@ -254,8 +274,7 @@ fn commits_beside_ceiling(report: &Report) -> Option<Figure> {
     if bars.is_empty() {
         return None;
     }
-    let ceiling = |rate: f64| Threshold { at: rate / MIB, label: format!("ceiling: {}", byte_rate(rate)) };
-    let thresholds = write_ceiling(report).map(ceiling).into_iter().collect();
+    let thresholds = write_ceiling(report).map(threshold).into_iter().collect();
     let picture = Bars { unit: "MiB/s".to_owned(), bars, thresholds, ..Bars::default() };
     let caption =
         "The device writes more than the values: also the keys, the checkpoints and the compactions.";
@@ -268,7 +287,7 @@ fn commits_by_callers(report: &Report, value_bytes: u64) -> Figure {
         bar(format!("{mark}{}", callers_text(row)), row.bytes_per_second, tone)
     });
     let picture = Bars { unit: "MiB/s".to_owned(), bars: bars.collect(), ..Bars::default() };
-    Figure::new(format!("Commits of {}, by threads and stores", bytes(value_bytes)), picture)
+    Figure::new(format!("Commits of {}, by threads and batches", bytes(value_bytes)), picture)
 }
 
 fn reads_section(report: &Report) -> Section {
@@ -294,7 +313,7 @@ fn reads_by_depth(report: &Report, value_bytes: u64) -> Figure {
     if value_bytes <= block_bytes {
         let is_small_read =
             |ceiling: &&Ceiling| (ceiling.load, ceiling.block_bytes) == (DeviceLoad::RandomRead, block_bytes);
-        let ceilings = report.ceilings.iter().filter(is_small_read);
+        let ceilings = report.ceilings.iter().filter(is_small_read).filter(|it| it.repeated_at.is_none());
         let points = ceilings.map(|ceiling| (ceiling.depth as f64, ceiling.operations_per_second));
         lines.push(line(format!("device, {}", bytes(block_bytes)), points.collect()));
     }

@@ -17,6 +17,7 @@ use crate::data::{Checksum, Pairs};
 use crate::files;
 
 const MAP_BYTES: usize = 256 << 30;
+const MAX_READERS: u32 = 2048;
 const MEMORY_DIR: &str = "/dev/shm";
 
 pub struct Lmdb {
@@ -44,7 +45,7 @@ impl Lmdb {
 
     fn open_with(dir: &Path, flags: EnvFlags) -> Result<Lmdb> {
         // SAFETY: nothing else opens or changes the directory, and no flag turns off locks or syncs.
-        let env = unsafe { EnvOpenOptions::new().map_size(MAP_BYTES).flags(flags).open(dir)? };
+        let env = unsafe { EnvOpenOptions::new().map_size(MAP_BYTES).max_readers(MAX_READERS).flags(flags).open(dir)? };
         let opened = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
             opener.create_database::<Bytes, Bytes>(txn, None).map(CommitOrAbort::<_, ()>::Commit)
         });
@@ -150,5 +151,49 @@ impl Store for Lmdb {
         let dir = self.env.path();
         self.env.copy_to_path(dir.join("copy"), CompactionOption::Enabled)?.sync_all()?;
         Ok(std::fs::rename(dir.join("copy"), dir.join("data.mdb"))?)
+    }
+}
+
+#[cfg(feature = "ycsb")]
+mod jobs {
+    use bench::Found;
+    use bench::measure::Result;
+
+    use super::{Bound, Lmdb};
+    use crate::ycsb::{failed, found};
+
+    impl bench::Store for Lmdb {
+        fn write(&self, keys: &[Vec<u8>], values: &[Vec<u8>]) -> Result<i64> {
+            let mut pairs = keys.iter().zip(values);
+            let written = Lmdb::write(self, |txn| {
+                pairs.try_for_each(|(key, value)| Ok(self.table.put(txn, key, value)?))
+            });
+            written.map(|()| 0).map_err(failed)
+        }
+
+        fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> Result<()> {
+            let txn = self.env.read_txn().map_err(failed)?;
+            for key in keys {
+                visit(self.table.get(&txn, key).map_err(failed)?.map(|value| found(key, value)));
+            }
+            Ok(())
+        }
+
+        fn scan(
+            &self,
+            start: &[u8],
+            end: Option<&[u8]>,
+            limit: u64,
+            visit: &mut dyn FnMut(Found<'_>),
+        ) -> Result<()> {
+            let txn = self.env.read_txn().map_err(failed)?;
+            let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
+            let mut entries = self.table.range(&txn, &range).map_err(failed)?.take(limit as usize);
+            entries.try_for_each(|entry| entry.map(|(key, value)| visit(found(key, value)))).map_err(failed)
+        }
+
+        fn close(self: Box<Self>) -> Result<()> {
+            Ok(())
+        }
     }
 }

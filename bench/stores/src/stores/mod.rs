@@ -221,6 +221,18 @@ impl Kind {
         })
     }
 
+    /// Opens a store for the jobs of `graven-bench`.
+    #[cfg(feature = "ycsb")]
+    pub fn open_for_jobs(self, dir: &Path, settings: Settings) -> Result<Box<dyn bench::Store>> {
+        std::fs::create_dir_all(dir)?;
+        Ok(match self {
+            Kind::Graven => Box::new(graven::options(settings).open(dir)?),
+            Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir, settings)?),
+            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings, Tuning::Tuned)?),
+            _ => bail!("{} does not run jobs", self.name()),
+        })
+    }
+
     /// Creates a store in an empty directory. This is not measured, so a store may do it in its fastest way.
     pub fn create(self, dir: &Path, settings: Settings, pairs: &Pairs) -> Result<()> {
         #[cfg(feature = "lmdb")]

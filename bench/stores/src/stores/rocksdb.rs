@@ -258,3 +258,52 @@ impl Store for Rocksdb {
         Ok(false)
     }
 }
+
+#[cfg(feature = "ycsb")]
+mod jobs {
+    use bench::Found;
+    use bench::measure::Result;
+
+    use super::Rocksdb;
+    use crate::ycsb::{failed, found};
+
+    impl bench::Store for Rocksdb {
+        fn write(&self, keys: &[Vec<u8>], values: &[Vec<u8>]) -> Result<i64> {
+            let pairs = Vec::from_iter(keys.iter().zip(values).map(|(key, value)| (&key[..], &value[..])));
+            super::Store::commit(self, &pairs).map(|()| 0).map_err(failed)
+        }
+
+        fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> Result<()> {
+            for key in keys {
+                visit(self.db.get_pinned(key).map_err(failed)?.as_ref().map(|value| found(key, value)));
+            }
+            Ok(())
+        }
+
+        fn scan(
+            &self,
+            start: &[u8],
+            end: Option<&[u8]>,
+            limit: u64,
+            visit: &mut dyn FnMut(Found<'_>),
+        ) -> Result<()> {
+            let mut entries = self.db.raw_iterator();
+            entries.seek(start);
+            for count in 1..=limit {
+                let Some((key, value)) = entries.item().filter(|(key, _)| end.is_none_or(|end| *key < end))
+                else {
+                    break;
+                };
+                visit(found(key, value));
+                if count < limit {
+                    entries.next();
+                }
+            }
+            entries.status().map_err(failed)
+        }
+
+        fn close(self: Box<Self>) -> Result<()> {
+            super::Store::close(self).map_err(failed)
+        }
+    }
+}

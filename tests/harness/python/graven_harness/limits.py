@@ -18,7 +18,7 @@ from .devices import Device, Disk
 from .processes import Process, ProcessGroup
 
 # As in the report of `graven-bench ssd`.
-KINDS = ["device_bytes", "device_syncs", "cgroup", "cpu"]
+KINDS = ["device_bytes", "device_syncs", "cgroup", "cpu", "device_writes"]
 MIN_USE, NEARLY_FULL, FULL = 0.5, 0.85, 0.95
 # The most use of a resource that would serve more callers at once, such as the latency of overlapping reads.
 MAX_SHARED_USE = 0.8
@@ -68,7 +68,7 @@ class Planted:
 
 
 def generate(seed: int) -> Planted:
-    """Any 20 consecutive seeds have five variants of each kind."""
+    """Any 25 consecutive seeds have five variants of each kind."""
     rng = random.Random(f"limit {seed}")
     kind, variant = KINDS[seed % len(KINDS)], seed // len(KINDS) % 5
     planted = Planted(kind, list(devices.FILE_SYSTEMS)[seed % 3], value_bytes=rng.choice([256, 4096, 65536]))
@@ -83,8 +83,10 @@ def generate(seed: int) -> Planted:
         case "device_syncs", 2:
             planted.sync_seconds = rng.randint(6, 15) / 1000
         case "device_syncs", _:
-            planted.write_through = variant == 4
-            planted.syncs = rng.randint(100, 200) if planted.write_through else rng.randint(30, 80)
+            planted.syncs = rng.randint(30, 80)
+        case "device_writes", _:
+            # Without a cache, each write counts as a sync.
+            planted.write_through, planted.syncs = True, rng.randint(100, 200)
         case "cgroup", 0 | 1:
             rate = rng.randint(3, 10) * MIB
             planted.io_limits = {"write_bps": rate, "read_bps": rate} if variant else {"write_bps": rate}
@@ -166,10 +168,10 @@ def uses(planted: Planted, rates: dict[str, float], *, writes: bool, reads: bool
             # The device's time that its bytes do not explain. It includes that of the simulation itself.
             add("device_syncs", rates["device_seconds"] - found["device_bytes"], is_shared=True)
         add("device_syncs", syncs * planted.sync_seconds, is_shared=planted.parallel_syncs)
-        add("device_syncs", syncs / planted.syncs if planted.syncs else 0)
-        # Without a cache, a limit on syncs is also one on bytes once the requests cannot grow.
+        add("device_writes" if planted.write_through else "device_syncs", syncs / planted.syncs if planted.syncs else 0)
+        # Without a cache, a limit on requests is also one on bytes once they cannot grow.
         if planted.write_through and rates["written_bytes"] > rates["writes"] * MIB / 2:
-            add("device_bytes", found["device_syncs"])
+            add("device_bytes", max(found["device_syncs"], found["device_writes"]))
     if reads:
         add("device_bytes", rates["read_bytes"] / planted.read_bytes)
         add("device_reads", rates["reads"] * (planted.read_seconds + OVERHEAD_SECONDS), is_shared=True)
@@ -191,4 +193,6 @@ def is_wrong(limit: str, least: dict[str, float], most: dict[str, float]) -> boo
     """The uses of a measurement with pauses are known only to be between `least` and `most`."""
     if limit == "unknown":
         return False
+    if limit == "stage":
+        return max(least.values()) >= FULL
     return most[limit] < MIN_USE or (most[limit] < NEARLY_FULL and max(least.values()) >= FULL)

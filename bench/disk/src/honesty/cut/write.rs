@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bench::measure::units::{bytes, number};
-use bench::measure::{Error, Result, Stop, guard, note, parse_duration, print_line};
+use bench::measure::{Error, Result, Stop, Storage, guard, note, parse_duration, print_line};
 use clap::Args;
 
 use super::lane::LaneWriter;
@@ -97,6 +97,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             return Err(error);
         }
     };
+    if let Some(reason) = Storage::of(&run_dir).missing_journal {
+        print_line(format_args!("unfit: {reason}"));
+    }
     print_line(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
     let runner = Runner::new(&stop, u64::MAX, arguments.duration.unwrap_or(Duration::MAX));
     run_lanes(writers, &reporter, &runner).map_err(|error| {
@@ -170,7 +173,7 @@ fn run_lanes(writers: Vec<LaneWriter>, reporter: &Reporter, runner: &Runner<'_>)
         // A lane may be waiting for the witness.
         reporter.stop();
     };
-    runner.beside(|| runner.in_threads(writers, run_lane), supervise).1
+    runner.beside(|| runner.in_threads(writers, run_lane), supervise).map_err(std::io::Error::other)?.1
 }
 
 fn host() -> String {

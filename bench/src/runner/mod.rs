@@ -1,0 +1,540 @@
+//! Runs blocking calls against a directory, each caller on a thread of its own. It owns the clock, the arrivals and the
+//! guards for space and wear. A caller only executes calls, on files or on a store.
+//!
+//! The result is a time series. `series` derives the falls and the steady state from it, and `limit` the limit.
+
+mod bus_error;
+pub(crate) mod counters;
+pub(crate) mod limit;
+pub mod series;
+
+use std::num::NonZero;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use base::threads::lock;
+use counters::{Counters, Machine};
+
+use crate::measure::units::{bytes, number, seconds};
+use crate::measure::{
+    Arrivals, DirOwner, Error, Latencies, Progress, Reserve, Result, ScratchDir, SpaceGuard, Stop, Storage,
+    Timeline, WorkDir, cpu, guard,
+};
+
+pub(crate) const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another DIR" };
+pub(crate) const MAX_THREADS: usize = 4096;
+/// How long an open loop keeps working on its backlog after its end.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A shorter last sample is added to the one before it.
+const MIN_SAMPLE_SECONDS: f64 = 0.5;
+/// A thread collects this many latencies before it locks the histograms, which this many processors share.
+const LATENCIES_PER_LOCK: usize = 256;
+const CPUS_PER_LOCK: usize = 4;
+
+/// A finished call.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Call {
+    /// The index of its timeline.
+    pub(crate) kind: usize,
+    pub(crate) keys: u64,
+    /// `None`: from when it was due, which in a closed loop is the end of the previous call.
+    pub(crate) latency: Option<Duration>,
+}
+
+pub(crate) trait Caller: Send {
+    /// Makes one call. `None` if there is nothing left to do.
+    fn call(&mut self) -> Result<Option<Call>>;
+
+    /// Waits for one of the calls that are still in flight at the end.
+    fn drain(&mut self) -> Result<Option<Call>> {
+        Ok(None)
+    }
+}
+
+impl<F: FnMut() -> Result<Option<Call>> + Send> Caller for F {
+    fn call(&mut self) -> Result<Option<Call>> {
+        self()
+    }
+}
+
+/// The callers of one measurement.
+#[derive(Default)]
+pub(crate) struct Callers<'a> {
+    pub(crate) measured: Vec<Box<dyn Caller + 'a>>,
+    /// They run as long as the measured ones.
+    pub(crate) background: Vec<Box<dyn Caller + 'a>>,
+    /// Reads the stages of each store that the measured callers use.
+    pub(crate) stages: Option<Box<dyn Fn() -> Vec<graven::Stages> + 'a>>,
+}
+
+impl<'a, C: Caller + 'a> FromIterator<C> for Callers<'a> {
+    fn from_iter<I: IntoIterator<Item = C>>(callers: I) -> Callers<'a> {
+        let measured = callers.into_iter().map(|caller| Box::new(caller) as Box<dyn Caller>).collect();
+        Callers { measured, ..Callers::default() }
+    }
+}
+
+/// When calls are due. The measurement ends at the first of its bounds, in a closed loop after a call of each caller.
+#[derive(Clone, Debug)]
+pub(crate) struct Schedule {
+    pub(crate) warm_up: Duration,
+    pub(crate) time: Duration,
+    pub(crate) calls: u64,
+    /// What the device may get meanwhile.
+    pub(crate) written_bytes: u64,
+    /// The due times from the start of the warm-up. `None` in a closed loop.
+    pub(crate) arrivals: Option<Arrivals>,
+}
+
+impl Schedule {
+    pub(crate) const UNBOUNDED: Schedule = Schedule::lasting(Duration::from_secs(1 << 32));
+
+    pub(crate) const fn lasting(time: Duration) -> Schedule {
+        Schedule { warm_up: Duration::ZERO, time, calls: u64::MAX, written_bytes: u64::MAX, arrivals: None }
+    }
+}
+
+/// What the measured callers have done after the warm-up.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Measured {
+    /// For each kind of call, by the time when it was due.
+    pub(crate) timelines: Vec<Timeline>,
+    pub(crate) series: Vec<Counters>,
+    /// From the start to the end of the last call. The samples can be late by some milliseconds.
+    pub(crate) duration: Duration,
+    /// The sum of the threads' times, and the part in which they had a CPU or waited for one.
+    pub(crate) thread_seconds: f64,
+    pub(crate) runnable_seconds: f64,
+    /// The calls of an open loop that were given up.
+    pub(crate) unsent: u64,
+}
+
+impl Measured {
+    pub(crate) fn add(&mut self, other: Measured) {
+        self.timelines.resize_with(other.timelines.len().max(self.timelines.len()), Timeline::new);
+        self.timelines.iter_mut().zip(&other.timelines).for_each(|(sum, more)| sum.merge(more));
+        self.series.extend(other.series);
+        self.duration = self.duration.max(other.duration);
+        self.thread_seconds += other.thread_seconds;
+        self.runnable_seconds += other.runnable_seconds;
+        self.unsent += other.unsent;
+    }
+
+    pub(crate) fn total(&self) -> Counters {
+        Counters::sum(&self.series)
+    }
+
+    pub(crate) fn latencies(&self) -> Latencies {
+        let mut all = Latencies::new();
+        self.timelines.iter().for_each(|timeline| all.merge(timeline.total()));
+        all
+    }
+
+    pub(crate) fn runnable_share(&self) -> f64 {
+        counters::ratio(self.runnable_seconds, self.thread_seconds)
+    }
+}
+
+/// A private directory on the disk to measure, which is removed on drop.
+pub(crate) struct Runner {
+    work: WorkDir,
+    pub(crate) guard: SpaceGuard,
+    pub(crate) machine: Machine,
+    stop: Stop,
+    pub(crate) progress: Progress,
+    /// The time of all measurements together, if the progress is of that.
+    pub(crate) whole_time: Option<Duration>,
+    /// Of all measurements so far, with their warm-ups.
+    pub(crate) series: Vec<Counters>,
+}
+
+impl Runner {
+    pub(crate) fn new(dir: &Path, allow_tmpfs: bool) -> Result<Runner> {
+        guard::check_dir(dir, allow_tmpfs)?;
+        guard::check_no_member(dir)?;
+        let stop = Stop::listen()?;
+        let work = WorkDir::create(dir, OWNER)?;
+        bus_error::clean_up_after_bus_error(work.path())?;
+        let (guard, machine) = (SpaceGuard::new(dir, Reserve::Small), Machine::of(dir));
+        let progress = Progress::new(1);
+        Ok(Runner { work, guard, machine, stop, progress, whole_time: None, series: Vec::new() })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.work.path()
+    }
+
+    pub(crate) fn create_dir(&self, name: &str) -> Result<ScratchDir> {
+        self.check()?;
+        self.work.scratch_dir(name)
+    }
+
+    /// Fails after Ctrl-C, or if the free space is short.
+    fn check(&self) -> Result<()> {
+        self.stop.check()?;
+        self.guard.ensure_free(0)
+    }
+
+    pub(crate) fn run(&mut self, callers: &mut Callers<'_>, schedule: Schedule) -> Result<Measured> {
+        let (measured, result) = self.run_partly(callers, schedule);
+        result.map(|()| measured)
+    }
+
+    /// Returns what was measured also after an error.
+    pub(crate) fn run_partly(
+        &mut self,
+        callers: &mut Callers<'_>,
+        schedule: Schedule,
+    ) -> (Measured, Result<()>) {
+        if let Err(error) = self.check() {
+            return (Measured::default(), Err(error));
+        }
+        let run = Run::new(schedule, callers.measured.len(), self.machine.resources.cpus);
+        let stages = || callers.stages.as_ref().map_or_else(Vec::new, |stages| stages());
+        // Nothing is sent: the channel closes when the last measured thread ends.
+        let (running, ended) = mpsc::channel::<()>();
+        let mut measured = Measured::default();
+        let result = thread::scope(|scope| {
+            let run = &run;
+            let numbered = callers.measured.iter_mut().enumerate();
+            let numbered = numbered.map(move |(number, caller)| (caller, Some((number, running.clone()))));
+            let all = callers.background.iter_mut().map(|caller| (caller, None)).chain(numbered);
+            let threads = all.map(|(caller, role)| {
+                let work = move || {
+                    let result = match &role {
+                        Some((number, _)) => run.measure(&mut **caller, *number),
+                        None => run.repeat(&mut **caller),
+                    };
+                    result.inspect_err(|_| run.end())
+                };
+                let spawned = thread::Builder::new().spawn_scoped(scope, work);
+                spawned.map_err(|error| Error::Wrong(format!("cannot start a thread: {error}: use fewer")))
+            });
+            let threads = threads.collect::<Result<Vec<_>>>().inspect_err(|_| run.end());
+            let monitored = self.monitor(run, &ended, &stages, &mut measured.series);
+            run.end();
+            threads?.into_iter().try_for_each(|thread| thread.join().expect("a panic ends the process"))?;
+            monitored
+        });
+        run.results
+            .into_iter()
+            .for_each(|part| measured.add(part.into_inner().expect("a panic ends the process")));
+        (measured, result)
+    }
+
+    /// Starts the clock, and takes a sample in each second until the measured callers have ended.
+    fn monitor(
+        &mut self,
+        run: &Run,
+        ended: &Receiver<()>,
+        stages: &dyn Fn() -> Vec<graven::Stages>,
+        series: &mut Vec<Counters>,
+    ) -> Result<()> {
+        let read = |machine: &Machine| {
+            let (calls, keys) = run.done();
+            Counters { calls: calls as f64, keys: keys as f64, ..machine.read(&stages()) }
+        };
+        let (mut before, written_before) = (read(&self.machine), self.machine.written_bytes());
+        let begin = *run.begin.get_or_init(Instant::now);
+        let start = begin + run.schedule.warm_up;
+        let (mut last, mut result) = (begin, Ok(()));
+        loop {
+            let due = if last < start { start.min(last + SAMPLE_INTERVAL) } else { last + SAMPLE_INTERVAL };
+            let wait = due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL);
+            let has_ended = ended.recv_timeout(wait) != Err(RecvTimeoutError::Timeout);
+            if has_ended || Instant::now() >= due {
+                let now = read(&self.machine);
+                let sample = now.since(&before);
+                self.series.push(sample.clone());
+                match series.last_mut() {
+                    _ if last < start && !has_ended => {}
+                    Some(previous) if sample.seconds < MIN_SAMPLE_SECONDS => {
+                        *previous = previous.plus(&sample)
+                    }
+                    _ => series.push(sample),
+                }
+                (before, last) = (now, due);
+            }
+            if has_ended {
+                return result;
+            }
+            result = result.and_then(|()| self.check());
+            let written = self.machine.written_bytes();
+            if result.is_err() || written.saturating_sub(written_before) > run.schedule.written_bytes {
+                run.end();
+            }
+            self.show(run, start, written);
+        }
+    }
+
+    fn show(&mut self, run: &Run, start: Instant, written_bytes: u64) {
+        let ((calls, keys), elapsed) = (run.done(), self.machine.elapsed());
+        let share = match self.whole_time {
+            Some(time) => elapsed.div_duration_f64(time),
+            None => start
+                .elapsed()
+                .div_duration_f64(run.schedule.time)
+                .max(calls as f64 / run.schedule.calls as f64),
+        };
+        self.progress.update_text(share, || {
+            let state = match self.whole_time {
+                Some(time) => seconds(time.saturating_sub(elapsed).as_secs_f64().ceil().max(1.0)) + " left",
+                None => number(keys as f64) + " keys",
+            };
+            format!("{} written, {state}", bytes(written_bytes))
+        });
+    }
+}
+
+/// What a reader of results must know about the storage.
+pub(crate) fn remarks_on(storage: &Storage) -> Vec<String> {
+    let memory =
+        storage.memory.iter().map(|it| format!("The directory is on {it}, so no drive was measured."));
+    let dropped = storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable."));
+    let doubts = storage.unknown.iter().chain(&storage.doubt);
+    let doubts = doubts.map(|why| format!("Cannot tell whether syncs reach a disk. {why}"));
+    memory.chain(dropped).chain(storage.missing_journal.clone()).chain(doubts).collect()
+}
+
+/// What the threads of one measurement share.
+struct Run {
+    schedule: Schedule,
+    /// The start of the warm-up. It is set when all threads exist.
+    begin: OnceLock<Instant>,
+    has_ended: AtomicBool,
+    /// Any free thread takes the next due time.
+    arrivals: Option<Mutex<Arrivals>>,
+    /// The measured calls that threads have reserved, and how many one reserves at a time.
+    reserved: AtomicU64,
+    reservation: u64,
+    done: Vec<Done>,
+    results: Vec<Mutex<Measured>>,
+}
+
+/// The counts of one thread have their own cache lines.
+#[derive(Default)]
+#[repr(align(128))]
+struct Done {
+    calls: AtomicU64,
+    keys: AtomicU64,
+}
+
+impl Run {
+    fn new(mut schedule: Schedule, threads: usize, cpus: usize) -> Run {
+        let arrivals = schedule.arrivals.take().map(Mutex::new);
+        let reservation = if arrivals.is_some() { 1 } else { schedule.calls / threads.max(1) as u64 / 1024 };
+        Run {
+            schedule,
+            begin: OnceLock::new(),
+            has_ended: false.into(),
+            arrivals,
+            reserved: 0.into(),
+            reservation: reservation.clamp(1, 256),
+            done: (0..threads).map(|_| Done::default()).collect(),
+            results: (0..threads.min(cpus).div_ceil(CPUS_PER_LOCK)).map(|_| Mutex::default()).collect(),
+        }
+    }
+
+    fn end(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+
+    fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
+    }
+
+    /// The calls and the keys so far, with those of the warm-up.
+    fn done(&self) -> (u64, u64) {
+        let sum = |count: fn(&Done) -> &AtomicU64| {
+            self.done.iter().map(|it| count(it).load(Ordering::Relaxed)).sum()
+        };
+        (sum(|done| &done.calls), sum(|done| &done.keys))
+    }
+
+    fn measure(&self, caller: &mut dyn Caller, number: usize) -> Result<()> {
+        let runnable_time = || cpu::of_thread() + cpu::wait_of_thread();
+        // By default a sleep may take 50 us longer, which would count as latency.
+        let _ = rustix::thread::set_current_timer_slack(NonZero::new(1));
+        let runnable_before = runnable_time();
+        let begin = *self.begin.wait();
+        let mut log = Log {
+            start: begin + self.schedule.warm_up,
+            done: &self.done[number],
+            results: &self.results[number % self.results.len()],
+            latencies: Vec::with_capacity(LATENCIES_PER_LOCK),
+        };
+        let result = self.call_until_end(caller, begin, &mut log);
+        let duration = log.start.elapsed();
+        let (seconds, runnable) = (begin.elapsed(), runnable_time().saturating_sub(runnable_before));
+        let mut results = log.flush();
+        results.duration = results.duration.max(duration);
+        results.thread_seconds += seconds.as_secs_f64();
+        results.runnable_seconds += runnable.min(seconds).as_secs_f64();
+        result
+    }
+
+    fn call_until_end(&self, caller: &mut dyn Caller, begin: Instant, log: &mut Log<'_>) -> Result<()> {
+        let end = log.start + self.schedule.time;
+        let (mut now, mut reserved, mut has_measured) = (Instant::now(), 0, false);
+        loop {
+            let next =
+                |arrivals: &Mutex<Arrivals>| begin + lock(arrivals).next().expect("arrivals are endless");
+            let due = self.arrivals.as_ref().map_or(now, next);
+            if (has_measured || self.arrivals.is_some()) && due >= end {
+                break;
+            }
+            if due >= log.start {
+                if reserved == 0 {
+                    let first = self.reserved.fetch_add(self.reservation, Ordering::Relaxed);
+                    reserved = self.schedule.calls.saturating_sub(first).min(self.reservation);
+                }
+                let Some(left) = reserved.checked_sub(1) else { break };
+                (reserved, has_measured) = (left, true);
+            }
+            if self.arrivals.is_some() {
+                if !self.sleep_until(due) {
+                    break;
+                }
+                if now >= end + CATCH_UP_TIMEOUT {
+                    lock(log.results).unsent += u64::from(due >= log.start);
+                    continue;
+                }
+            }
+            let Some(call) = caller.call()? else { break };
+            now = Instant::now();
+            if log.record(call, due, now) {
+                drop(log.flush());
+                now = Instant::now();
+            }
+            if self.has_ended() {
+                break;
+            }
+        }
+        while let Some(call) = caller.drain()? {
+            log.record(call, now, Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Returns false if the run has ended.
+    fn sleep_until(&self, due: Instant) -> bool {
+        while let Some(wait) = due.checked_duration_since(Instant::now()).filter(|_| !self.has_ended()) {
+            thread::sleep(wait.min(POLL_INTERVAL));
+        }
+        !self.has_ended()
+    }
+
+    fn repeat(&self, caller: &mut dyn Caller) -> Result<()> {
+        self.begin.wait();
+        while caller.call()?.is_some() && !self.has_ended() {}
+        Ok(())
+    }
+}
+
+/// Records the calls of one thread.
+struct Log<'r> {
+    start: Instant,
+    done: &'r Done,
+    results: &'r Mutex<Measured>,
+    /// The kind, the due time after the start, and the latency.
+    latencies: Vec<(usize, Duration, Duration)>,
+}
+
+impl<'r> Log<'r> {
+    /// Returns whether it is time to flush.
+    fn record(&mut self, call: Call, due: Instant, now: Instant) -> bool {
+        // Only this thread writes them.
+        self.done.calls.store(self.done.calls.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.done.keys.store(self.done.keys.load(Ordering::Relaxed) + call.keys, Ordering::Relaxed);
+        let Some(since) = due.checked_duration_since(self.start) else { return false };
+        self.latencies.push((call.kind, since, call.latency.unwrap_or_else(|| now - due)));
+        // A timeline is slow to record into an old second.
+        self.latencies.len() == LATENCIES_PER_LOCK || since.as_secs() != self.latencies[0].1.as_secs()
+    }
+
+    fn flush(&mut self) -> MutexGuard<'r, Measured> {
+        let mut results = lock(self.results);
+        for (kind, since, latency) in self.latencies.drain(..) {
+            if results.timelines.len() <= kind {
+                results.timelines.resize_with(kind + 1, Timeline::new);
+            }
+            results.timelines[kind].record_at(since, latency);
+        }
+        results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn calls_of(
+        schedule: Schedule,
+        threads: usize,
+        call: impl Fn() -> Result<()> + Sync,
+    ) -> Result<Measured> {
+        let dir = tempfile::tempdir().unwrap();
+        let mut runner = Runner::new(dir.path(), true).unwrap();
+        let caller = || call().map(|()| Some(Call { kind: 1, keys: 3, latency: None }));
+        runner.run(&mut (0..threads).map(|_| caller).collect(), schedule)
+    }
+
+    #[test]
+    fn makes_exactly_the_requested_calls() {
+        let measured = calls_of(Schedule { calls: 10_001, ..Schedule::UNBOUNDED }, 3, || Ok(())).unwrap();
+        assert_eq!(Vec::from_iter(measured.timelines.iter().map(|it| it.total().count())), [0, 10_001]);
+        assert_eq!((measured.total().calls, measured.total().keys), (10_001.0, 30_003.0));
+    }
+
+    #[test]
+    fn the_duration_after_a_warm_up_covers_all_measured_calls() {
+        let schedule = Schedule { warm_up: Duration::from_millis(5), calls: 300, ..Schedule::UNBOUNDED };
+        let measured = calls_of(schedule, 1, || Ok(())).unwrap();
+        let summary = measured.latencies().summary();
+        assert!(measured.duration.as_secs_f64() * 1e6 >= 0.99 * summary.mean_us * 300.0, "{summary:?}");
+    }
+
+    #[test]
+    fn in_an_open_loop_a_stall_delays_every_call_that_was_due_during_it() {
+        let stall = Duration::from_millis(20);
+        let schedule = Schedule { calls: 100, arrivals: Some(Arrivals::fixed(1e5)), ..Schedule::UNBOUNDED };
+        let first = OnceLock::new();
+        let call = || {
+            let stalled = first.get_or_init(Instant::now);
+            while stalled.elapsed() < stall {
+                thread::yield_now();
+            }
+            Ok(())
+        };
+        let latencies = calls_of(schedule, 1, call).unwrap().latencies();
+        assert_eq!(latencies.count(), 100);
+        assert!(latencies.quantile(0.01) >= stall - Duration::from_millis(1));
+    }
+
+    #[test]
+    fn an_error_of_one_caller_ends_all() {
+        let calls = AtomicU64::new(0);
+        let call = || match calls.fetch_add(1, Ordering::Relaxed) {
+            100 => Err(Error::Wrong("planted".to_owned())),
+            _ => Ok(()),
+        };
+        assert_eq!(calls_of(Schedule::UNBOUNDED, 4, call).unwrap_err().to_string(), "planted");
+    }
+
+    #[test]
+    fn a_missing_journal_and_a_doubt_about_the_storage_are_remarks() {
+        let mut storage = Storage::default();
+        storage.missing_journal = Some("It has no journal.".to_owned());
+        storage.doubt = Some("The image is deleted.".to_owned());
+        assert_eq!(
+            remarks_on(&storage),
+            ["It has no journal.", "Cannot tell whether syncs reach a disk. The image is deleted."]
+        );
+    }
+}

@@ -1,0 +1,89 @@
+//! `--ycsb`: the workloads of `graven-bench ycsb` on each store, with that program's runner.
+
+use std::env;
+use std::fmt::Display;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use bench::Found;
+use bench::measure::units::rounded;
+use bench::measure::{Error, Table};
+
+use crate::arguments::{Args, Child, name};
+use crate::cgroup::Cgroup;
+use crate::data::Dataset;
+use crate::files;
+use crate::stores::{Kind, Settings, print_versions};
+
+/// The order of YCSB's manual: those that insert come last.
+const WORKLOADS: [&str; 6] = ["a", "b", "c", "f", "d", "e"];
+const KINDS: [Kind; 3] = [Kind::Graven, Kind::Rocksdb, Kind::Lmdb];
+const MILLISECONDS: u64 = 60_000;
+
+pub fn run(args: &Args) -> Result<()> {
+    if let Some(Child::Ycsb { kind }) = args.child {
+        return measure(args, kind);
+    }
+    ensure!(args.keys.len() == 1, "--ycsb takes one number of --keys");
+    let kinds = Vec::from_iter(KINDS.into_iter().filter(|kind| args.stores().contains(kind)));
+    print_versions(&kinds)?;
+    let _cgroup = args.memory_bytes().map(Cgroup::create).transpose()?;
+    let column = |kind: &Kind| {
+        let mut command = Command::new(env::current_exe()?);
+        let output = command
+            .args(env::args_os().skip(1))
+            .args(["ycsb", &name(kind)])
+            .stderr(Stdio::inherit())
+            .output()?;
+        ensure!(output.status.success(), "{} ended with {}", kind.name(), output.status);
+        Ok(Vec::from_iter(String::from_utf8(output.stdout)?.lines().map(str::to_owned)))
+    };
+    let columns = kinds.iter().map(column).collect::<Result<Vec<_>>>()?;
+    let mut table = Table::labeled(1, ["workload"].into_iter().chain(kinds.iter().map(|kind| kind.name())));
+    for (row, workload) in WORKLOADS.iter().enumerate() {
+        table.row(
+            [workload.to_uppercase()].into_iter().chain(columns.iter().map(|column| column[row].clone())),
+        );
+    }
+    println!("Operations a second over the last three quarters (and in the slowest 10 s)\n\n{table}");
+    Ok(())
+}
+
+/// Prints one line for each workload.
+fn measure(args: &Args, kind: Kind) -> Result<()> {
+    let settings = Settings { has_large_values: false, ..args.settings(Dataset::Pods) };
+    let mut is_loaded = false;
+    let mut open = |dir: &Path| {
+        // Graven's files depend on its memory. The other stores are loaded faster without the limit.
+        if args.memory_bytes().is_some() && is_loaded != kind.is_graven() {
+            Cgroup::join()?;
+        }
+        if args.memory_bytes().is_some() && is_loaded {
+            files::evict(dir)?;
+        }
+        is_loaded = true;
+        kind.open_for_jobs(dir, settings)
+    };
+    let flags = [
+        format!("--engine={}", args.dir.display()),
+        format!("--key-space={}", args.keys[0]),
+        format!("--clients={}", args.threads),
+        format!("--duration={}ms", args.milliseconds.unwrap_or(MILLISECONDS)),
+    ];
+    let flags = flags.each_ref().map(String::as_str);
+    for steady in bench::ycsb_rates(&WORKLOADS, &flags, &mut |dir| open(dir).map_err(failed))? {
+        let steady = steady.context("a workload needs at least 7 s")?;
+        let worst = steady.worst_per_second.map_or(String::new(), |rate| format!(" ({})", rounded(rate)));
+        println!("{}{worst}", rounded(steady.per_second));
+    }
+    Ok(())
+}
+
+pub fn found<'a>(key: &'a [u8], value: &'a [u8]) -> Found<'a> {
+    Found { key, value, revision: None }
+}
+
+pub fn failed(error: impl Display) -> Error {
+    Error::Wrong(error.to_string())
+}
