@@ -10,8 +10,8 @@
 //! - In ample memory the sweep of a large store may *lag* behind heavy writes, by 1.5 times the data. Most records
 //!   are replaced meanwhile, and need not be moved. And most puts find a head, and need not look into the base.
 //! - Without writes, the rotation is finished.
-//! - A segment is folded early once deltas have cost the readers as much as the fold will. In an idle store beyond the
-//!   memory, large deltas are folded without a reader, because each costs a range a read of the device.
+//! - A segment is folded early once deltas have cost the readers as much as the fold will. Beyond the memory, large
+//!   deltas are also folded while nothing reads or writes, because each would cost a range a read of the device.
 
 use std::time::{Duration, Instant};
 
@@ -69,6 +69,8 @@ pub(super) struct SweepSchedule {
     /// As of the last step.
     appended_bytes: u64,
     last_write: Instant,
+    /// The last write, or read of a segment with deltas.
+    last_use: Instant,
     observed_at: Instant,
     last_idle_fold: Option<Instant>,
     is_idle: bool,
@@ -89,6 +91,7 @@ impl SweepSchedule {
             is_lending: false,
             appended_bytes: 0,
             last_write: now,
+            last_use: now,
             observed_at: now,
             last_idle_fold: None,
             is_idle: false,
@@ -133,6 +136,9 @@ impl SweepSchedule {
 
         let read_bytes = store.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
         self.fold_bytes = if store.has_deltas()? { self.fold_bytes.saturating_add(read_bytes) } else { 0 };
+        if new_bytes > 0 || read_bytes > 0 {
+            self.last_use = now;
+        }
         Ok(())
     }
 
@@ -142,7 +148,7 @@ impl SweepSchedule {
         (self.lag_bytes as f64 * (1.0 - saved_share)) as u64
     }
 
-    /// Whether a pause in the writes would be used for folds.
+    /// Whether a pause would be used for folds.
     pub(super) fn has_idle_folds(&self, store: &Store) -> bool {
         let is_too_soon = |at: Instant| at < self.last_write && self.observed_at < at + IDLE_FOLD_INTERVAL;
         store.sweep.has_large_deltas()
@@ -152,7 +158,7 @@ impl SweepSchedule {
     }
 
     fn has_paused(&self) -> bool {
-        self.observed_at.saturating_duration_since(self.last_write) >= FOLD_AFTER
+        self.observed_at.saturating_duration_since(self.last_use) >= FOLD_AFTER
     }
 
     /// Whether writes that add data must wait.

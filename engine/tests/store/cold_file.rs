@@ -124,6 +124,37 @@ fn a_get_from_the_base_reads_at_most_two_pages_and_a_short_range_little_more() {
 }
 
 #[test]
+fn a_range_of_long_values_in_the_base_needs_few_requests() {
+    if !has_small_pages() {
+        return;
+    }
+    let database = Database::new(0..0);
+    let mut store = database.open(SETUPS[0]);
+    store.set_process_memory(1 << 30);
+    store.add_base().unwrap();
+    let mut write = store.begin();
+    (0..4000).for_each(|number| _ = write.put(&key(number), &value(number).repeat(7), 0).unwrap());
+    write.finish().unwrap();
+    put(&mut store, KEYS..KEYS + 1);
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    store.checkpoint_now().unwrap();
+    drop(store);
+    for is_descending in [false, true] {
+        let view = database.open_uncached(|file| file.with_cache_checks(MEMORY_BYTES)).reader().view();
+        // The first range also reads the index. The others have 13 pages each.
+        let requests = [500, 1000, 1500, 2000].map(|first| {
+            let keys = KeyRange::from_etcd(key(first).into(), key(first + 48).into());
+            let (before, _) = view.device_reads();
+            let range = if is_descending { view.range(&keys, 0).descending() } else { view.range(&keys, 0) };
+            assert_eq!(range.key_values().map(Result::unwrap).count(), 48);
+            view.device_reads().0 - before
+        });
+        assert!(requests[1..].iter().all(|count| (2..=5).contains(count)), "{requests:?}");
+    }
+}
+
+#[test]
 fn get_many_returns_the_values_in_the_order_of_its_keys() {
     let database = Database::new(scattered(0..KEYS));
     let numbers = Vec::from_iter(scattered(0..200).map(|number| number * 11 / 10).chain([5, 5]));

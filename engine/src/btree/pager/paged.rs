@@ -90,13 +90,12 @@ impl Pager {
         Ok(())
     }
 
-    /// Starts to read these bytes of a value for a scan, unless the kernel reads ahead by itself.
-    pub(crate) fn read_part_ahead(&self, value: Value<'_>, part: Range<usize>, context: ReadContext<'_>) {
+    /// Starts to read these pages of a value. A single one is left to its reader.
+    pub(crate) fn read_pages_ahead(&self, value: Value<'_>, pages: Range<usize>, context: ReadContext<'_>) {
         let Value::Run(RunRef::File(run)) = value else { return };
-        let pages = pages_with(&(part.start..part.end.min(value.len())));
-        if self.is_cold() && context.mode.may_wait() && !pages.is_empty() {
+        if context.mode.may_wait() && pages.len() > 1 {
             let range = PageRange::new(run.first + pages.start as u32, pages.len() as u32);
-            self.start_read_if_missing(range, context.mode.for_scan());
+            self.start_read_if_missing(range, context.mode);
         }
     }
 }

@@ -3,18 +3,22 @@
 //! A cursor reads a page only when its caller needs the next entry, so a short range reads no more than its own pages.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use super::entry::Entry;
 use super::run::{Place, Run};
-use super::segment::Segment;
+use super::segment::{RunInfo, Segment};
 use crate::btree::{BucketView, Direction};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::{Contents, End, KeyRange};
 use crate::schema;
 
-/// A scan reads ahead after this many pages of a run, and then twice as far each time.
-const READ_AHEAD_AFTER_PAGES: usize = 4;
+/// A cursor that leaves its first page reads this many of the segment's keys ahead, and then twice as far each time. A
+/// request to the device costs as much as several further pages.
+const READ_AHEAD_KEYS: u64 = 16;
+/// A read-ahead of this length counts as a scan, whose pages are evicted early.
+const SCAN_PAGES: usize = 64;
 
 /// The merged entries of the runs, one segment after another. They include tombstones.
 pub(in crate::mvcc) struct BaseCursor<'v> {
@@ -126,16 +130,16 @@ impl<'v> BaseCursor<'v> {
         };
 
         let bound = if self.direction == Direction::Forward { Some(start) } else { end };
-        let seek = |contents: Contents<'v>, id: u64| RunCursor::at(&contents, id, bound, self.direction);
+        let keys = segment.runs().map(|run| run.entries).max().unwrap_or(0);
+        let seek = |contents: Contents<'v>, run| RunCursor::at(&contents, run, keys, bound, self.direction);
         if segment.has_deltas() {
             contents.note_delta_pages(bound.unwrap_or_default(), segment.runs().len() - 1);
             if contents.is_cold() {
                 // The first reads of all runs are in flight together.
-                contents
-                    .fetch_each(segment.runs().collect(), |contents, run| seek(contents, run.id).map(drop));
+                contents.fetch_each(segment.runs().collect(), |contents, run| seek(contents, *run).map(drop));
             }
         }
-        self.runs = segment.runs().rev().map(|run| seek(*contents, run.id)).collect::<Result<_, _>>()?;
+        self.runs = segment.runs().rev().map(|run| seek(*contents, run)).collect::<Result<_, _>>()?;
         self.segment = Some(segment);
         Ok(())
     }
@@ -151,25 +155,32 @@ struct RunCursor<'v> {
     offsets: Vec<usize>,
     /// Loaded, and not yet taken.
     entry: Option<Entry<'v>>,
-    visited_pages: usize,
+    /// The pages that were last requested, and the length of the next request.
+    requested: Range<usize>,
+    request_pages: usize,
 }
 
 impl<'v> RunCursor<'v> {
-    /// Forward at the first entry from `bound` on, or back at the last one below it.
+    /// Forward at the first entry from `bound` on, or back at the last one below it. The segment has about `keys` keys.
     fn at(
         contents: &Contents<'v>,
-        id: u64,
+        info: RunInfo,
+        keys: u32,
         bound: Option<&[u8]>,
         direction: Direction,
     ) -> Result<Self, Error> {
         let bucket = contents.bucket(schema::RUNS);
-        let mut run = contents.run_for_range(id)?;
+        let mut run = contents.run_for_range(info.id)?;
         let row = bound.map_or(run.rows() - 1, |bound| run.row_of(bound));
         contents.verify_row(&mut run, row, bound)?;
         let found = bound.map(|bound| run.seek_from(&bucket, row, bound)).transpose()?;
         let after_last = Place { row, position: usize::MAX };
         let (place, rest) = found.map_or((after_last, &[][..]), |found| (found.place, found.rest));
-        let mut cursor = RunCursor { run, place, rest, offsets: Vec::new(), entry: None, visited_pages: 0 };
+        let page = run.start_of(row).position / PAGE_BYTES;
+        let bytes_ahead = u64::from(info.stored_bytes) * READ_AHEAD_KEYS / u64::from(keys.max(1));
+        let (requested, request_pages) = (page..page + 1, (bytes_ahead as usize / PAGE_BYTES).max(1));
+        let mut cursor =
+            RunCursor { run, place, rest, offsets: Vec::new(), entry: None, requested, request_pages };
         if direction == Direction::Back {
             cursor.enter_row(&bucket, place.row)?;
             cursor.list_offsets(place.position);
@@ -202,6 +213,9 @@ impl<'v> RunCursor<'v> {
     #[inline]
     fn load_next(&mut self, contents: &Contents<'v>, bucket: &BucketView<'v>) -> Result<(), Error> {
         loop {
+            if let Some(len) = Entry::stored_len(self.rest).filter(|len| *len > self.rest.len()) {
+                self.read_ahead(bucket, self.place.position + len - 1, Direction::Forward)?;
+            }
             if let Some((entry, len)) = self.run.entry(bucket, self.place, self.rest)? {
                 self.entry = Some(entry);
                 self.place.position += len;
@@ -209,7 +223,7 @@ impl<'v> RunCursor<'v> {
                 return Ok(());
             }
             let Some(row) = self.next_row(contents)? else { return Ok(()) };
-            self.read_ahead(bucket, row, Direction::Forward)?;
+            self.read_ahead(bucket, self.run.start_of(row).position, Direction::Forward)?;
             self.enter_row(bucket, row)?;
         }
     }
@@ -231,7 +245,7 @@ impl<'v> RunCursor<'v> {
             let Some(row) = self.place.row.checked_sub(1) else { return Ok(()) };
             let end = self.place.position;
             contents.verify_row(&mut self.run, row, None)?;
-            self.read_ahead(bucket, row, Direction::Back)?;
+            self.read_ahead(bucket, self.run.start_of(row).position, Direction::Back)?;
             self.enter_row(bucket, row)?;
             self.list_offsets(end);
         }
@@ -258,27 +272,36 @@ impl<'v> RunCursor<'v> {
         }
     }
 
-    /// Call it before `row` is entered. A long scan reads each part at once.
-    fn read_ahead(&mut self, bucket: &BucketView<'v>, row: usize, direction: Direction) -> Result<(), Error> {
-        let [before, position] = [self.place.row, row].map(|row| self.run.start_of(row).position);
-        if before / PAGE_BYTES == position / PAGE_BYTES {
-            return Ok(());
-        }
-        self.visited_pages += 1;
-        if self.visited_pages < READ_AHEAD_AFTER_PAGES || !bucket.pager.is_cold() {
+    /// Call it before the byte at `position` is read. A long scan reads each part at once.
+    #[inline]
+    fn read_ahead(
+        &mut self,
+        bucket: &BucketView<'v>,
+        position: usize,
+        direction: Direction,
+    ) -> Result<(), Error> {
+        let page = position / PAGE_BYTES;
+        if !bucket.pager.is_cold() || self.requested.contains(&page) {
             return Ok(());
         }
         let part = self.run.part(bucket, position)?;
-        let is_in_new_part = !part.positions().contains(&before);
-        if is_in_new_part || self.visited_pages.is_power_of_two() {
-            let offset = position - part.positions().start;
-            let bytes = self.visited_pages.next_power_of_two() * PAGE_BYTES;
-            let ahead = match direction {
-                Direction::Forward => offset..offset + bytes,
-                Direction::Back => offset.saturating_sub(bytes)..offset + 1,
-            };
-            bucket.pager.read_part_ahead(part.value, ahead, bucket.context);
-        }
+        let (first, end) = (part.first_page, part.positions().end.div_ceil(PAGE_BYTES));
+        // The pages of a long entry lie between the current one and `page`.
+        let current = self.place.position / PAGE_BYTES;
+        self.requested = match direction {
+            Direction::Forward => (current + 1).clamp(first, page)..end.min(page + self.request_pages),
+            Direction::Back => {
+                first.max((page + 1).saturating_sub(self.request_pages))..current.clamp(page + 1, end)
+            }
+        };
+        let mut context = bucket.context;
+        context.mode.is_scan |= self.request_pages >= SCAN_PAGES;
+        bucket.pager.read_pages_ahead(
+            part.value,
+            self.requested.start - first..self.requested.end - first,
+            context,
+        );
+        self.request_pages = self.request_pages.saturating_mul(2).min(self.run.pages());
         Ok(())
     }
 }

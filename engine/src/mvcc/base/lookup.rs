@@ -47,7 +47,11 @@ impl<'v> Contents<'v> {
             }
         }
         if segment.has_deltas() && self.is_trusting() {
-            self.note_delta_reads(hash, (segment.runs().len() as u64 - 1) * CACHED_READ_BYTES);
+            // Beyond the memory, a fold would take the device from the gets and save them no read. They only say that
+            // the store is not idle.
+            let filter_bytes =
+                if self.bucket(schema::RUNS).pager.exceeds_memory() { 1 } else { CACHED_READ_BYTES };
+            self.note_delta_reads(hash, (segment.runs().len() as u64 - 1) * filter_bytes);
         }
         Ok(found)
     }

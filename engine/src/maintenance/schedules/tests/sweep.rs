@@ -204,6 +204,23 @@ fn an_idle_store_beyond_the_memory_folds_its_large_deltas_after_a_while() {
 }
 
 #[test]
+fn gets_beyond_the_memory_keep_the_device_to_themselves() {
+    let mut fixture = Fixture::with_deltas();
+    fixture.store.set_process_memory(16 << 20);
+    let sweeps = fixture.sweeps;
+    for _ in 0..8 {
+        let view = fixture.store.reader().view();
+        (0..KEYS).for_each(|key| assert!(view.get(&key.to_be_bytes(), 0).unwrap().is_some()));
+        drop(view);
+        fixture.now += Duration::from_secs(5);
+        (0..16).for_each(|_| _ = fixture.step());
+    }
+    assert_eq!((fixture.sweeps, fixture.store.sweep.has_large_deltas()), (sweeps, true));
+    fixture.until_idle();
+    assert!(!fixture.store.sweep.has_large_deltas(), "the pause after them is used");
+}
+
+#[test]
 fn a_defragmentation_frees_the_extents_that_the_sweep_has_removed_since_the_last_checkpoint() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), TICK).compacting();
     while !fixture.store.compact_slice(1024).unwrap().done {}
