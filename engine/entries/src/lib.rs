@@ -2,7 +2,7 @@
 //!
 //! `graven-wal` stores bytes, and `graven-state` applies requests. This crate is between them. It opens or creates the
 //! log ([`LogOpener`]), checks that the log continues the stored state, and applies the missing entries to a
-//! [`ReplicatedState`].
+//! [`ReplayedState`].
 //!
 //! A store without peers needs nothing more, because its entries are committed as soon as they are durable
 //! (`startup/sole_member.rs`). Its log has the same format as that of a cluster's member, so the store can later grow
@@ -48,7 +48,8 @@ pub use startup::sole_member::{SoleLog, apply_followed};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
     Apply, ConcurrentWork, Detached, Followers, Inspect, Leadership, MIN_EARLY_APPLY_BYTES, Maintain,
-    Maintenance, Prepared, Progress, RejectReason, ReplicatedState, Snapshot, Snapshots, SpaceEffect,
+    Maintenance, Prepared, Progress, RejectReason, ReplayedState, ReplicatedState, Snapshot, Snapshots,
+    SpaceEffect,
 };
 pub use status::{Lag, PeerProgress, Status};
 // For the driver of `graven-replication`.

@@ -140,9 +140,14 @@ pub struct Snapshot<S> {
 ///
 /// An entry holds one proposal, except in log format 1. All proposals of such an entry are applied before
 /// `publish_batch`, `run_maintenance` or a stop, so a stored state never contains part of an entry.
-pub trait ReplicatedState: Apply + Inspect + Snapshots + Maintain + Send + 'static {}
+pub trait ReplicatedState: ReplayedState + Snapshots + Send + 'static {}
 
-impl<S: Apply + Inspect + Snapshots + Maintain + Send + 'static> ReplicatedState for S {}
+impl<S: ReplayedState + Snapshots + Send + 'static> ReplicatedState for S {}
+
+/// The part of it that a replay needs. A store without peers has no more.
+pub trait ReplayedState: Apply + Inspect + Maintain {}
+
+impl<S: Apply + Inspect + Maintain> ReplayedState for S {}
 
 /// Applies committed entries and completes the proposals of local callers.
 pub trait Apply {

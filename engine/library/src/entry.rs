@@ -28,16 +28,10 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     #[inline]
     pub(crate) fn from_stored(stored: KeyValueRef<'a>) -> Entry<'a> {
-        Entry {
-            key: stored.key,
-            value: stored.value,
-            create_revision: stored.head.create,
-            mod_revision: stored.head.modified,
-            version: stored.head.version,
-            lease: LeaseId::new(stored.head.lease),
-        }
+        Entry { value: stored.value, ..Entry::without_value(stored.key, stored.head) }
     }
 
+    #[inline]
     pub(crate) fn without_value(key: &'a [u8], head: engine::Head) -> Entry<'a> {
         Entry {
             key,

@@ -258,9 +258,7 @@ impl Hub {
             });
         }
         drop(state);
-        for waker in wakers {
-            waker.wake();
-        }
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Moves on to `revision` if there is no watcher, and returns whether it has. The changes are then not needed.
@@ -298,9 +296,7 @@ impl Hub {
             }
         }
         drop(state);
-        for waker in wakers {
-            waker.wake();
-        }
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     #[cfg(test)]
@@ -314,9 +310,7 @@ impl Hub {
         state.end.get_or_insert_with(|| error.clone());
         let wakers: Vec<_> = state.watchers.iter_mut().filter_map(|watcher| watcher.waker.take()).collect();
         drop(state);
-        for waker in wakers {
-            waker.wake();
-        }
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 

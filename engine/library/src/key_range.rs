@@ -154,6 +154,18 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }
 
+/// The parts of a half-open range before, between and after ascending keys in it. A part may be empty.
+pub(crate) fn around_keys<'k>(
+    range: &engine::KeyRange,
+    keys: impl Iterator<Item = &'k [u8]>,
+) -> impl Iterator<Item = engine::KeyRange> {
+    let mut start = range.start.clone();
+    keys.map(Some).chain([None]).map(move |key| {
+        let end = key.map_or_else(|| range.end.clone(), |key| End::Before(Bytes::copy_from_slice(key)));
+        engine::KeyRange { start: std::mem::replace(&mut start, key.map(successor).unwrap_or_default()), end }
+    })
+}
+
 /// For `BTreeMap::range`, which panics if the range is empty.
 pub(crate) fn bounds(range: &engine::KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     let end = match &range.end {

@@ -9,11 +9,10 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 
-use bytes::Bytes;
 use engine::{End, KeyRange};
 use state::space::write_cost::{key_range, merge_ranges};
 
-use crate::key_range::{bounds, successor};
+use crate::key_range::{around_keys, bounds, successor};
 use crate::operation::{NO_END, Operation, Operations};
 
 /// The rewrite multiplies the size by at most this. Each put may split a deleted range, which adds an operation with
@@ -67,12 +66,8 @@ pub(crate) fn keep_last_writes(operations: &Operations) -> Option<Operations> {
     // Split the deleted ranges around the remaining puts.
     let mut out = Operations::default();
     for range in deletes {
-        let mut start = range.start.clone();
-        for (key, _) in puts.range::<[u8], _>(bounds(&range)) {
-            push_delete(KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) }, &mut out);
-            start = successor(key);
-        }
-        push_delete(KeyRange { start, end: range.end }, &mut out);
+        let keys = puts.range::<[u8], _>(bounds(&range)).map(|(key, _)| *key);
+        around_keys(&range, keys).for_each(|part| push_delete(part, &mut out));
     }
     puts.into_values().for_each(|put| out.push(put));
     Some(out)

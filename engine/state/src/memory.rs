@@ -49,10 +49,9 @@ pub struct MemoryFollower {
     hidden_limit: Option<u64>,
     /// The limit for changes follows the memory too.
     pub sets_checkpoints: bool,
-    /// That limit has room for the index: see [`engine::CheckpointPolicy::max_dirty_bytes_for_index`].
-    pub keeps_index_dirty: bool,
-    /// That limit also follows a small memory: see [`limit_if_small`].
-    pub follows_small_memory: bool,
+    /// That limit has room for the index ([`engine::CheckpointPolicy::max_dirty_bytes_for_index`]), and also follows a
+    /// small memory ([`limit_if_small`]).
+    pub is_for_library: bool,
 }
 
 impl MemoryFollower {
@@ -64,8 +63,7 @@ impl MemoryFollower {
             root: PathBuf::from("/"),
             hidden_limit: None,
             sets_checkpoints: false,
-            keeps_index_dirty: false,
-            follows_small_memory: false,
+            is_for_library: false,
         }
     }
 

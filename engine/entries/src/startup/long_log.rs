@@ -18,7 +18,7 @@ use crate::entry::{Entry, EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1;
 use crate::membership::{Membership, MembershipChange, after_change};
-use crate::state_machine::{Progress, ReplicatedState};
+use crate::state_machine::{Progress, ReplayedState};
 
 /// The memory of an entry besides its data.
 const ENTRY_BYTES: u64 = 128;
@@ -50,7 +50,7 @@ pub(super) struct Window<'a, S> {
 
 impl Log {
     /// Reads the entries, if the log was opened without them.
-    pub(super) fn read_entries<S: ReplicatedState>(
+    pub(super) fn read_entries<S: ReplayedState>(
         mut self,
         config: &Config,
         state: &mut S,
@@ -91,7 +91,7 @@ fn memory_of(entry: &Entry) -> u64 {
     entry.data.len() as u64 + ENTRY_BYTES
 }
 
-impl<'a, S: ReplicatedState> Window<'a, S> {
+impl<'a, S: ReplayedState> Window<'a, S> {
     pub(super) fn new(state: &'a mut S, config: &'a Config, commit: u64, before: Position) -> Self {
         Window {
             initial: state.last_applied(),

@@ -29,7 +29,7 @@ use crate::consistency::LogRange;
 use crate::entry::{Entry, HardState, Position, from_wal};
 use crate::error::Error;
 use crate::markers::{MarkerFile, Markers};
-use crate::state_machine::ReplicatedState;
+use crate::state_machine::ReplayedState;
 
 /// An opened or newly created log, before the member begins to append to it. The raft driver takes over its fields.
 pub struct Log {
@@ -175,7 +175,7 @@ impl LogOpener {
     /// After an error, discard `state`. Nothing of it has been stored, because `run_maintenance` is not called. The
     /// exception is a log longer than [`Limits::lag_bytes`](crate::Limits::lag_bytes), which is verified first. The
     /// state is then stored while the entries are applied.
-    pub fn replay<S: ReplicatedState>(self, state: &mut S) -> Result<Log, Error> {
+    pub fn replay<S: ReplayedState>(self, state: &mut S) -> Result<Log, Error> {
         if self.open.is_some() || self.is_long() {
             let config = self.config.clone();
             return self.finish()?.read_entries(&config, state);

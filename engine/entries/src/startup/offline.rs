@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::entry::{Entry, to_wal};
 use crate::error::Error;
 use crate::membership::Membership;
-use crate::state_machine::ReplicatedState;
+use crate::state_machine::ReplayedState;
 
 impl Log {
     /// Whether the member has run. Before that, the log has only what its creation has written.
@@ -15,7 +15,7 @@ impl Log {
     }
 
     /// Applies the rest of the entries that are known to be committed.
-    pub fn apply_committed<S: ReplicatedState>(&self, config: &Config, state: &mut S) -> Result<(), Error> {
+    pub fn apply_committed<S: ReplayedState>(&self, config: &Config, state: &mut S) -> Result<(), Error> {
         self.check_state(state.last_applied())?;
         self.apply_up_to(self.hard_state.commit, config, state)?;
 
@@ -39,12 +39,7 @@ impl Log {
         Ok((erasure, later.len()))
     }
 
-    fn apply_up_to<S: ReplicatedState>(
-        &self,
-        last: u64,
-        config: &Config,
-        state: &mut S,
-    ) -> Result<(), Error> {
+    fn apply_up_to<S: ReplayedState>(&self, last: u64, config: &Config, state: &mut S) -> Result<(), Error> {
         let applied = state.last_applied();
         let entries = self.entries_after(applied.index).take_while(|entry| entry.index <= last);
         let commit = last.max(applied.index);

@@ -15,7 +15,7 @@ use base::mutants::fault;
 use crate::entry::{Entry, EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1::BatchV1;
-use crate::state_machine::{Progress, ReplicatedState};
+use crate::state_machine::{Progress, ReplayedState};
 
 /// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
 const PUBLISH_INTERVAL_BYTES: usize = 32 << 20;
@@ -61,7 +61,7 @@ enum Phase {
     },
 }
 
-impl<'a, S: ReplicatedState> Replay<'a, S> {
+impl<'a, S: ReplayedState> Replay<'a, S> {
     /// Begins after the last entry that `state` has applied.
     pub fn new(state: &'a mut S) -> Self {
         let initial = state.last_applied();
@@ -257,13 +257,13 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
 }
 
 /// Lets the state prefetch the data for the first [`PREFETCH_ENTRIES`] entries. Each comes with whether it has a ticket.
-pub fn prefetch<'e, S: ReplicatedState>(state: &mut S, entries: impl Iterator<Item = (&'e Entry, bool)>) {
+pub fn prefetch<'e, S: ReplayedState>(state: &mut S, entries: impl Iterator<Item = (&'e Entry, bool)>) {
     let proposals = entries.take(PREFETCH_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
     state.prefetch(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
 }
 
 /// No caller waits for an entry that an earlier process has written.
-pub(super) fn prefetch_without_tickets<'e, S: ReplicatedState>(
+pub(super) fn prefetch_without_tickets<'e, S: ReplayedState>(
     state: &mut S,
     entries: impl Iterator<Item = &'e Entry>,
 ) {
@@ -272,7 +272,7 @@ pub(super) fn prefetch_without_tickets<'e, S: ReplicatedState>(
 
 /// Applies an entry that is no membership change, and returns the number of its proposals. A malformed entry has no
 /// effect.
-pub(super) fn apply_proposals<S: ReplicatedState>(state: &mut S, entry: Entry) -> Result<u64, Error> {
+pub(super) fn apply_proposals<S: ReplayedState>(state: &mut S, entry: Entry) -> Result<u64, Error> {
     let at = entry.position();
     if entry.kind == EntryKind::FormerProposals {
         let batch = BatchV1::decode(entry.data)?;

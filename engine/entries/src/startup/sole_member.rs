@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::consistency::LogRange;
 use crate::entry::from_wal;
 use crate::error::Error;
-use crate::state_machine::ReplicatedState;
+use crate::state_machine::ReplayedState;
 
 /// A log whose entries are all applied.
 pub struct SoleLog {
@@ -23,7 +23,7 @@ pub struct SoleLog {
 
 impl Log {
     /// Applies the rest of the log, committed or not. The caller has checked that the member is alone after that.
-    pub fn apply_as_sole_member<S: ReplicatedState>(
+    pub fn apply_as_sole_member<S: ReplayedState>(
         mut self,
         config: &Config,
         state: &mut S,
@@ -44,7 +44,7 @@ impl Log {
 
 /// Applies entries that a [`wal::Follower`] has read, unless the state has them. Returns the number of proposals and
 /// membership changes.
-pub fn apply_followed<S: ReplicatedState>(
+pub fn apply_followed<S: ReplayedState>(
     config: &Config,
     entries: Vec<wal::Entry>,
     state: &mut S,
@@ -56,7 +56,7 @@ pub fn apply_followed<S: ReplicatedState>(
 
 impl LogOpener {
     /// Like [`Log::apply_as_sole_member`], but only reads the log. Returns the number of proposals and membership changes.
-    pub fn apply_without_writing<S: ReplicatedState>(self, state: &mut S) -> Result<u64, Error> {
+    pub fn apply_without_writing<S: ReplayedState>(self, state: &mut S) -> Result<u64, Error> {
         let applied = state.last_applied();
         let summary = wal::Summary::read(&self.config.wal_dir, &self.io)?;
 

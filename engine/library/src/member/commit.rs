@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use entries::{MIN_EARLY_APPLY_BYTES, SpaceEffect};
+use state::apply::StateMachine;
 use state::lease::KEY_LEASE_IDS;
 
 use super::failures::io_error;
@@ -62,7 +63,6 @@ pub(super) struct Committer {
     tick: Duration,
     last_request: Instant,
     last_directory_check: Instant,
-    last_stats: Instant,
     /// The database's applied index at the opening. A state that this process has only read may not be durable.
     opened_at: u64,
     /// Whether the opening could wait for the lock, so that other processes probably wait now.
@@ -148,14 +148,11 @@ impl Committer {
             None if self.has_exclusive_write() => self.commit_beside_exclusive(requests, now),
             None => self.commit(requests, now),
         };
-        match round {
-            Ok(time_to_next_round) => time_to_next_round,
-            Err(error) => {
-                self.shared.poison(error);
-                self.drop_group();
-                None
-            }
-        }
+        round.unwrap_or_else(|error| {
+            self.shared.poison(error);
+            self.drop_group();
+            None
+        })
     }
 
     /// A round does nothing while an exclusive write is open, but closing discards that write.
@@ -188,7 +185,7 @@ impl Committer {
 
     /// Whether the entries of earlier rounds have waited for a tick, or a checkpoint waits for them to be durable.
     fn is_sync_due(&self, now: Instant) -> bool {
-        let is_overdue = self.log.unwritten_since().is_some_and(|since| now >= since + self.tick);
+        let is_overdue = self.log.unwritten_since.is_some_and(|since| now >= since + self.tick);
         is_overdue || self.machine.holds_checkpoint()
     }
 
@@ -197,7 +194,7 @@ impl Committer {
     /// The request stays queued while it is checked. So after an error it fails only once the member is poisoned.
     fn next_request_of_group<'q>(&mut self, requests: &'q mut VecDeque<Queued>) -> Option<&'q mut Queued> {
         let request = requests.front_mut()?;
-        let is_full = self.log.is_group_full(request.size_bytes());
+        let is_full = self.log.is_group_full(request.size_bytes);
         // A check of conditions applies all earlier entries before they are durable.
         let must_wait = request.has_conditions() && self.group.forbids_early_apply();
         if is_full || must_wait {
@@ -210,7 +207,7 @@ impl Committer {
     /// Moves the first request to the group. It gets an entry in the log unless it has an outcome already.
     fn move_to_group(&mut self, requests: &mut VecDeque<Queued>, outcome: Option<Outcome>, now: Instant) {
         let request = requests.pop_front().expect("the request has just been checked");
-        self.shared.remove_queued(request.size_bytes());
+        self.shared.queued_bytes.fetch_sub(request.size_bytes, Ordering::Relaxed);
         if let Some(outcome) = outcome {
             self.group.add_finished(request.ticket, outcome);
             return;
@@ -224,10 +221,9 @@ impl Committer {
     /// because readers and checkpoints see only what is published.
     fn append_and_sync(&mut self) -> Result<(), Error> {
         let Committer { log, machine, group, shared, .. } = self;
-        let applies_early = log.unwritten_bytes() >= MIN_EARLY_APPLY_BYTES as u64
+        let applies_early = log.unwritten_bytes >= MIN_EARLY_APPLY_BYTES as u64
             && group.has_unapplied()
-            && !group.forbids_early_apply()
-            && shared.applies_early.load(Ordering::Relaxed);
+            && !group.forbids_early_apply();
         if !applies_early {
             return log.append_and_sync(shared, None);
         }
@@ -275,9 +271,9 @@ impl Committer {
         shared: Arc<MemberState>,
         options: &Settings,
     ) -> Box<Committer> {
-        machine.state_mut().store_mut().record_detached_leases(KEY_LEASE_IDS);
+        machine.state.store_mut().record_detached_leases(KEY_LEASE_IDS);
         let now = Instant::now();
-        let committer = Box::new(Committer {
+        Box::new(Committer {
             opened_at: machine.checkpointed_index(),
             machine,
             log,
@@ -291,40 +287,35 @@ impl Committer {
             tick: options.tick,
             last_request: now,
             last_directory_check: now,
-            last_stats: now,
             takes_turns: options.takes_turns(),
             pauses_for_views: 0,
             unkept_write_bytes: options.unkept_write_bytes(),
             adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,
             types_epoch: table_types::new_epoch(),
-        });
-        committer.shared.set_log_stats(committer.log.stats());
-        committer
+        })
     }
 
     /// If the log has entries that the database lacks, this commits them with an empty entry, as a new leader does.
     pub(super) fn commit_replayed(&mut self) -> Result<(), Error> {
         let has_replayed = self.log.durable_index() > self.opened_at;
-        let is_committed = self.machine.state().last_applied().term == self.log.term();
+        let is_committed = self.machine.state.last_applied().term == self.log.term;
         if has_replayed && !is_committed && self.log_has_space(0, SpaceEffect::Frees)? {
             let at = self.log.push(Bytes::new(), Instant::now());
             self.log.append_and_sync(&self.shared, None)?;
-            self.machine.state_mut().advance(at);
-            self.machine.publish()?;
-            self.shared.set_log_stats(self.log.stats());
+            self.apply_empty_entry(at)?;
         }
         Ok(())
     }
 
-    #[cfg(test)]
+    #[inline]
     pub(super) fn store(&self) -> &engine::Store {
-        self.machine.state().store()
+        self.machine.state.store()
     }
 
     #[cfg(test)]
     pub(super) fn tracked_leases(&self) -> usize {
-        self.machine.state().lessor().count()
+        self.machine.state.lessor().count()
     }
 
     #[cfg(test)]
@@ -353,20 +344,18 @@ impl Committer {
         self.log.append_and_sync(&self.shared, None)?;
         if self.may_leave_entries_in_log() {
             // That write usually only grows the file. But it may be a checkpoint, or find the disk full.
-            let finished = self.machine.state_mut().finish_background_write();
-            finished.map_err(|error| self.shared.paths.of_engine(error))?;
+            self.machine.with_state(StateMachine::finish_background_write)?;
         }
         if !self.may_leave_entries_in_log() {
             self.checkpoint_now()?;
             self.shrink_files()?;
         }
 
-        self.shared.set_log_stats(self.log.stats());
         self.log.close().map_err(|error| self.shared.paths.of_wal(error))
     }
 
     fn may_leave_entries_in_log(&self) -> bool {
-        let state = self.machine.state();
+        let state = &self.machine.state;
         let has_only_earlier_checkpoint =
             self.opened_at > 0 && self.machine.checkpointed_index() == self.opened_at;
         self.takes_turns

@@ -40,7 +40,7 @@ impl Member {
         self.proposals.begin_exclusive()?;
         Ok(Exclusive {
             proposals: Arc::clone(&self.proposals),
-            expired: self.leases.deadlines.expired(),
+            expired: self.deadlines.expired(),
             has_written: false,
             has_ended: false,
             error: None,
@@ -49,7 +49,7 @@ impl Member {
 
     /// Deletes the keys that reads already hide. Fails with [`Error::NoSpace`] if some remain.
     pub(crate) fn revoke_expired(&self) -> Result<(), Error> {
-        if self.leases.deadlines.expired().is_empty() {
+        if self.deadlines.expired().is_empty() {
             return Ok(());
         }
         let exclusive = self.begin_exclusive()?;

@@ -1,5 +1,6 @@
 //! Sorts the errors of the log and the database into the variants of [`Error`], with the file that they concern.
 
+use std::borrow::Borrow;
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,17 +24,13 @@ impl Paths {
         Paths { dir: dir.to_owned(), database: files::database(dir), log }
     }
 
-    pub(super) fn of_engine(&self, error: engine::Error) -> Error {
-        self.of_engine_ref(&error)
-    }
-
     /// Replaces the error that only says that the database has stopped by the failure that has stopped it. A writer can
     /// meet the former before a checkpoint has reported the latter.
     pub(super) fn with_first_cause(&self, error: Error, reader: &engine::Reader) -> Error {
         if error == self.of_engine(engine::Error::Poisoned)
             && let Some(first) = reader.write_failure()
         {
-            return self.of_engine_ref(&first);
+            return self.of_engine(first);
         }
         error
     }
@@ -75,8 +72,9 @@ impl Paths {
         }
     }
 
-    fn of_engine_ref(&self, error: &engine::Error) -> Error {
+    pub(super) fn of_engine(&self, error: impl Borrow<engine::Error>) -> Error {
         use engine::Error as Engine;
+        let error = error.borrow();
         let path = &self.database;
         match error {
             Engine::Damaged { .. } | Engine::Inconsistent { .. } | Engine::Foreign(_) => corrupt(path, error),

@@ -11,13 +11,13 @@
 //! Each start has a state machine of its own, and the member's readers get only its last view. So they never see a
 //! revision again that they have passed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::threads::lock;
 use engine::{OsFile, PinnedFile, ReaderLocks, Store};
 use entries::Identity;
 use state::data_dir::DataDir;
-use state::storage::StorageError;
 
 use super::failures::{Paths, io_error, unusable};
 use super::leases::Deadlines;
@@ -57,9 +57,8 @@ pub(super) struct Follower {
 pub(super) struct Replica {
     file: Arc<PinnedFile>,
     log: wal::Follower,
+    /// Its reader is its own, which the member's readers do not see.
     machine: Machine,
-    /// The machine's own, which the member's readers do not see.
-    machine_state: Arc<MemberState>,
     pub(super) identity: Identity,
     /// The requests and membership changes that were applied from the log.
     pub(super) replayed: u64,
@@ -77,7 +76,7 @@ impl Sharing {
     /// Waits for a refresh in progress, and drops the replica with its views.
     pub(super) fn close(&self) {
         if let Sharing::Reader(follower) = self {
-            follower.lock().unwrap_or_else(PoisonError::into_inner).replica = None;
+            lock(follower).replica = None;
         }
     }
 }
@@ -92,14 +91,8 @@ impl Follower {
         member.check()?;
         let source = &self.source;
         source.data_dir.check().map_err(io_error(&source.paths.dir))?;
-        let continued = match self.replica.take() {
-            Some(replica) => replica.apply_new_entries(source)?,
-            None => None,
-        };
-        let replica = match continued {
-            Some(replica) => replica,
-            None => Replica::start(source)?,
-        };
+        let continued = self.replica.take().map_or(Ok(None), |replica| replica.apply_new_entries(source))?;
+        let replica = continued.map_or_else(|| Replica::start(source), Ok)?;
 
         let revision = replica.store().revision();
         let shown = member.reader.view().revision();
@@ -108,7 +101,7 @@ impl Follower {
                 format!("its files end at revision {revision}, but revision {shown} was read from them");
             return Err(Error::Unusable { path: source.paths.dir.clone(), reason });
         }
-        let reader = &replica.machine_state.reader;
+        let reader = &replica.machine.shared.reader;
         let show = || member.reader.show_view_of(reader);
         if reader.view().applied() == member.reader.view().applied() {
             show();
@@ -136,9 +129,8 @@ impl Replica {
         let mut store = store.map_err(|error| paths.of_engine(error))?;
         store.set_process_memory((options.read_memory)());
         store.measure_unswept().map_err(|error| paths.of_engine(error))?;
-        let machine_state = Arc::new(MemberState::new(paths.clone(), data_dir, &store));
-        let (machine, _worker) = Machine::new(store, Arc::clone(&machine_state), data_dir, options)?;
-        let mut replica = Replica { file, log, machine, machine_state, identity, replayed: 0 };
+        let (machine, _worker) = Machine::new(store, paths.clone(), data_dir, options)?;
+        let mut replica = Replica { file, log, machine, identity, replayed: 0 };
         replica.apply(entries, source)?;
 
         directory::check_replayed(paths, replica.store(), identity.member_id)?;
@@ -146,19 +138,20 @@ impl Replica {
     }
 
     pub(super) fn store(&self) -> &Store {
-        self.machine.state().store()
+        self.machine.state.store()
     }
 
     /// `None` if the follower must start again.
     fn apply_new_entries(mut self, source: &Source) -> Result<Option<Replica>, Error> {
+        let is_newest = || self.file.is_newest().map_err(|error| source.paths.of_engine(error));
         // The log may still have far more entries after an old checkpoint than the writer allows after the newest.
-        if !self.has_newest_checkpoint(source)? {
+        if !is_newest()? {
             return Ok(None);
         }
         // The log may have released the entries. A start reports any other error.
         let max_bytes = source.options.max_unstored_bytes() as u64;
         let Ok(Some(entries)) = self.log.read_new(max_bytes) else { return Ok(None) };
-        if !self.has_newest_checkpoint(source)? {
+        if !is_newest()? {
             return Ok(None);
         }
         if !entries.is_empty() {
@@ -167,17 +160,10 @@ impl Replica {
         Ok(Some(self))
     }
 
-    fn has_newest_checkpoint(&self, source: &Source) -> Result<bool, Error> {
-        self.file.is_newest().map_err(|error| source.paths.of_engine(error))
-    }
-
     /// Skips the entries that the checkpoint has.
     fn apply(&mut self, entries: Vec<wal::Entry>, source: &Source) -> Result<(), Error> {
         let replayed = entries::apply_followed(&source.config, entries, &mut self.machine);
-        // A failure of the state machine has only poisoned its state, and may have caused the replay's error.
-        self.machine_state.check()?;
-        let failed = |error| source.paths.of_storage(StorageError::of_log(error, &source.data_dir));
-        self.replayed += replayed.map_err(failed)?;
+        self.replayed += self.machine.checked(replayed)?;
         Ok(())
     }
 }
@@ -232,12 +218,7 @@ impl Member {
         self.check()?;
         let Sharing::Reader(follower) = &self.sharing else { return Ok(self.reader().view().revision()) };
         // A refresh that has panicked has left no replica, so the next one starts again.
-        let refresh = || {
-            follower
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .refresh(&self.shared, &self.leases.deadlines)
-        };
+        let refresh = || lock(follower).refresh(&self.shared, &self.deadlines);
         // Like opening, it moves the store through several frames.
         on_own_stack(refresh).map_err(io_error(&self.shared.paths.dir))?
     }

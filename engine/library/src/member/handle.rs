@@ -4,39 +4,38 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::mem;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use base::threads::lock;
 use state::lease::StoredLease;
 use wal::Unavailable;
 
 use super::failures::{io_error, unavailable};
 use super::follower::Sharing;
-use super::leases::Leases;
+use super::leases::Deadlines;
 use super::member_state::MemberState;
 use super::propose::Proposals;
-use super::request::{Origin, Request};
 use super::retention::Compactor;
 use super::tasks::Tasks;
-use super::{Error, MaintenanceStatus, Recovery, Settings, tasks};
-use crate::Batch;
+use super::{Error, MaintenanceStatus, Settings};
 
 /// A sole member without a network. Any thread may call it, and dropping it closes it. Only Graven's own tests and
 /// benchmarks can reach its public methods.
 pub struct Member {
     pub(crate) shared: Arc<MemberState>,
     pub(crate) proposals: Arc<Proposals>,
-    pub(crate) leases: Arc<Leases>,
+    pub(super) deadlines: Arc<Deadlines>,
     pub(crate) compactor: Arc<Compactor>,
     /// The names of the feeds that have a handle.
     pub(crate) open_feeds: Mutex<HashSet<String>>,
     /// The memory that one write may take, such as a batch of a loader. It is a quarter of the limit.
     pub(crate) load_bytes: usize,
     pub(crate) file_mode: Option<u32>,
-    recovery: Recovery,
+    /// The requests and membership changes that opening has applied from the log. For tests.
+    pub replayed_entries: u64,
     /// The thread `graven-store`. `None` after `close`, and if the member is read-only.
     pub(super) tasks: Mutex<Option<JoinHandle<Option<Box<Tasks>>>>>,
     pub(super) sharing: Sharing,
@@ -48,23 +47,22 @@ impl Member {
     /// Call it after the replay of the log.
     pub(super) fn new(
         proposals: Arc<Proposals>,
-        leases: Arc<Leases>,
-        recovery: Recovery,
+        deadlines: Arc<Deadlines>,
+        replayed_entries: u64,
         sharing: Sharing,
         options: &Settings,
     ) -> Member {
         let shared = Arc::clone(&proposals.shared);
-        let view = shared.reader.view();
-        shared.hub.opened(view.revision());
+        shared.hub.opened(shared.reader.view().revision());
         Member {
             shared,
             compactor: Arc::new(Compactor::new(&proposals, options)),
             open_feeds: Mutex::default(),
             proposals,
-            leases,
+            deadlines,
             load_bytes: options.max_write_memory_bytes(),
             file_mode: options.file_mode,
-            recovery,
+            replayed_entries,
             tasks: Mutex::default(),
             sharing,
             temporary: OnceLock::new(),
@@ -96,17 +94,6 @@ impl Member {
         self.shared.read_failed(error)
     }
 
-    /// For loads that keep many writes in flight: queues a batch. Unless that fails, `done` runs once, on the thread that
-    /// applies. It must not block or call the store. Transactions and the retention do not learn of the write.
-    pub fn write_then(
-        &self,
-        batch: &Batch,
-        done: impl FnOnce(Result<(), Error>) + Send + 'static,
-    ) -> Result<(), Error> {
-        self.shared.check_process()?;
-        self.proposals.propose_then(Request::batch(&[], batch)?, |result| done(result.map(drop)))
-    }
-
     /// Like [`Member::check`], but also fails if the member is read-only.
     pub(crate) fn check_writable(&self) -> Result<(), Error> {
         self.check()?;
@@ -121,12 +108,6 @@ impl Member {
             Ok(())
         });
         listed.map_or(Vec::new(), |()| ids)
-    }
-
-    /// Durably makes `revision` the oldest readable one. The older records are removed in the background.
-    pub fn compact(&self, revision: i64) -> Result<(), Error> {
-        self.shared.check_process()?;
-        tasks::compact(&self.proposals, revision, Origin::Caller)
     }
 
     /// Waits until the records of all earlier compactions are removed.
@@ -196,11 +177,6 @@ impl Member {
         })
     }
 
-    /// Whether `path` leads to `member/`.
-    pub(crate) fn is_member_directory(&self, path: &Path) -> bool {
-        self.shared.data_dir.member().is_at(path)
-    }
-
     /// The state of maintenance, as of the last batch or tick.
     pub fn maintenance(&self) -> MaintenanceStatus {
         self.shared.status()
@@ -209,11 +185,6 @@ impl Member {
     /// The sizes of the database file, as of the last batch or tick.
     pub fn sizes(&self) -> engine::Sizes {
         self.shared.status().sizes
-    }
-
-    /// `None` in the child of a `fork`, where their locks may be held forever.
-    pub(crate) fn stage_clocks(&self) -> Option<&base::threads::StageClocks> {
-        self.shared.check_process().is_ok().then_some(&*self.shared.stages)
     }
 
     /// The length of the log's files. An error does not poison the member.
@@ -225,24 +196,9 @@ impl Member {
         })
     }
 
-    /// The counters of the log, as of the last tick.
-    pub fn log_stats(&self) -> Option<wal::Stats> {
-        self.shared.log_stats()
-    }
-
     /// The requests that wait for the next group. For tests.
     pub fn queued_requests(&self) -> usize {
         self.proposals.queue.as_ref().map_or(0, |queue| queue.len())
-    }
-
-    /// What `open` had to do.
-    pub fn recovery(&self) -> Recovery {
-        self.recovery
-    }
-
-    /// Whether a large batch is applied while it is being written, which is the default. For measurements.
-    pub fn set_early_apply(&self, is_on: bool) {
-        self.shared.applies_early.store(is_on, Ordering::Relaxed);
     }
 
     /// Completes the proposals in flight, stores the time of the leases, writes a last checkpoint and joins all threads.
@@ -250,7 +206,7 @@ impl Member {
     pub fn close(&self) -> Result<(), Error> {
         self.shared.check_process()?;
         self.compactor.before_close(self);
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = lock(&self.tasks);
         self.shared.begin_closing();
         if let Some(queue) = &self.proposals.queue {
             queue.stop_waiting_for_exclusive();
@@ -277,7 +233,7 @@ impl Drop for Member {
             // Their destructors would wait for the parent's threads, and release its file locks.
             let tasks = self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner).take();
             mem::forget(tasks);
-            mem::forget(Arc::clone(&self.leases));
+            mem::forget((Arc::clone(&self.deadlines), Arc::clone(&self.proposals)));
             return;
         }
         // The log has every acknowledged write, whatever fails here.

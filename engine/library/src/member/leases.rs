@@ -11,7 +11,6 @@ mod deadlines;
 mod expired;
 mod seen_time;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -22,25 +21,15 @@ use prost::Message;
 use state::kv::Operation;
 use state::lease::{CheckpointTimes, Grant, GrantTimes, KEY_LEASE_IDS, StoredLease, micros};
 
-use super::Error;
-use super::propose::Proposals;
 use super::request::{Origin, Request};
+use super::{Error, Member};
 
 pub(super) use deadlines::Deadlines;
 pub(crate) use expired::Expired;
 
-pub(crate) struct Leases {
-    pub(super) deadlines: Arc<Deadlines>,
-    proposals: Arc<Proposals>,
-}
-
-impl Leases {
-    pub(super) fn new(deadlines: Arc<Deadlines>, proposals: Arc<Proposals>) -> Leases {
-        Leases { deadlines, proposals }
-    }
-
+impl Member {
     /// Returns the id of the new lease. The TTL is whole milliseconds.
-    pub(crate) fn grant(&self, ttl: Duration) -> Result<i64, Error> {
+    pub(crate) fn grant_lease(&self, ttl: Duration) -> Result<i64, Error> {
         let id = self.deadlines.ids.next();
         let (_kept, called_at) = self.deadlines.keep_new(id);
         let lease = StoredLease::new(id, ttl, called_at + micros(ttl));
@@ -51,8 +40,7 @@ impl Leases {
 
     /// Returns the TTL, which counts from this call. The lease does not expire while the call waits for other writes.
     pub(crate) fn keep_alive(&self, id: i64) -> Result<Duration, Error> {
-        let shared = &self.proposals.shared;
-        let kept = self.deadlines.keep(id, &shared.reader).map_err(|error| shared.read_failed(error))?;
+        let kept = self.deadlines.keep(id, &self.shared.reader).map_err(|error| self.read_failed(error))?;
         let (_kept, called_at, lease) = kept.ok_or(Error::LeaseNotFound)?;
         self.renew(lease, called_at)?;
         self.renew_after_long_wait(lease, called_at)?;
@@ -74,9 +62,8 @@ impl Leases {
     }
 
     /// Deletes a lease with its keys, and returns the revision.
-    pub(crate) fn revoke(&self, id: i64) -> Result<i64, Error> {
-        let response = self.proposals.propose(Request::end_lease(id))?;
-        Ok(response.revision)
+    pub(crate) fn revoke_lease(&self, id: i64) -> Result<i64, Error> {
+        Ok(self.proposals.propose(Request::end_lease(id))?.revision)
     }
 
     /// The deadlines of the leases in a view that was just taken, as records for a snapshot.
@@ -89,9 +76,8 @@ impl Leases {
 
     /// The time until the deadline, rounded down to milliseconds.
     pub(crate) fn time_left(&self, id: i64) -> Result<Duration, Error> {
-        let shared = &self.proposals.shared;
-        let (view, now) = self.deadlines.view_at_now(&shared.reader);
-        let lease = StoredLease::read(view.contents(), id).map_err(|error| shared.read_failed(error))?;
+        let (view, now) = self.deadlines.view_at_now(&self.shared.reader);
+        let lease = StoredLease::read(view.contents(), id).map_err(|error| self.read_failed(error))?;
         let deadline = lease.and_then(|lease| now.deadline_of(&lease)).ok_or(Error::LeaseNotFound)?;
         Ok(Duration::from_millis(deadline.saturating_sub(now.micros) / 1000))
     }

@@ -31,17 +31,18 @@ pub(super) struct Log {
     wal: wal::Wal,
     member_id: u64,
     /// The term of all new entries. It is recorded with the first of them.
-    term: u64,
+    pub(super) term: u64,
     /// The entries of the next append.
     unwritten: Vec<wal::Entry>,
-    unwritten_bytes: u64,
+    pub(super) unwritten_bytes: u64,
     /// When the oldest of them was added.
-    unwritten_since: Option<Instant>,
+    pub(super) unwritten_since: Option<Instant>,
     /// Has a copy of them, if their requests return before the write and are not buffered.
     unsynced: Option<UnsyncedFile>,
     /// Entries were appended or released since the last seal.
-    needs_seal: bool,
-    is_small: bool,
+    pub(super) needs_seal: bool,
+    /// This process has written nothing since the log was opened or shrunk.
+    pub(super) is_small: bool,
     /// The length to which segments may grow, and the one to which they do.
     max_segment_bytes: u64,
     segment_bytes: u64,
@@ -84,20 +85,8 @@ impl Log {
         }
     }
 
-    pub(super) fn term(&self) -> u64 {
-        self.term
-    }
-
     pub(super) fn durable_index(&self) -> u64 {
         self.wal.last_index()
-    }
-
-    pub(super) fn unwritten_bytes(&self) -> u64 {
-        self.unwritten_bytes
-    }
-
-    pub(super) fn unwritten_since(&self) -> Option<Instant> {
-        self.unwritten_since
     }
 
     /// Whether the unwritten entries must be written before one of this size is added. Groups grow with the segments.
@@ -233,10 +222,6 @@ impl Log {
         Ok(())
     }
 
-    pub(super) fn needs_seal(&self) -> bool {
-        self.needs_seal
-    }
-
     /// On a full disk the next write takes the place of the seal.
     pub(super) fn seal(&mut self) -> Result<(), wal::Error> {
         self.needs_seal = false;
@@ -266,11 +251,6 @@ impl Log {
 
     pub(super) fn release_spares(&mut self) {
         self.wal.trim_spares();
-    }
-
-    /// Whether this process has written nothing since the log was opened or shrunk.
-    pub(super) fn is_small(&self) -> bool {
-        self.is_small
     }
 
     /// Makes the log's files short again. The database must have all entries.

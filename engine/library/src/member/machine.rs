@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use api::Rejection;
 use bytes::Bytes;
-use entries::{
-    Apply, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason, Snapshot,
-    Snapshots,
-};
+use entries::{Apply, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason};
 use state::apply::{self, Caller, Overflow, StateMachine};
 use state::cluster::{self, ClusterOptions};
 use state::compression::Compression;
@@ -19,15 +16,15 @@ use state::library_records::LibraryRecord;
 use state::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
 use state::memory::MemoryFollower;
 
-use super::failures::{io_error, unusable};
+use super::failures::{Paths, io_error, unusable};
 use super::member_state::MemberState;
 use super::progress::Progress;
 use super::{Error, Provenance, Response, Settings, StoredOptions, directory};
 
 /// Converts the errors of the state machine, and tells the callers and the watchers what it has done.
 pub(super) struct Machine {
-    state: Box<StateMachine>,
-    shared: Arc<MemberState>,
+    pub(super) state: Box<StateMachine>,
+    pub(super) shared: Arc<MemberState>,
     progress: Progress,
     /// Nothing is stored, so the replay keeps all changes in memory.
     is_read_only: bool,
@@ -38,10 +35,11 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(
         store: engine::Store,
-        shared: Arc<MemberState>,
-        data_dir: &DataDir,
+        paths: Paths,
+        data_dir: &Arc<DataDir>,
         options: &Settings,
     ) -> Result<(Machine, Worker), Error> {
+        let shared = Arc::new(MemberState::new(paths, data_dir, &store));
         let paths = &shared.paths;
         let sizes = Arc::<StoreSizes>::default();
         let (maintainer, worker) = new_maintainer(&store, &sizes, &shared, options);
@@ -101,16 +99,19 @@ impl Machine {
         Ok(())
     }
 
-    pub(super) fn state(&self) -> &StateMachine {
-        &self.state
+    /// Calls the state machine, and converts its error.
+    pub(super) fn with_state(
+        &mut self,
+        call: fn(&mut StateMachine) -> Result<(), engine::Error>,
+    ) -> Result<(), Error> {
+        call(&mut self.state).map_err(|error| self.shared.paths.of_engine(error))
     }
 
-    pub(super) fn into_state(self) -> Box<StateMachine> {
-        self.state
-    }
-
-    pub(super) fn state_mut(&mut self) -> &mut StateMachine {
-        &mut self.state
+    /// Converts the result of a replay. A failure of the state machine comes first: it has only poisoned the member, and
+    /// may have caused the replay's error.
+    pub(super) fn checked<T>(&self, replayed: Result<T, entries::Error>) -> Result<T, Error> {
+        self.shared.check()?;
+        replayed.map_err(|error| self.shared.replay_error(error))
     }
 
     pub(super) fn maintainer_mut(&mut self) -> &mut Maintainer {
@@ -274,8 +275,7 @@ fn new_maintainer(
     let read_memory = Arc::clone(&options.read_memory);
     let mut follower = MemoryFollower::new(move || read_memory());
     follower.sets_checkpoints = options.has_default_memory_limit();
-    follower.keeps_index_dirty = follower.sets_checkpoints;
-    follower.follows_small_memory = follower.sets_checkpoints;
+    follower.is_for_library = follower.sets_checkpoints;
     maintainer.follow_memory(follower);
     (maintainer, worker)
 }
@@ -302,7 +302,7 @@ impl Apply for Machine {
             if LibraryRecord::of_entry(&proposal).is_some() {
                 machine.update_options().map_err(|error| machine.shared.paths.of_engine(error))?;
             }
-            machine.state.spill_if_due().map_err(|error| machine.shared.paths.of_engine(error))
+            machine.with_state(StateMachine::spill_if_due)
         });
     }
 
@@ -345,20 +345,6 @@ impl Inspect for Machine {
 
     fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
         !self.is_poisoned() && self.or_poison(self.state.is_valid_conf_change(change))
-    }
-}
-
-/// There is no peer to send a state to, or to receive one from.
-impl Snapshots for Machine {
-    type View = ();
-    type Received = Infallible;
-
-    fn take_snapshot(&self) -> Snapshot<()> {
-        Snapshot { at: self.last_applied(), conf_state: self.stored_conf_state(), state: () }
-    }
-
-    fn install_snapshot(&mut self, snapshot: Snapshot<Infallible>) {
-        match snapshot.state {}
     }
 }
 

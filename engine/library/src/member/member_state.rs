@@ -11,6 +11,7 @@ use entries::SpaceEffect;
 use rustix::time::{ClockId, clock_gettime};
 use state::apply::StateMachine;
 use state::data_dir::DataDir;
+use state::storage::StorageError;
 
 use super::Error;
 use super::failures::Paths;
@@ -19,7 +20,7 @@ use super::retention::oldest_revision;
 use super::tasks::Timer;
 use crate::hub::Hub;
 
-/// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
+/// Callers wait while the queue has this much.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// The state of maintenance, as of its last step.
@@ -73,7 +74,9 @@ struct Published {
 pub(crate) struct MemberState {
     pub(crate) paths: Paths,
     pub(super) reader: engine::Reader,
-    pub(super) expiry: Expiry,
+    /// When the verifications of pages expire while no maintenance runs: in an idle member, and in a read-only one.
+    /// Readers look at a coarse clock, so no thread has to wake up.
+    verified_until_millis: AtomicU64,
     pub(crate) hub: Hub,
     fork: ForkDetector,
     /// The revisions of expired leases, until `graven-store` takes them.
@@ -86,7 +89,7 @@ pub(crate) struct MemberState {
     /// Until when the writes that add data pause, in microseconds after `opened`. It is 0 while they do not.
     pause_end_micros: AtomicU64,
     opened: Instant,
-    queued_bytes: AtomicUsize,
+    pub(super) queued_bytes: AtomicUsize,
     pub(super) timer: Arc<Timer>,
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
     pub(super) requested_checkpoints: AtomicU64,
@@ -94,14 +97,12 @@ pub(crate) struct MemberState {
     pub(super) requested_defragmentations: AtomicU64,
     /// The threads that wait for a compaction, a checkpoint or a defragmentation.
     pub(super) waiting_callers: AtomicUsize,
-    pub(super) applies_early: AtomicBool,
-    log_stats: Mutex<Option<wal::Stats>>,
     published: Mutex<Published>,
     /// Notified after each step, and when the member is poisoned or closed.
     changed: Condvar,
     pub(super) holds: Holds,
-    pub(super) data_dir: Arc<DataDir>,
-    pub(super) stages: Arc<StageClocks>,
+    pub(crate) data_dir: Arc<DataDir>,
+    pub(crate) stages: Arc<StageClocks>,
 }
 
 impl MemberState {
@@ -114,7 +115,7 @@ impl MemberState {
         MemberState {
             paths,
             reader: store.reader(),
-            expiry: Expiry::new(),
+            verified_until_millis: AtomicU64::new(next_deadline()),
             hub: Hub::default(),
             fork: ForkDetector::default(),
             expired: Mutex::default(),
@@ -129,8 +130,6 @@ impl MemberState {
             requested_shrinks: AtomicU64::new(0),
             requested_defragmentations: AtomicU64::new(0),
             waiting_callers: AtomicUsize::new(0),
-            applies_early: AtomicBool::new(true),
-            log_stats: Mutex::default(),
             published: Mutex::new(Published { status, waiters: 0 }),
             changed: Condvar::new(),
             holds: Holds::default(),
@@ -168,9 +167,23 @@ impl MemberState {
     /// Lets the verifications of pages expire if that is due. Call it before a read of a view that may be old.
     #[inline]
     pub(crate) fn expire_verifications(&self) {
-        if self.expiry.is_due() && !self.fork.is_child() {
-            self.expiry.expire(&self.reader);
+        if now_millis() >= self.verified_until_millis.load(Ordering::Acquire) && !self.fork.is_child() {
+            self.expire_verifications_now();
         }
+    }
+
+    /// The deadline moves last, so that no other reader relies on an old verification meanwhile.
+    #[cold]
+    fn expire_verifications_now(&self) {
+        let deadline = next_deadline();
+        self.reader.expire_verifications();
+        self.verified_until_millis.store(deadline, Ordering::Release);
+    }
+
+    #[cfg(test)]
+    pub(super) fn skip_verification_lifetime(&self) {
+        let sooner = |deadline: u64| Some(deadline.saturating_sub(VERIFICATION_LIFETIME.as_millis() as u64));
+        let _ = self.verified_until_millis.try_update(Ordering::AcqRel, Ordering::Acquire, sooner);
     }
 
     /// Fails in the child of a `fork`, where no view may be read. Takes no lock.
@@ -214,6 +227,10 @@ impl MemberState {
     #[cold]
     pub(crate) fn read_failed(&self, error: engine::Error) -> Error {
         self.check_process().err().unwrap_or_else(|| self.poison(self.paths.of_engine(error)))
+    }
+
+    pub(super) fn replay_error(&self, error: entries::Error) -> Error {
+        self.paths.of_storage(StorageError::of_log(error, &self.data_dir))
     }
 
     /// The error for a request that the state machine has rejected.
@@ -295,14 +312,6 @@ impl MemberState {
         revisions
     }
 
-    pub(super) fn log_stats(&self) -> Option<wal::Stats> {
-        lock(&self.log_stats).clone()
-    }
-
-    pub(super) fn set_log_stats(&self, stats: wal::Stats) {
-        *lock(&self.log_stats) = Some(stats);
-    }
-
     /// Only changes count, not the pages that views hold: a thread with a view would wait for itself.
     pub(super) fn set_memory(&self, state: &StateMachine) {
         let maintainer = state.maintainer();
@@ -339,14 +348,6 @@ impl MemberState {
         }
     }
 
-    pub(super) fn add_queued(&self, bytes: usize) {
-        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn remove_queued(&self, bytes: usize) {
-        self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    }
-
     /// Whether a request with this effect may be queued now.
     pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {
         self.has_memory_for_changes(effect) && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
@@ -377,37 +378,6 @@ const CLOCK: ClockId = ClockId::Monotonic;
 
 /// The coarse clock is at most this far behind.
 const CLOCK_LAG_MILLIS: u64 = 10;
-
-/// Lets the verifications of pages expire while no maintenance runs: in an idle member, and in a read-only one.
-/// Readers look at a coarse clock, so no thread has to wake up.
-pub(super) struct Expiry {
-    deadline_millis: AtomicU64,
-}
-
-impl Expiry {
-    pub(super) fn new() -> Expiry {
-        Expiry { deadline_millis: AtomicU64::new(next_deadline()) }
-    }
-
-    #[inline]
-    pub(super) fn is_due(&self) -> bool {
-        now_millis() >= self.deadline_millis.load(Ordering::Acquire)
-    }
-
-    /// The deadline moves last, so that no other reader relies on an old verification meanwhile.
-    #[cold]
-    pub(super) fn expire(&self, reader: &engine::Reader) {
-        let deadline = next_deadline();
-        reader.expire_verifications();
-        self.deadline_millis.store(deadline, Ordering::Release);
-    }
-
-    #[cfg(test)]
-    pub(super) fn skip_lifetime(&self) {
-        let sooner = |deadline: u64| Some(deadline.saturating_sub(VERIFICATION_LIFETIME.as_millis() as u64));
-        let _ = self.deadline_millis.try_update(Ordering::AcqRel, Ordering::Acquire, sooner);
-    }
-}
 
 fn next_deadline() -> u64 {
     now_millis() + VERIFICATION_LIFETIME.as_millis() as u64 - CLOCK_LAG_MILLIS

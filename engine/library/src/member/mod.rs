@@ -75,7 +75,7 @@ pub(crate) use hold::Hold;
 pub(crate) use leases::Expired;
 pub(crate) use member_state::{MaintenanceStatus, MemberState, now_millis};
 pub use offline::{erase_log, read_to_end};
-pub(crate) use open::{Recovery, open};
+pub(crate) use open::open;
 pub(crate) use parker::Parker;
 pub(crate) use progress::MaintenanceStep;
 pub(crate) use propose::Pending;

@@ -13,7 +13,6 @@ use state::storage::{self, DatabaseFile, StorageError, Stored};
 
 use super::failures::Paths;
 use super::machine::Machine;
-use super::member_state::MemberState;
 use super::open::log_config;
 use super::settings::BLOCK_BYTES;
 use super::{Error, Settings, StoredOptions, directory, read_only};
@@ -57,16 +56,15 @@ pub fn read_to_end(
         return Err(failed(StorageError::ForeignDatabase { database, member_id, log }));
     }
 
-    let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
-    let (mut machine, _worker) = Machine::new(store, Arc::clone(&shared), &data_dir, &options)?;
+    let (mut machine, _worker) = Machine::new(store, paths, &data_dir, &options)?;
     if has_copy {
         machine.allow_writes();
     }
-    read_only::replay(opener, &mut machine, &shared, &data_dir)?;
+    read_only::replay(opener, &mut machine)?;
     if has_copy {
-        checkpoint_all(&mut machine, &shared.paths)?;
+        checkpoint_all(&mut machine)?;
     }
-    Ok(machine.into_state())
+    Ok(machine.state)
 }
 
 /// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
@@ -91,31 +89,26 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     }
 
     let has_state = store.applied().index > 0;
-    let follow_file_mode = |store: &engine::Store, paths: &Paths| {
+    let follow_file_mode = |store: &engine::Store| {
         let stored = StoredOptions::load(store.contents()).map_err(|error| paths.of_engine(error))?;
         data_dir.set_file_mode(stored.and_then(|stored| stored.file_mode()));
         Ok::<(), Error>(())
     };
-    follow_file_mode(&store, &paths)?;
-    let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
-    let (mut machine, _worker) = Machine::new(store, Arc::clone(&shared), &data_dir, &options)?;
+    follow_file_mode(&store)?;
 
-    let paths = &shared.paths;
-    let failed = |error| paths.of_storage(StorageError::of_log(error, &data_dir));
+    let (mut machine, _worker) = Machine::new(store, paths.clone(), &data_dir, &options)?;
     let log = opener.replay(&mut machine);
-    shared.check()?;
-    let log = log.map_err(failed)?;
+    let log = machine.checked(log)?;
     if !has_state && !log.has_later_term() {
         return Ok(0);
     }
-    data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
+    data_dir.raise_format().map_err(|error| directory::error(&paths, error))?;
     let applied = log.apply_committed(&config, &mut machine);
-    shared.check()?;
-    applied.map_err(failed)?;
-    follow_file_mode(machine.state().store(), paths)?;
+    machine.checked(applied)?;
+    follow_file_mode(machine.state.store())?;
 
-    let checkpointed = checkpoint_all(&mut machine, paths)?;
-    let (erasure, remaining) = log.erase(checkpointed).map_err(failed)?;
+    let checkpointed = checkpoint_all(&mut machine)?;
+    let (erasure, remaining) = log.erase(checkpointed).map_err(|error| machine.shared.replay_error(error))?;
     if let wal::Erasure::Failed(reason) = erasure {
         return Err(Error::io(paths.log.clone(), &ErasureFailure::Log(reason)));
     }
@@ -134,8 +127,8 @@ fn offline_config(paths: &Paths, data_dir: &DataDir, options: &Settings) -> entr
 }
 
 /// Writes all applied entries to the database, and returns the index of the last one.
-fn checkpoint_all(machine: &mut Machine, paths: &Paths) -> Result<u64, Error> {
-    let state = machine.state_mut();
+fn checkpoint_all(machine: &mut Machine) -> Result<u64, Error> {
+    let (state, paths) = (&mut machine.state, &machine.shared.paths);
     // Every applied entry was read from the log.
     state.maintainer_mut().log_durable(u64::MAX);
     state.checkpoint_before_stop().map_err(|error| paths.of_engine(error))?;

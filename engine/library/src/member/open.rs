@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
@@ -21,13 +20,13 @@ use state::data_dir::DataDir;
 use state::kv::{Header, Operation, RequestIds, entry_filter};
 use state::snapshot::{default_identity, default_member};
 use state::storage::unsynced::UnsyncedFile;
-use state::storage::{self, DatabaseFile, StorageError, Stored};
+use state::storage::{self, DatabaseFile, Stored};
 use state::wal_method;
 
 use super::commit::{Committer, KeyLeases};
 use super::failures::{Paths, io_error};
 use super::follower::{self, Follower, Replica, Sharing, Source};
-use super::leases::{Deadlines, Leases};
+use super::leases::Deadlines;
 use super::log::Log;
 use super::machine::Machine;
 use super::member_state::MemberState;
@@ -46,15 +45,6 @@ const SMALL_GROWTH_BYTES: u64 = 16 << 10;
 
 /// The room of a new database. With it, a store whose keys are all deleted accepts a put, even if it could never grow.
 const NEW_STORE_BYTES: u64 = 28 << 10;
-
-/// What opening a member had to do.
-#[derive(Clone, Copy, Debug)]
-pub struct Recovery {
-    /// The time until the database was open.
-    pub database: Duration,
-    /// The requests and membership changes that were applied from the log.
-    pub entries: u64,
-}
 
 /// The database and the log, before the replay.
 struct OpenedFiles {
@@ -98,20 +88,18 @@ pub(crate) fn open(dir: &Path, options: Settings) -> Result<Member, Error> {
 
 /// A read-only member has no tasks.
 fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), Error> {
-    let started = Instant::now();
-
     // Lock the directory, and open its files.
     let paths = Paths::new(dir, options.wal_dir.as_deref());
     let data_dir = Arc::new(directory::lock(&paths, options)?);
     // Each log needs a monitor of its own, and options may be cloned for another member.
     let options = &Settings {
         wal_io: data_dir.log_io(Arc::clone(&options.wal_io)),
-        wal: wal::Options { watch: options.log_monitor.clone().unwrap_or_default(), ..options.wal.clone() },
+        wal: wal::Options { watch: wal::SyncMonitor::default(), ..options.wal.clone() },
         ..options.clone()
     };
     let is_read_only = options.is_read_only;
     if is_read_only && options.is_shared {
-        return Ok((open_follower(paths, data_dir, options, started)?, None));
+        return Ok((open_follower(paths, data_dir, options)?, None));
     }
     let OpenedFiles { config, mut store, opener } = open_files(&paths, &data_dir, options)?;
     // The replay may write a checkpoint, so the pins of the readers are found first.
@@ -121,13 +109,12 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     }
     // The file stays as short as closing has left it, until the first write.
     store.defer_reserve();
-    let database = started.elapsed();
     let identity = opener.identity();
     let provenance = provenance_of(&store, &data_dir);
 
     // Build the state machine on the last checkpoint.
-    let shared = Arc::new(MemberState::new(paths, &data_dir, &store));
-    let (mut machine, worker) = Machine::new(store, Arc::clone(&shared), &data_dir, options)?;
+    let (mut machine, worker) = Machine::new(store, paths, &data_dir, options)?;
+    let shared = Arc::clone(&machine.shared);
 
     let deadlines;
     let named = options;
@@ -140,15 +127,15 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
 
     // Apply the entries that the checkpoint lacks.
     let (queue, entries) = if is_read_only {
-        let entries = read_only::replay(opener, &mut machine, &shared, &data_dir)?;
-        directory::check_replayed(&shared.paths, machine.state().store(), identity.member_id)?;
+        let entries = read_only::replay(opener, &mut machine)?;
+        directory::check_replayed(&shared.paths, machine.state.store(), identity.member_id)?;
         options = resolve_options(shared.reader.view().contents())?.settings(named);
         deadlines = resume_deadlines(&shared, identity, named)?;
         (None, entries)
     } else {
         machine.follow_stored_options(named)?;
-        let mut log = replay(&config, opener, &mut machine, &shared, &data_dir)?;
-        let contents = machine.state().store().contents();
+        let mut log = replay(&config, opener, &mut machine)?;
+        let contents = machine.state.store().contents();
         let stored = StoredOptions::load(contents).map_err(|error| shared.read_failed(error))?;
         let resolved = resolve_options(contents)?;
         options = resolved.settings(named);
@@ -159,23 +146,24 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         }
         let entries = log.replayed;
         // A later write that is too large for the memory takes another route.
-        machine.state_mut().set_overflow(Overflow::Keep);
+        machine.state.set_overflow(Overflow::Keep);
         if machine.checkpointed_index() == 0 {
-            reserve_in_new_store(machine.state_mut().store_mut())
-                .map_err(|error| shared.read_failed(error))?;
+            reserve_in_new_store(machine.state.store_mut()).map_err(|error| shared.read_failed(error))?;
         }
         if options.limits_files {
-            machine.state_mut().limit_files().map_err(|error| shared.read_failed(error))?;
+            machine.state.limit_files().map_err(|error| shared.read_failed(error))?;
         }
         // Processes that take turns usually replay a few entries: see `commit.rs`.
         let saves_empty_entry = options.takes_turns() && log.is_committed || changed_options.is_some();
-        let mut log = log_for_writing(log, identity, &data_dir, options);
+        let unsynced = (options.write_mode() == WriteMode::Unsynced)
+            .then(|| UnsyncedFile::new(Arc::clone(&data_dir), options.file_mode));
+        let mut log = Log::new(log, identity.member_id, unsynced, options.wal.segment_bytes);
         if machine.checkpointed_index() == 0 {
             log.await_second_file().map_err(|error| shared.paths.of_wal(error))?;
         }
         // Only for the term in responses.
-        let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
-        machine.state_mut().leadership_changed(leadership);
+        let leadership = Leadership { leader: identity.member_id, term: log.term, is_leader: false };
+        machine.state.leadership_changed(leadership);
         deadlines = resume_deadlines(&shared, identity, options)?;
         let key_leases =
             KeyLeases::new(Arc::clone(&deadlines), ids.clone(), own_user(&shared)?, options.tick);
@@ -198,8 +186,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
         data_dir.admit_readers().map_err(|error| directory::error(&shared.paths, error))?;
     }
     data_dir.tolerate_lost_permissions();
-    let leases = Arc::new(Leases::new(deadlines, Arc::clone(&proposals)));
-    let member = Member::new(proposals, leases, Recovery { database, entries }, sharing, options);
+    let member = Member::new(proposals, deadlines, entries, sharing, options);
     if is_read_only {
         return Ok((member, None));
     }
@@ -248,12 +235,7 @@ fn share_with_readers(
 }
 
 /// Opens a read-only member beside a writer in another process.
-fn open_follower(
-    paths: Paths,
-    data_dir: Arc<DataDir>,
-    options: &Settings,
-    started: Instant,
-) -> Result<Member, Error> {
+fn open_follower(paths: Paths, data_dir: Arc<DataDir>, options: &Settings) -> Result<Member, Error> {
     let source = Source {
         // The replay uses only the limits of this configuration, not its identity.
         config: log_config(&paths, &data_dir, options, default_identity()),
@@ -277,18 +259,9 @@ fn open_follower(
         user: Header::default(),
     });
     data_dir.tolerate_lost_permissions();
-    let leases = Arc::new(Leases::new(deadlines, Arc::clone(&proposals)));
-    let recovery = Recovery { database: started.elapsed(), entries: replica.replayed };
+    let replayed = replica.replayed;
     let sharing = Sharing::Reader(Box::new(Mutex::new(Follower::new(source, replica))));
-    Ok(Member::new(proposals, leases, recovery, sharing, options))
-}
-
-fn log_for_writing(log: SoleLog, identity: Identity, data_dir: &Arc<DataDir>, options: &Settings) -> Log {
-    let unsynced = match options.write_mode() {
-        WriteMode::Unsynced => Some(UnsyncedFile::new(Arc::clone(data_dir), options.file_mode)),
-        WriteMode::Synced | WriteMode::Buffered => None,
-    };
-    Log::new(log, identity.member_id, unsynced, options.wal.segment_bytes)
+    Ok(Member::new(proposals, deadlines, replayed, sharing, options))
 }
 
 /// Opens or creates the log and the database. It rejects a member with peers as early as the files show them.
@@ -431,16 +404,11 @@ pub(super) fn log_config(
 }
 
 /// Applies the log's entries that the database lacks.
-fn replay(
-    config: &entries::Config,
-    mut opener: LogOpener,
-    machine: &mut Machine,
-    shared: &MemberState,
-    data_dir: &DataDir,
-) -> Result<SoleLog, Error> {
-    let paths = &shared.paths;
+fn replay(config: &entries::Config, mut opener: LogOpener, machine: &mut Machine) -> Result<SoleLog, Error> {
+    let shared = Arc::clone(&machine.shared);
+    let MemberState { paths, data_dir, .. } = &*shared;
     let id = opener.identity().member_id;
-    let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
+    let failed = |error| shared.replay_error(error);
 
     // The replay of a long log writes checkpoints, so the log is verified and the format is raised first.
     if opener.is_long() {
@@ -448,22 +416,19 @@ fn replay(
         data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(machine);
-    // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
-    shared.check()?;
-    let log = log.map_err(failed)?;
+    let log = machine.checked(log)?;
 
-    let store = machine.state().store();
+    let store = machine.state.store();
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
     let changes = log.membership_changes(store.applied().index).map_err(failed)?;
     directory::check_sole(paths, members, &changes, id)?;
-    reject_corrupt(shared)?;
+    reject_corrupt(&shared)?;
 
     // The rest of the replay may write a checkpoint.
     data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
     data_dir.forget_stop().map_err(|error| directory::error(paths, error))?;
     let log = log.apply_as_sole_member(config, machine);
-    shared.check()?;
-    log.map_err(failed)
+    machine.checked(log)
 }
 
 /// With authentication on, the member's own entries name root, as those of the server do.

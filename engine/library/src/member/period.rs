@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use engine::SystemBucket;
 use prost::Message as _;
-use state::lease::{Clock, SystemClock};
+use state::lease::{Clock, SystemClock, micros};
 
 use super::propose::Proposals;
 use super::request::Origin;
@@ -144,8 +144,4 @@ impl Period {
         let open_time = (self.clock)().saturating_duration_since(self.opened_at);
         self.opened_at_micros.saturating_add(micros(open_time))
     }
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

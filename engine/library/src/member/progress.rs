@@ -1,9 +1,8 @@
 //! Runs maintenance, passes it the requests of waiting callers, and publishes how far it has got.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
-use engine::{TimedSlice, WriteOutcome};
+use engine::WriteOutcome;
 use entries::Maintenance;
 use state::apply::StateMachine;
 use state::maintenance::Report;
@@ -12,13 +11,9 @@ use super::member_state::MemberState;
 use super::settings::Observer;
 use super::{MaintenanceStatus, Settings};
 
-/// One step of maintenance, which runs between two batches.
+/// What tests learn after each step of maintenance.
 #[derive(Debug)]
-pub struct MaintenanceStep<'a> {
-    /// Its duration.
-    pub took: Duration,
-    /// Its slices, timed by [`Settings::clock`].
-    pub slices: &'a [TimedSlice],
+pub struct MaintenanceStep {
     /// The most threads on which a write that it has begun compresses.
     pub compression_threads: usize,
     /// The memory of the changes that wait for a checkpoint after it.
@@ -57,8 +52,6 @@ impl Progress {
         state: &mut StateMachine,
         shared: &MemberState,
     ) -> Result<Maintenance, engine::Error> {
-        let began = self.observer.is_some().then(Instant::now);
-
         // Requests that arrive after these loads are left to a later step.
         let requested_checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
         let requested_defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
@@ -84,12 +77,8 @@ impl Progress {
 
         self.count_checkpoints(&report, requested_checkpoints, state.store());
         self.update_status(state);
-        if let Some(observer) = &self.observer
-            && let Some(began) = began
-        {
+        if let Some(observer) = &self.observer {
             observer(&MaintenanceStep {
-                took: began.elapsed(),
-                slices: &report.slices,
                 compression_threads: state.store().compression_threads(),
                 changed_bytes: self.status.changed_bytes,
             });

@@ -8,7 +8,7 @@ use state::kv::{Header, RequestIds};
 use super::member_state::MemberState;
 use super::queue::{Queue, Queued};
 use super::request::{NewEntry, Origin, Request};
-use super::ticket::{Outcome, ResultCell, Ticket};
+use super::ticket::{Outcome, ResultCell};
 use super::{Error, Expired, Response};
 
 /// For fewer keys, the pages above their leaves would take too long to verify once more.
@@ -35,17 +35,20 @@ pub(crate) struct Pending<'a> {
 impl Pending<'_> {
     /// Returns when the request and all that its conditions have seen are visible. `None`: one of them was false.
     pub(crate) fn wait(self) -> Result<Option<Response>, Error> {
-        let outcome = self.queue.wait(&self.result);
-        to_response(self.shared, outcome)
+        match self.queue.wait(&self.result) {
+            Outcome::Applied(Ok(response)) => Ok(Some(response)),
+            Outcome::Applied(Err(why)) => Err(self.shared.rejection(why)),
+            Outcome::Skipped => Ok(None),
+            Outcome::Rejected(error) => Err(error),
+            Outcome::Stopped => Err(self.shared.failure().cloned().unwrap_or(Error::Closed)),
+        }
     }
 }
 
 impl Proposals {
     /// Returns when the request is durable and published.
     pub(super) fn propose(&self, request: Request<'_>) -> Result<Response, Error> {
-        let pending = self.submit(request)?;
-        let response = pending.wait()?;
-        Ok(response.expect("a request without conditions is never skipped"))
+        Ok(self.submit(request)?.wait()?.expect("a request without conditions is never skipped"))
     }
 
     /// Queues the request. Requests are applied in the order of these calls. [`Pending::wait`] commits it, unless the
@@ -64,29 +67,9 @@ impl Proposals {
             self.shared.check()?;
             entry.base_heads = Some(Box::new(view.find_base_heads(keys)));
         }
-        let (ticket, result) = Ticket::with_result_cell();
-        queue.push(Queued::new(Some(entry), ticket), origin)?;
+        let (request, result) = Queued::new(Some(entry));
+        queue.push(request, origin)?;
         Ok(Pending { queue, shared: &self.shared, result })
-    }
-
-    /// Returns when the request is queued. `done` runs only if this succeeds.
-    pub(super) fn propose_then(
-        &self,
-        request: Request<'_>,
-        done: impl FnOnce(Result<Response, Error>) + Send + 'static,
-    ) -> Result<(), Error> {
-        let queue = self.queue()?;
-        let origin = request.origin;
-        let entry = Some(self.new_entry(request)?);
-        let shared = Arc::clone(&self.shared);
-        let ticket = Ticket::with_callback(move |outcome| {
-            let response = to_response(&shared, outcome);
-            done(response.map(Option::unwrap_or_default));
-        });
-        queue.push(Queued { is_detached: true, ..Queued::new(entry, ticket) }, origin)?;
-        // No caller waits, so `graven-store` must run the round.
-        self.shared.timer.set_now();
-        Ok(())
     }
 
     /// Returns when an exclusive transaction has begun.
@@ -129,19 +112,17 @@ impl Proposals {
         let queue = self.queue()?;
         // A caller's request would wait for a full queue, which waits for this transaction.
         let entry = self.new_entry(request.with_origin(Origin::Task))?;
-        let entry = Some(NewEntry { expired: Some(expired), ..entry });
-        let (ticket, result) = Ticket::with_result_cell();
-        queue.end_exclusive_with(Queued::new(entry, ticket))?;
+        let (request, result) = Queued::new(Some(NewEntry { expired: Some(expired), ..entry }));
+        queue.end_exclusive_with(request)?;
         Ok(Pending { queue, shared: &self.shared, result })
     }
 
     /// Returns when all earlier requests are durable.
     pub(crate) fn sync(&self) -> Result<(), Error> {
         let Some(queue) = &self.queue else { return self.shared.check() };
-        let (request, result) = Queued::sync();
+        let (request, result) = Queued::new(None);
         queue.push(request, Origin::Caller)?;
-        let outcome = queue.wait(&result);
-        to_response(&self.shared, outcome).map(drop)
+        Pending { queue, shared: &self.shared, result }.wait().map(drop)
     }
 
     /// Fails if the member is read-only.
@@ -161,16 +142,5 @@ impl Proposals {
             self.wait_for_memory(request.space_effect)?;
         }
         Ok(request.into_entry(Header { id: self.ids.next(), ..self.user }))
-    }
-}
-
-/// `None` if a condition of the request was false.
-fn to_response(shared: &MemberState, outcome: Outcome) -> Result<Option<Response>, Error> {
-    match outcome {
-        Outcome::Applied(Ok(response)) => Ok(Some(response)),
-        Outcome::Applied(Err(why)) => Err(shared.rejection(why)),
-        Outcome::Skipped => Ok(None),
-        Outcome::Rejected(error) => Err(error),
-        Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),
     }
 }

@@ -12,6 +12,7 @@ mod hold_back;
 use std::collections::VecDeque;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -55,27 +56,16 @@ pub(super) struct Queued {
     pub(super) ticket: Ticket,
     /// The size of the entry when it was queued. Its admission may make it longer.
     pub(super) size_bytes: usize,
-    /// No thread will wait for it, so `graven-store` may have to commit it.
-    pub(super) is_detached: bool,
     /// It has no entry, and is answered when its exclusive transaction begins.
     pub(super) begins_exclusive: bool,
 }
 
 impl Queued {
-    /// A request for which a thread will wait.
-    pub(super) fn new(entry: Option<NewEntry>, ticket: Ticket) -> Queued {
-        let size_bytes = entry.as_ref().map_or(0, |entry| entry.data.len());
-        Queued { entry, ticket, size_bytes, is_detached: false, begins_exclusive: false }
-    }
-
-    /// A request that only waits for a sync.
-    pub(super) fn sync() -> (Queued, Arc<ResultCell>) {
+    /// Also returns the cell for the thread that will wait for it.
+    pub(super) fn new(entry: Option<NewEntry>) -> (Queued, Arc<ResultCell>) {
         let (ticket, result) = Ticket::with_result_cell();
-        (Queued::new(None, ticket), result)
-    }
-
-    pub(super) fn size_bytes(&self) -> usize {
-        self.size_bytes
+        let size_bytes = entry.as_ref().map_or(0, |entry| entry.data.len());
+        (Queued { entry, ticket, size_bytes, begins_exclusive: false }, result)
     }
 
     pub(super) fn has_conditions(&self) -> bool {
@@ -108,7 +98,7 @@ impl Queue {
             }
             Ok(()) => {}
         }
-        self.shared.add_queued(request.size_bytes());
+        self.shared.queued_bytes.fetch_add(request.size_bytes, Ordering::Relaxed);
         if request.begins_exclusive {
             state.waiting_transactions += 1;
         }
@@ -164,7 +154,7 @@ impl Queue {
                 Some(committer) => self.run_round(state, committer, Duration::ZERO),
                 None => {
                     // The thread of the round wakes only callers that wait for a request, so this queues one.
-                    let (barrier, result) = Queued::sync();
+                    let (barrier, result) = Queued::new(None);
                     state.requests.push_back(barrier);
                     drop(state);
                     self.wait(&result);
@@ -245,7 +235,7 @@ impl Queue {
         }
 
         let next_caller = state.requests.iter().find_map(|request| request.ticket.waiter());
-        let has_work = state.wants_step || state.requests.iter().any(|request| request.is_detached);
+        let has_work = state.wants_step;
         drop(state);
         match next_caller {
             Some(result) => result.parker.unpark(),

@@ -8,7 +8,7 @@ use engine::{File, Map, OsFile};
 use entries::{Apply as _, LogOpener, Position};
 use state::apply::Caller;
 use state::data_dir::DataDir;
-use state::storage::{StorageError, unsynced};
+use state::storage::unsynced;
 
 use super::failures::{Paths, io_error, unusable};
 use super::machine::Machine;
@@ -89,22 +89,14 @@ pub(super) fn database(
 }
 
 /// Returns the number of requests and membership changes. The member's reader keeps the state.
-pub(super) fn replay(
-    opener: LogOpener,
-    machine: &mut Machine,
-    shared: &MemberState,
-    data_dir: &DataDir,
-) -> Result<u64, Error> {
-    let paths = &shared.paths;
+pub(super) fn replay(opener: LogOpener, machine: &mut Machine) -> Result<u64, Error> {
     let replayed = opener.apply_without_writing(machine);
-    // A failure of the state machine has only poisoned the member, and may have caused the replay's error.
-    shared.check()?;
-    let from_log = replayed.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
-    Ok(from_log + apply_unsynced(machine, paths, data_dir)?)
+    Ok(machine.checked(replayed)? + apply_unsynced(machine)?)
 }
 
 /// Applies the entries of `member/unsynced`, and returns their number. The whole log must be applied.
-fn apply_unsynced(machine: &mut Machine, paths: &Paths, data_dir: &DataDir) -> Result<u64, Error> {
+fn apply_unsynced(machine: &mut Machine) -> Result<u64, Error> {
+    let MemberState { paths, data_dir, .. } = &*machine.shared;
     let file = unsynced::read(data_dir).map_err(|error| paths.of_storage(error))?;
     let Some(file) = file else { return Ok(0) };
     let entries = wal::UnsyncedEntries::decode(file, machine.last_applied()).entries;

@@ -64,15 +64,6 @@ pub(crate) enum Origin {
     Close,
 }
 
-/// When an entry must be durable.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Durability {
-    /// Before it is published, if the member syncs its writes. No caller can see its effects until then.
-    BeforePublishing,
-    /// Before it is applied, in every member.
-    Always,
-}
-
 /// An entry that has no place in the log yet.
 pub(crate) struct NewEntry {
     pub(crate) data: Bytes,
@@ -305,17 +296,14 @@ impl NewEntry {
         }
     }
 
-    pub(crate) fn durability(&self) -> Durability {
+    /// Whether it must be durable before it is applied, in every member. Any other entry must be so only before it is
+    /// published, if the member syncs its writes. No caller can see its effects until then.
+    pub(crate) fn forbids_early_apply(&self) -> bool {
+        use kv::Operation::{DeleteRange, LeaseCheckpoint, LeaseGrant, LeaseRevoke, Put, Txn};
         match self.operation {
-            LibraryRecord::OPERATION if LibraryRecord::of_entry(&self.data).is_some() => Durability::Always,
-            kv::Operation::LeaseGrant
-            | kv::Operation::LeaseRevoke
-            | kv::Operation::LeaseCheckpoint
-            | kv::Operation::Put
-            | kv::Operation::DeleteRange
-            | kv::Operation::Txn => Durability::BeforePublishing,
-            _ if self.is_lazy => Durability::BeforePublishing,
-            _ => Durability::Always,
+            LibraryRecord::OPERATION if LibraryRecord::of_entry(&self.data).is_some() => true,
+            LeaseGrant | LeaseRevoke | LeaseCheckpoint | Put | DeleteRange | Txn => false,
+            _ => !self.is_lazy,
         }
     }
 }

@@ -32,7 +32,7 @@ const MIN_UNSTORED_BYTES: usize = 64 << 20;
 const MIN_TICK: Duration = Duration::from_millis(1);
 
 /// Receives each step of maintenance, on the thread that ran it. It must not block.
-pub(crate) type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
+pub(crate) type Observer = Arc<dyn Fn(&MaintenanceStep) + Send + Sync>;
 
 /// Where a write of keys is when it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,9 +94,7 @@ pub struct Settings {
     pub read_memory: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The limit for changes that wait for a checkpoint, if it is below that of [`Settings::checkpoints`].
     pub max_changed_bytes: Option<usize>,
-    /// Shows the latencies of the log's writes. It takes the place of `wal.watch`, and must serve only one member.
-    pub log_monitor: Option<wal::SyncMonitor>,
-    /// For measurements.
+    /// For tests.
     pub observer: Option<Observer>,
     /// The time for auto-compaction and maintenance.
     pub clock: Clock,
@@ -152,7 +150,6 @@ impl Settings {
             polls: false,
             read_memory: Arc::new(memory::recent_bytes(process_memory)),
             max_changed_bytes: None,
-            log_monitor: None,
             observer: None,
             clock: Arc::new(Instant::now),
             wall_clock: Arc::new(base::text::since_epoch),

@@ -1,20 +1,17 @@
-//! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller,
-//! auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
+//! The thread `graven-store`: the steps of maintenance that no caller brings, auto-compaction, read-ahead and
+//! scrubbing. It sleeps until one of them is due.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::CompactionRequest;
 use base::threads;
 use base::threads::lock;
-use prost::Message;
-use state::kv::Operation;
 use state::maintenance::{Worked, Worker};
 
 use super::period::Period;
 use super::propose::Proposals;
 use super::queue::Queue;
-use super::request::{Origin, Request};
+use super::request::Origin;
 use super::retention::{self, Retention};
 use super::{Error, Member, Settings, StoredOptions};
 
@@ -118,15 +115,10 @@ impl Tasks {
             }
             let time_to_retention = self.retention.run();
 
-            let time_to_task = self.time_to_next_task();
-            sleep = [time_to_task, time_to_retention].into_iter().flatten().min();
+            let time_to_period = self.period.as_ref().map(Period::time_to_next_check);
+            let time_to_scrub = self.worker.time_to_next_scrub();
+            sleep = [time_to_retention, time_to_period, time_to_scrub, self.tick].into_iter().flatten().min();
         }
-    }
-
-    fn time_to_next_task(&self) -> Option<Duration> {
-        let compaction = self.period.as_ref().map(Period::time_to_next_check);
-        let scrub = self.worker.time_to_next_scrub();
-        [compaction, scrub, self.tick].into_iter().flatten().min()
     }
 
     /// A storage error poisons the member.
@@ -141,11 +133,6 @@ impl Tasks {
             let _ = self.retention.compact_to(revision, origin);
         }
     }
-}
-
-pub(super) fn compact(proposals: &Proposals, revision: i64, origin: Origin) -> Result<(), Error> {
-    let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    proposals.propose(Request::encoded(Operation::Compaction, &request).with_origin(origin)).map(drop)
 }
 
 /// The time at which the thread `graven-store` next runs a step. It is real time, whatever the member's clock says.

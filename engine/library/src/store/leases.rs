@@ -81,7 +81,7 @@ impl Store {
         let ttl = rounded_ttl(ttl)?;
         self.check_may_wait()?;
         self.member.check()?;
-        let id = self.member.leases.grant(ttl)?;
+        let id = self.member.grant_lease(ttl)?;
         Ok(LeaseId::new(id).expect("the state machine grants no lease with the id 0"))
     }
 
@@ -102,15 +102,15 @@ impl Store {
     /// other writes, and is renewed once more if that has taken half of its TTL.
     pub fn keep_alive(&self, lease: LeaseId) -> Result<Duration> {
         self.check_may_change(lease)?;
-        self.member.leases.keep_alive(lease.get())
+        self.member.keep_alive(lease.get())
     }
 
     /// Ends a lease now, and deletes its keys. Returns the revision after that.
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<Revision> {
         self.check_may_change(lease)?;
-        let revision = self.member.leases.revoke(lease.get())?;
+        let revision = self.member.revoke_lease(lease.get())?;
         self.member.compactor.after_deletion(revision);
-        self.after_write(revision, 0);
+        self.member.compactor.after_write(revision, 0);
         Ok(revision)
     }
 
@@ -118,7 +118,7 @@ impl Store {
     pub fn time_to_live(&self, lease: LeaseId) -> Result<Duration> {
         // A read-only store reads the database for the time, so the directory must stay locked.
         let _view = self.view_with(lease)?;
-        self.member.leases.time_left(lease.get())
+        self.member.time_left(lease.get())
     }
 
     /// The keys that are attached to a lease, in order.

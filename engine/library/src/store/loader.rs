@@ -210,7 +210,7 @@ impl Load {
         let bytes = operation(put).txn_len();
         check_size(bytes, 1)?;
 
-        if !fits_into_batch(store, self.buffer.batch_bytes() + bytes, self.buffer.len() + 1) {
+        if !fits_into_batch(store, self.buffer.batch_bytes + bytes, self.buffer.len() + 1) {
             if self.has_room_to_sort(store, key, value) && (self.is_sorting || self.is_scattered(store)?) {
                 self.is_sorting = true;
             } else {
@@ -259,7 +259,7 @@ impl Load {
     fn is_scattered(&self, store: &Store) -> Result<bool> {
         let Some(lowest) = self.buffer.keys().min() else { return Ok(false) };
         let highest = self.buffer.keys().max().unwrap_or(lowest);
-        if self.buffer.batch_bytes() / self.buffer.len() >= LARGE_PUT_BYTES {
+        if self.buffer.batch_bytes / self.buffer.len() >= LARGE_PUT_BYTES {
             return Ok(false);
         }
 
@@ -284,7 +284,7 @@ impl Load {
         let revision = writer.commit_puts(puts)?;
         drop(in_flight);
 
-        store.after_write(revision, self.buffer.batch_bytes());
+        store.member.compactor.after_write(revision, self.buffer.batch_bytes);
         self.buffer.clear();
         Ok(revision)
     }
@@ -356,10 +356,6 @@ struct Put {
 impl Buffer {
     fn len(&self) -> usize {
         self.puts.len()
-    }
-
-    fn batch_bytes(&self) -> usize {
-        self.batch_bytes
     }
 
     /// The memory that the buffer would take with a further put.
@@ -466,6 +462,6 @@ mod tests {
         assert_eq!(text(buffer.in_key_order()), "a=6 ab=5 ");
         assert_eq!(text(buffer.in_put_order()), "a=b ab=5 a=6 ");
         let batch_bytes = crate::Batch::new().put("a", "b").put("ab", "5").put("a", "6").size_bytes();
-        assert_eq!(buffer.batch_bytes(), batch_bytes);
+        assert_eq!(buffer.batch_bytes, batch_bytes);
     }
 }

@@ -103,7 +103,7 @@ fn is_inside(path: &Path, member: &Member) -> bool {
     let Ok(path) = std::path::absolute(path) else { return false };
     let Some(parent) = path.parent() else { return false };
     let Ok(parent) = parent.canonicalize() else { return false };
-    parent.ancestors().any(|dir| member.is_member_directory(dir))
+    parent.ancestors().any(|dir| member.shared.data_dir.member().is_at(dir))
 }
 
 const WRITE_BYTES: usize = 1 << 20;
@@ -137,7 +137,7 @@ fn write(member: &Member, file: &File) -> Result<Revision, snapshot::Error> {
     }
     // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
     let view = member.reader().view();
-    let deadlines = member.leases.save_deadlines(&view)?;
+    let deadlines = member.save_deadlines(&view)?;
     let writer = if member.compactor.names_history() {
         SnapshotWriter::without_compacted(view, deadlines)?
     } else {

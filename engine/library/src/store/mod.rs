@@ -146,7 +146,7 @@ impl Store {
         let Some(item) = allowance::contents(&view).get_for_value(key, 0).map_err(failed)? else {
             return Ok(None);
         };
-        if item.head.lease != 0 && may_have_expired(&view) {
+        if item.head.lease != 0 && may_have_expired() {
             return self.get_unless_expired(key, table);
         }
         let mut buffer = Vec::new();
@@ -182,7 +182,7 @@ impl Store {
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Keys);
         match allowance::contents(&view).get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
-            Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
+            Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }
     }
@@ -216,7 +216,7 @@ impl Store {
     pub fn view(&self) -> Result<View> {
         let member = &self.member;
         member.check()?;
-        let (view, expired) = member.current_view()?;
+        let (view, expired) = member.current_view();
         member.check_still_open()?;
         Ok(View::current(view, Arc::clone(&member.shared), expired))
     }
@@ -387,7 +387,10 @@ impl Store {
         let request = Request::single(operation)?.in_tables(tables);
         let bytes = request.size_bytes();
         let response = self.commit(request)?.expect("a request without conditions is always applied");
-        self.after_operation(response.revision, operation, bytes);
+        if !operation.is_put() {
+            self.member.compactor.after_deletion(response.revision);
+        }
+        self.member.compactor.after_write(response.revision, bytes);
         Ok(response)
     }
 
@@ -402,22 +405,11 @@ impl Store {
         pending.wait()
     }
 
-    fn after_operation(&self, revision: Revision, operation: Operation<'_>, bytes: usize) {
-        if matches!(operation, Operation::Delete { .. }) {
-            self.member.compactor.after_deletion(revision);
-        }
-        self.after_write(revision, bytes);
-    }
-
     fn after_batch(&self, revision: Revision, batch: &Batch) {
         if batch.has_delete {
             self.member.compactor.after_deletion(revision);
         }
-        self.after_write(revision, batch.size_bytes());
-    }
-
-    fn after_write(&self, revision: Revision, bytes: usize) {
-        self.member.compactor.after_write(revision, bytes);
+        self.member.compactor.after_write(revision, batch.size_bytes());
     }
 }
 
@@ -481,10 +473,7 @@ impl Store {
     /// Fails with [`Error::Io`] if the system cannot list the locks of the readers,
     /// which does not poison the store.
     pub fn readers(&self) -> Result<Vec<ReaderProcess>> {
-        let held = self.member.held_bytes_by_process()?;
-        Ok(held
-            .into_iter()
-            .map(|(process_id, held_bytes)| ReaderProcess { process_id, held_bytes })
-            .collect())
+        let held = self.member.held_bytes_by_process()?.into_iter();
+        Ok(held.map(|(process_id, held_bytes)| ReaderProcess { process_id, held_bytes }).collect())
     }
 }

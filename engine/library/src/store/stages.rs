@@ -53,7 +53,11 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn stages(&self) -> Stages {
-        let Some(clocks) = self.member.stage_clocks() else { return Stages::default() };
+        // In the child of a `fork`, the locks of the clocks may be held forever.
+        if self.member.shared.check_process().is_err() {
+            return Stages::default();
+        }
+        let clocks = &self.member.shared.stages;
         let time = |stage| {
             let StageTotals { busy, waiting, count } = clocks.totals(stage);
             StageTime { busy, waiting, count }

@@ -126,13 +126,12 @@ impl OwnedIter {
         OwnedIter { unread: None, ..self }
     }
 
-    /// An iterator that returns only this error. Call it before the first step.
-    pub(crate) fn failing(self, error: Error) -> OwnedIter {
-        OwnedIter { failure: Some(Box::new(error)), ..self.finished() }
-    }
-
-    pub(crate) fn without_prefix(self, hidden_bytes: usize) -> OwnedIter {
-        OwnedIter { hidden_bytes, ..self }
+    /// For a keyspace: removes its prefix from the keys, or returns only its error. Call it before the first step.
+    pub(crate) fn without_prefix(self, hidden_bytes: Result<usize>) -> OwnedIter {
+        match hidden_bytes {
+            Ok(hidden_bytes) => OwnedIter { hidden_bytes, ..self },
+            Err(error) => OwnedIter { failure: Some(Box::new(error)), ..self.finished() },
+        }
     }
 
     /// The revision that this iterator shows.
@@ -286,14 +285,6 @@ pub struct Keys {
 impl Keys {
     pub(crate) fn new(entries: OwnedIter) -> Keys {
         Keys { entries: entries.copying(Copied::OnlyKeys) }
-    }
-
-    /// For a keyspace: removes its prefix from the keys, or returns only its error.
-    pub(crate) fn without_prefix(self, hidden_bytes: Result<usize>) -> Keys {
-        match hidden_bytes {
-            Ok(hidden_bytes) => Keys { entries: self.entries.without_prefix(hidden_bytes) },
-            Err(error) => Keys { entries: self.entries.failing(error) },
-        }
     }
 
     /// The revision that this iterator shows.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::files;
-use graven::{Batch, Error, LeaseId, Store};
+use graven::{Batch, Error, LeaseId, Retention, Store};
 use harness::fake_disk::{Hooked, Operation};
 use harness::test_support;
 
@@ -66,6 +66,23 @@ fn a_second_open_is_rejected_until_the_store_its_views_and_its_watchers_are_drop
         drop(holder);
     }
     small().open(&dir).unwrap();
+}
+
+/// The caller of a batch with many unsorted keys looks them up in the base. But after closing, the file may be another
+/// store's. Here it is empty, so a lookup would end in a SIGBUS.
+#[test]
+fn a_closed_store_does_not_look_up_the_keys_of_a_batch() {
+    let (dir, store) = new_store(&small().compression(false).retention(Retention::None));
+    let mut batch = Batch::new();
+    (0..1000).rev().for_each(|number| _ = batch.put(format!("{number:04}"), [b'v'; 500]));
+    store.write(&batch).unwrap();
+    store.put("last", "").unwrap();
+    store.defragment().unwrap();
+    store.clone().close().unwrap();
+
+    // This truncates it.
+    fs::File::create(files::database(dir.path())).unwrap();
+    assert_eq!(store.write(&batch), Err(Error::Closed));
 }
 
 #[test]

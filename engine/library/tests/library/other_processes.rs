@@ -402,7 +402,7 @@ fn a_reader_needs_little_memory_whatever_the_writer_has_written() {
 
             let reader = reader_options().open(&dir).unwrap();
             assert_eq!(reader.refresh(), Ok(revision));
-            let entry_bytes = reader.member().recovery().entries as usize * batch.size_bytes();
+            let entry_bytes = reader.member().replayed_entries as usize * batch.size_bytes();
             let bytes = entry_bytes + reader.member().maintenance().changed_bytes;
             assert!(bytes <= MAX_BYTES, "{name}: {bytes} bytes in round {round}");
         }

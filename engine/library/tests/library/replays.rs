@@ -56,7 +56,7 @@ fn the_replay_of_a_large_deletion_spills() {
             Some(Arc::new(move |step| _ = observed.fetch_max(step.changed_bytes, Ordering::SeqCst)));
     });
     let store = options.open(&dir).unwrap();
-    assert_eq!(store.member().recovery().entries, 1);
+    assert_eq!(store.member().replayed_entries, 1);
     store.member().checkpoint().unwrap();
     // The tombstones have 16 MB.
     assert!(peak.load(Ordering::SeqCst) < 6 * MIB, "{peak:?}");
@@ -117,6 +117,6 @@ fn a_long_log_is_read_in_less_memory_than_two_segments() {
     let before = peak_bytes();
     let store = small().compression(false).memory_bytes(8 * MIB).open(dir).unwrap();
     let added = peak_bytes() - before;
-    assert!(store.member().recovery().entries >= 320);
+    assert!(store.member().replayed_entries >= 320);
     assert!(added < 2 * SEGMENT_BYTES, "{} MiB", added / MIB);
 }

@@ -191,7 +191,7 @@ fn many_runs_neither_grow_a_store_nor_add_work() {
 #[test]
 fn only_waiting_processes_leave_a_few_entries_in_the_log() {
     let dir = memory_dir();
-    let replayed = || Options::new().read_only(true).open(&dir).unwrap().member().recovery().entries;
+    let replayed = || Options::new().read_only(true).open(&dir).unwrap().member().replayed_entries;
     increment(&waiting(), dir.path());
     assert_eq!(replayed(), 0, "a new store gets its checkpoint");
 
@@ -227,7 +227,7 @@ fn a_store_with_a_reserve_leaves_entries_in_the_log_too() {
         increment(&waiting(), dir.path());
         let store = Options::new().read_only(true).open(&dir).unwrap();
         assert_eq!(runs(&store), run);
-        runs_with_replay += usize::from(store.member().recovery().entries > 0);
+        runs_with_replay += usize::from(store.member().replayed_entries > 0);
         let bytes = base::files::database(dir.path()).metadata().unwrap().len();
         assert!(bytes < 4 << 20, "{bytes} bytes after run {run}");
     }
@@ -246,7 +246,7 @@ fn a_power_cut_after_a_short_run_loses_nothing() {
                 member.database = Some(Arc::new(disk.database()));
             });
         let (_dir, store) = new_store(&options);
-        runs_with_replay += usize::from(store.member().recovery().entries > 0);
+        runs_with_replay += usize::from(store.member().replayed_entries > 0);
         let found = store.range(..).unwrap().map(Result::unwrap);
         let found = BTreeMap::from_iter(found.map(|entry| (entry.key, entry.lease.is_some())));
         assert_eq!(found, expected, "run {run}");

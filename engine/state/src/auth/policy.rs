@@ -247,7 +247,10 @@ impl AuthPolicy {
     ) -> Result<(), Failure> {
         // The user is looked up at the first key, because an empty transaction needs no authentication.
         let mut cached = None;
-        let mut access = || self.cached_access(&mut cached, principal);
+        let mut access = || match cached {
+            Some(access) => Ok(access),
+            None => self.access_of(principal).inspect(|access| cached = Some(*access)),
+        };
         for part in txn.parts() {
             for compare in &part.compare {
                 access()?.check_read(&compare.key, &compare.range_end)?;
@@ -262,19 +265,6 @@ impl AuthPolicy {
             }
         }
         Ok(())
-    }
-
-    fn cached_access<'r>(
-        &'r self,
-        cached: &mut Option<UserAccess<'r>>,
-        principal: Principal<'_>,
-    ) -> Result<UserAccess<'r>, Rejection> {
-        if let Some(access) = *cached {
-            return Ok(access);
-        }
-        let access = self.access_of(principal)?;
-        *cached = Some(access);
-        Ok(access)
     }
 
     /// Checks every key attached to a lease. For root, or a lease without keys, the auth revision does not matter.

@@ -1,29 +1,18 @@
 //! Meta pages, which name the root and the valid pages.
 
-use crate::bolt::page::{HEADER_BYTES, Kind, META_PAGES, PageHeader, put_u32, put_u64, u32_at, u64_at};
+use bytes::{Buf as _, BufMut as _};
+
+use crate::bolt::page::{HEADER_BYTES, Kind, META_PAGES, PageHeader, u64_at};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
+const NO_FLAGS: u32 = 0;
 /// The file has no freelist; every unreachable page is free.
 const NO_FREELIST: u64 = u64::MAX;
-const META_BYTES: usize = offset::CHECKSUM + size_of::<u64>();
+/// The fields of the meta data that precede their checksum.
+const CHECKED_BYTES: usize = 56;
 /// A page header and the meta data after it.
-pub(crate) const META_PAGE_BYTES: usize = HEADER_BYTES + META_BYTES;
-
-/// The offsets of the fields of the meta data, which follows the page header.
-mod offset {
-    pub(super) const MAGIC: usize = 0;
-    pub(super) const VERSION: usize = 4;
-    pub(super) const PAGE_BYTES: usize = 8;
-    pub(super) const FLAGS: usize = 12;
-    pub(super) const ROOT: usize = 16;
-    pub(super) const SEQUENCE: usize = 24;
-    pub(super) const FREELIST: usize = 32;
-    pub(super) const PAGES: usize = 40;
-    pub(super) const TXN: usize = 48;
-    /// It covers the fields above.
-    pub(super) const CHECKSUM: usize = 56;
-}
+pub(crate) const META_PAGE_BYTES: usize = HEADER_BYTES + CHECKED_BYTES + size_of::<u64>();
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Meta {
@@ -46,42 +35,38 @@ impl Meta {
             PageHeader { page: self.txn % META_PAGES, kind: Kind::Meta as u16, count: 0, overflow: 0 };
         bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
 
-        let meta = &mut bytes[HEADER_BYTES..];
-        put_u32(meta, offset::MAGIC, MAGIC);
-        put_u32(meta, offset::VERSION, VERSION);
-        put_u32(meta, offset::PAGE_BYTES, self.page_bytes);
-        put_u32(meta, offset::FLAGS, 0);
-        put_u64(meta, offset::ROOT, self.root);
-        put_u64(meta, offset::SEQUENCE, self.sequence);
-        put_u64(meta, offset::FREELIST, self.freelist.unwrap_or(NO_FREELIST));
-        put_u64(meta, offset::PAGES, self.pages);
-        put_u64(meta, offset::TXN, self.txn);
-        let checksum = fnv1a(&meta[..offset::CHECKSUM]);
-        put_u64(meta, offset::CHECKSUM, checksum);
+        let (checked, checksum) = bytes[HEADER_BYTES..].split_at_mut(CHECKED_BYTES);
+        let mut fields = &mut *checked;
+        fields.put_u32_le(MAGIC);
+        fields.put_u32_le(VERSION);
+        fields.put_u32_le(self.page_bytes);
+        fields.put_u32_le(NO_FLAGS);
+        fields.put_u64_le(self.root);
+        fields.put_u64_le(self.sequence);
+        fields.put_u64_le(self.freelist.unwrap_or(NO_FREELIST));
+        fields.put_u64_le(self.pages);
+        fields.put_u64_le(self.txn);
+        checksum.copy_from_slice(&fnv1a(checked).to_le_bytes());
         bytes
     }
 
     /// Decodes the start of a meta page, or returns why it is invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
         let meta = bytes.get(HEADER_BYTES..META_PAGE_BYTES).ok_or("the file ends within it")?;
-        if u32_at(meta, offset::MAGIC) != MAGIC {
+        let mut fields = meta;
+        if fields.get_u32_le() != MAGIC {
             return Err("it has no bbolt magic number");
         }
-        if u32_at(meta, offset::VERSION) != VERSION {
+        if fields.get_u32_le() != VERSION {
             return Err("its format is not version 2");
         }
-        if u64_at(meta, offset::CHECKSUM) != fnv1a(&meta[..offset::CHECKSUM]) {
+        if u64_at(meta, CHECKED_BYTES) != fnv1a(&meta[..CHECKED_BYTES]) {
             return Err("its checksum does not match");
         }
-        let freelist = u64_at(meta, offset::FREELIST);
-        Ok(Self {
-            page_bytes: u32_at(meta, offset::PAGE_BYTES),
-            root: u64_at(meta, offset::ROOT),
-            sequence: u64_at(meta, offset::SEQUENCE),
-            freelist: (freelist != NO_FREELIST).then_some(freelist),
-            pages: u64_at(meta, offset::PAGES),
-            txn: u64_at(meta, offset::TXN),
-        })
+        let (page_bytes, _flags) = (fields.get_u32_le(), fields.get_u32_le());
+        let [root, sequence, freelist, pages, txn] = std::array::from_fn(|_| fields.get_u64_le());
+        let freelist = (freelist != NO_FREELIST).then_some(freelist);
+        Ok(Self { page_bytes, root, sequence, freelist, pages, txn })
     }
 }
 

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use bytes::Buf as _;
+
 use crate::bolt::Error;
-use crate::bolt::page::{
-    HEADER_BYTES, IS_BUCKET, Kind, PageHeader, branch_offset, element_offset, leaf_offset, u32_at, u64_at,
-};
+use crate::bolt::page::{HEADER_BYTES, IS_BUCKET, Kind, PageHeader, element_offset};
 
 /// The maximum memory that a node caches. bbolt splits a node with more than one page and four keys.
 pub(crate) const MAX_CACHED_BYTES: u64 = 256 << 10;
@@ -38,26 +38,24 @@ struct Element {
     key_bytes: u64,
     /// 0 in a branch.
     value_bytes: u64,
+    /// 0 in a branch.
+    flags: u32,
+    /// 0 in a leaf.
+    child: u64,
 }
 
 impl Element {
     /// `table` contains the header and all elements.
     fn decode(kind: Kind, table: &[u8], index: usize) -> Element {
         let at = element_offset(index);
-        let field = |offset: usize| u64::from(u32_at(table, at + offset));
-        if kind == Kind::Branch {
-            Element {
-                key_start: at as u64 + field(branch_offset::KEY_POSITION),
-                key_bytes: field(branch_offset::KEY_BYTES),
-                value_bytes: 0,
-            }
-        } else {
-            Element {
-                key_start: at as u64 + field(leaf_offset::KEY_POSITION),
-                key_bytes: field(leaf_offset::KEY_BYTES),
-                value_bytes: field(leaf_offset::VALUE_BYTES),
-            }
-        }
+        let mut fields = &table[at..];
+        let is_branch = kind == Kind::Branch;
+        let flags = if is_branch { 0 } else { fields.get_u32_le() };
+        let key_start = at as u64 + u64::from(fields.get_u32_le());
+        let key_bytes = u64::from(fields.get_u32_le());
+        let (value_bytes, child) =
+            if is_branch { (0, fields.get_u64_le()) } else { (u64::from(fields.get_u32_le()), 0) };
+        Element { key_start, key_bytes, value_bytes, flags, child }
     }
 
     fn key_end(self) -> u64 {
@@ -150,7 +148,7 @@ impl<'f> Node<'f> {
             if element.key_bytes == 0 {
                 return Err(corrupt(format!("element {index} has no key")));
             }
-            if kind == Kind::Leaf && node.flags(index) > IS_BUCKET {
+            if element.flags > IS_BUCKET {
                 return Err(corrupt(format!("element {index} has unknown flags")));
             }
             if element.value_bytes > MAX_VALUE_BYTES {
@@ -194,16 +192,11 @@ impl<'f> Node<'f> {
 
     /// For a leaf: whether the value is a bucket.
     pub(crate) fn is_bucket(&self, index: usize) -> bool {
-        self.flags(index) == IS_BUCKET
-    }
-
-    /// For a leaf.
-    fn flags(&self, index: usize) -> u32 {
-        u32_at(&self.bytes, element_offset(index) + leaf_offset::FLAGS)
+        self.element(index).flags == IS_BUCKET
     }
 
     /// For a branch: the child's page.
     pub(crate) fn child(&self, index: usize) -> u64 {
-        u64_at(&self.bytes, element_offset(index) + branch_offset::CHILD)
+        self.element(index).child
     }
 }

@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::{Buf as _, BufMut as _};
+
 use crate::bolt::Error;
 
 /// The page size that the writer uses.
@@ -9,9 +11,10 @@ pub(crate) const PAGE_BYTES: usize = 4096;
 /// Pages 0 and 1.
 pub(crate) const META_PAGES: u64 = 2;
 pub(crate) const HEADER_BYTES: usize = 16;
-/// An element of a leaf or branch, without its key and value.
+/// An element, without its key and value. In a leaf it has its flags, the distance from the element to its key, and the
+/// lengths of the key and of the value that follows it. In a branch it has the distance, the key's length and the child.
 pub(crate) const ELEMENT_BYTES: usize = 16;
-/// A bucket's entry in its parent, without an inline leaf.
+/// A bucket's entry in its parent, without an inline leaf: its root page and its sequence counter.
 pub(crate) const BUCKET_BYTES: usize = 16;
 const MAX_KEY_BYTES: u64 = 32_768;
 const MAX_VALUE_BYTES: u64 = (1 << 31) - 2;
@@ -20,37 +23,6 @@ const MAX_VALUE_BYTES: u64 = (1 << 31) - 2;
 pub(crate) const IS_BUCKET: u32 = 1;
 /// The root page in the entry of an inline bucket.
 pub(crate) const INLINE_ROOT: u64 = 0;
-
-/// The offsets of the fields of a page header.
-mod header_offset {
-    pub(super) const PAGE: usize = 0;
-    pub(super) const KIND: usize = 8;
-    pub(super) const COUNT: usize = 10;
-    pub(super) const OVERFLOW: usize = 12;
-}
-
-/// The offsets of the fields of a leaf's element. Its value follows its key.
-pub(crate) mod leaf_offset {
-    pub(crate) const FLAGS: usize = 0;
-    /// The distance from the element to its key.
-    pub(crate) const KEY_POSITION: usize = 4;
-    pub(crate) const KEY_BYTES: usize = 8;
-    pub(crate) const VALUE_BYTES: usize = 12;
-}
-
-/// The offsets of the fields of a branch's element.
-pub(crate) mod branch_offset {
-    /// The distance from the element to its key.
-    pub(crate) const KEY_POSITION: usize = 0;
-    pub(crate) const KEY_BYTES: usize = 4;
-    pub(crate) const CHILD: usize = 8;
-}
-
-/// The offsets of the fields of a bucket's entry.
-pub(crate) mod bucket_offset {
-    pub(crate) const ROOT: usize = 0;
-    pub(crate) const SEQUENCE: usize = 8;
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -73,21 +45,18 @@ pub(crate) struct PageHeader {
 impl PageHeader {
     pub(crate) fn encode(self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
-        put_u64(&mut bytes, header_offset::PAGE, self.page);
-        put_u16(&mut bytes, header_offset::KIND, self.kind);
-        put_u16(&mut bytes, header_offset::COUNT, self.count);
-        put_u32(&mut bytes, header_offset::OVERFLOW, self.overflow);
+        let mut fields = &mut bytes[..];
+        fields.put_u64_le(self.page);
+        fields.put_u16_le(self.kind);
+        fields.put_u16_le(self.count);
+        fields.put_u32_le(self.overflow);
         bytes
     }
 
     /// `bytes` must be at least a header long.
-    pub(crate) fn decode(bytes: &[u8]) -> Self {
-        Self {
-            page: u64_at(bytes, header_offset::PAGE),
-            kind: u16_at(bytes, header_offset::KIND),
-            count: u16_at(bytes, header_offset::COUNT),
-            overflow: u32_at(bytes, header_offset::OVERFLOW),
-        }
+    pub(crate) fn decode(mut bytes: &[u8]) -> Self {
+        let (page, kind, count) = (bytes.get_u64_le(), bytes.get_u16_le(), bytes.get_u16_le());
+        Self { page, kind, count, overflow: bytes.get_u32_le() }
     }
 
     /// The pages of the run, including the first.
@@ -104,27 +73,6 @@ pub(crate) fn element_offset(index: usize) -> usize {
 /// The caller has checked the bounds.
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("bounds were checked"))
-}
-
-/// The caller has checked the bounds.
-pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(*bytes[at..].first_chunk().expect("bounds were checked"))
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(*bytes[at..].first_chunk().expect("bounds were checked"))
-}
-
-pub(crate) fn put_u64(bytes: &mut [u8], at: usize, value: u64) {
-    bytes[at..at + size_of::<u64>()].copy_from_slice(&value.to_le_bytes());
-}
-
-pub(crate) fn put_u32(bytes: &mut [u8], at: usize, value: u32) {
-    bytes[at..at + size_of::<u32>()].copy_from_slice(&value.to_le_bytes());
-}
-
-fn put_u16(bytes: &mut [u8], at: usize, value: u16) {
-    bytes[at..at + size_of::<u16>()].copy_from_slice(&value.to_le_bytes());
 }
 
 pub(crate) fn check_lengths(key_bytes: usize, value_bytes: usize) -> Result<(), Error> {

@@ -2,12 +2,13 @@
 
 use std::io::Write;
 
+use bytes::BufMut as _;
+
 use crate::bolt::Error;
 use crate::bolt::layout::{FREELIST_PAGE, FullPage, Layout, Planner, Step};
 use crate::bolt::meta::Meta;
 use crate::bolt::page::{
-    BUCKET_BYTES, ELEMENT_BYTES, INLINE_ROOT, IS_BUCKET, Kind, META_PAGES, PAGE_BYTES, PageHeader,
-    branch_offset, bucket_offset, element_offset, leaf_offset, put_u32, put_u64,
+    BUCKET_BYTES, INLINE_ROOT, IS_BUCKET, Kind, META_PAGES, PAGE_BYTES, PageHeader, element_offset,
 };
 
 /// Writes a file from the records whose lengths [`Sizes`](crate::bolt::Sizes) received, in the same order. Writes to `W` have
@@ -124,22 +125,16 @@ enum ElementExtra {
 
 impl Element {
     /// `key_position` is the distance from the element's first byte to its key.
-    fn encode(&self, key_position: u32) -> [u8; ELEMENT_BYTES] {
-        let mut bytes = [0; ELEMENT_BYTES];
-        match self.extra {
-            ElementExtra::Flags(flags) => {
-                put_u32(&mut bytes, leaf_offset::FLAGS, flags);
-                put_u32(&mut bytes, leaf_offset::KEY_POSITION, key_position);
-                put_u32(&mut bytes, leaf_offset::KEY_BYTES, self.key_bytes);
-                put_u32(&mut bytes, leaf_offset::VALUE_BYTES, self.value_bytes);
-            }
-            ElementExtra::Child(page) => {
-                put_u32(&mut bytes, branch_offset::KEY_POSITION, key_position);
-                put_u32(&mut bytes, branch_offset::KEY_BYTES, self.key_bytes);
-                put_u64(&mut bytes, branch_offset::CHILD, page);
-            }
+    fn encode(&self, key_position: u32, table: &mut Vec<u8>) {
+        if let ElementExtra::Flags(flags) = self.extra {
+            table.put_u32_le(flags);
         }
-        bytes
+        table.put_u32_le(key_position);
+        table.put_u32_le(self.key_bytes);
+        match self.extra {
+            ElementExtra::Flags(_) => table.put_u32_le(self.value_bytes),
+            ElementExtra::Child(page) => table.put_u64_le(page),
+        }
     }
 }
 
@@ -184,7 +179,7 @@ impl PendingPage {
         for (index, element) in elements.iter().enumerate() {
             let key_position = table_bytes + data_bytes - element_offset(index);
             let key_position = u32::try_from(key_position).expect("a run contains only a few values");
-            table.extend_from_slice(&element.encode(key_position));
+            element.encode(key_position, &mut table);
             data_bytes += element.key_bytes as usize + element.value_bytes as usize;
         }
         (table, data_bytes)
@@ -206,7 +201,7 @@ impl<W: Write> Pages<W> {
     /// Adds the current bucket to the root bucket. Without a root page, its only leaf is stored inline.
     fn add_bucket_entry(&mut self, root: Option<u64>) {
         let mut entry = [0; BUCKET_BYTES];
-        put_u64(&mut entry, bucket_offset::ROOT, root.unwrap_or(INLINE_ROOT));
+        (&mut entry[..]).put_u64_le(root.unwrap_or(INLINE_ROOT));
         let parent = self.root.level(0);
         if root.is_some() {
             parent.add(&self.name, &[&entry], ElementExtra::Flags(IS_BUCKET));

@@ -5,10 +5,12 @@
 //! arXiv 2106.05123) with insertion sort up to 12 rows, a ninther from 50 rows, and heap sort after too many bad
 //! pivots.
 
+use std::marker::PhantomData;
+
 /// Sorts by `less` as Go does.
 pub fn sort<T>(rows: &mut [T], less: impl Fn(&T, &T) -> bool) {
     let bad_pivots_allowed = usize::BITS - rows.len().leading_zeros();
-    Sorter { less }.quicksort(rows, None, bad_pivots_allowed);
+    Sorter { less, row: PhantomData }.quicksort(rows, None, bad_pivots_allowed);
 }
 
 const MAX_INSERTION_ROWS: usize = 12;
@@ -21,8 +23,9 @@ const PARTIAL_STEPS: usize = 5;
 /// A partition is unbalanced if its smaller side has less than this fraction of the rows.
 const BALANCE_DIVISOR: usize = 8;
 
-struct Sorter<F> {
+struct Sorter<T, F> {
     less: F,
+    row: PhantomData<T>,
 }
 
 /// The order of the rows that were sampled for the pivot.
@@ -33,12 +36,9 @@ enum SampleOrder {
     Mixed,
 }
 
-impl<F> Sorter<F> {
+impl<T, F: Fn(&T, &T) -> bool> Sorter<T, F> {
     /// `before` is the row that precedes `rows`, if there is one. It is already in its final position.
-    fn quicksort<'r, T>(&self, mut rows: &'r mut [T], mut before: Option<&'r T>, mut bad_pivots_allowed: u32)
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn quicksort<'r>(&self, mut rows: &'r mut [T], mut before: Option<&'r T>, mut bad_pivots_allowed: u32) {
         let mut balanced = true;
         let mut partitioned = true;
         loop {
@@ -94,20 +94,14 @@ impl<F> Sorter<F> {
         }
     }
 
-    fn insertion<T>(&self, rows: &mut [T])
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn insertion(&self, rows: &mut [T]) {
         for end in 1..rows.len() {
             self.sink_left(rows, end);
         }
     }
 
     /// Moves a row left past all greater rows.
-    fn sink_left<T>(&self, rows: &mut [T], mut at: usize)
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn sink_left(&self, rows: &mut [T], mut at: usize) {
         while at > 0 && (self.less)(&rows[at], &rows[at - 1]) {
             rows.swap(at, at - 1);
             at -= 1;
@@ -115,10 +109,7 @@ impl<F> Sorter<F> {
     }
 
     /// Tries to finish nearly sorted rows with a few moves. Returns whether that succeeded.
-    fn nearly_sorted<T>(&self, rows: &mut [T]) -> bool
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn nearly_sorted(&self, rows: &mut [T]) -> bool {
         let mut at = 1;
         for _ in 0..PARTIAL_STEPS {
             while at < rows.len() && !(self.less)(&rows[at], &rows[at - 1]) {
@@ -143,10 +134,7 @@ impl<F> Sorter<F> {
         false
     }
 
-    fn choose_pivot<T>(&self, rows: &[T]) -> (usize, SampleOrder)
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn choose_pivot(&self, rows: &[T]) -> (usize, SampleOrder) {
         let quarter = rows.len() / 4;
         let mut candidates = [quarter, 2 * quarter, 3 * quarter];
         let mut exchanged = 0;
@@ -164,10 +152,7 @@ impl<F> Sorter<F> {
         (pivot, order)
     }
 
-    fn median<T>(&self, rows: &[T], [mut a, mut b, mut c]: [usize; 3], exchanged: &mut usize) -> usize
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn median(&self, rows: &[T], [mut a, mut b, mut c]: [usize; 3], exchanged: &mut usize) -> usize {
         let mut order = |low: &mut usize, high: &mut usize| {
             if (self.less)(&rows[*high], &rows[*low]) {
                 std::mem::swap(low, high);
@@ -182,10 +167,7 @@ impl<F> Sorter<F> {
 
     /// Partitions into the rows less than the pivot, the pivot, and the rest. Returns the pivot's position, and whether
     /// the rows were already partitioned.
-    fn partition<T>(&self, rows: &mut [T], pivot: usize) -> (usize, bool)
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn partition(&self, rows: &mut [T], pivot: usize) -> (usize, bool) {
         rows.swap(0, pivot);
         let mut low = 1;
         let mut high = rows.len() - 1;
@@ -209,10 +191,7 @@ impl<F> Sorter<F> {
     }
 
     /// For rows of which none is less than the pivot: moves the equal ones to the front, and returns their count.
-    fn partition_equal<T>(&self, rows: &mut [T], pivot: usize) -> usize
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn partition_equal(&self, rows: &mut [T], pivot: usize) -> usize {
         rows.swap(0, pivot);
         let mut low = 1;
         let mut high = rows.len() - 1;
@@ -232,10 +211,7 @@ impl<F> Sorter<F> {
         }
     }
 
-    fn heap<T>(&self, rows: &mut [T])
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn heap(&self, rows: &mut [T]) {
         for root in (0..=(rows.len() - 1) / 2).rev() {
             self.sift_down(rows, root);
         }
@@ -245,10 +221,7 @@ impl<F> Sorter<F> {
         }
     }
 
-    fn sift_down<T>(&self, rows: &mut [T], mut root: usize)
-    where
-        F: Fn(&T, &T) -> bool,
-    {
+    fn sift_down(&self, rows: &mut [T], mut root: usize) {
         loop {
             let mut child = 2 * root + 1;
             if child >= rows.len() {

@@ -202,7 +202,8 @@ impl Maintainer {
 
     /// Requests a defragmentation, which also erases deleted data. A request during a run is served by that run.
     pub fn defragment(&mut self) {
-        self.erasure.request();
+        self.erasure.is_requested = true;
+        self.erasure.awaits_database = true;
         self.auto_erasure.iter_mut().for_each(AutoErasure::abandon);
         self.schedules.defragmenter.request(Goal::Erase);
     }
@@ -228,19 +229,27 @@ impl Maintainer {
 
     /// Stops a defragmentation, and returns how long it ran.
     pub fn stop_defragmenting(&mut self) -> Option<Duration> {
-        self.erasure.stop();
+        // An erasure of the log that has begun goes on.
+        self.erasure.awaits_database = false;
+        self.erasure.wants_log = false;
         self.auto_erasure = None;
         self.schedules.defragmenter.stop((self.clock)())
     }
 
-    /// See [`entries::Maintain::take_log_erasure_request`].
+    /// See [`entries::Maintain::take_log_erasure_request`]. A new erasure waits until the running one has ended.
     pub fn take_log_erasure_request(&mut self) -> bool {
-        self.erasure.take_log_request()
+        if !self.erasure.wants_log || self.erasure.awaits_log {
+            return false;
+        }
+        self.erasure.wants_log = false;
+        self.erasure.awaits_log = true;
+        true
     }
 
     /// See [`entries::Maintain::log_erased`].
     pub fn log_erased(&mut self, result: Result<(), String>) {
-        self.erasure.log_erased(result);
+        self.erasure.awaits_log = false;
+        self.erasure.log_failure = result.err();
     }
 
     /// Why the last erasure has left deleted data, if it has.
@@ -368,20 +377,9 @@ struct Erasure {
 }
 
 impl Erasure {
-    fn request(&mut self) {
-        self.is_requested = true;
-        self.awaits_database = true;
-    }
-
     fn begin_automatic(&mut self) {
         self.is_requested = false;
         self.awaits_database = true;
-    }
-
-    /// An erasure of the log that has begun goes on.
-    fn stop(&mut self) {
-        self.awaits_database = false;
-        self.wants_log = false;
     }
 
     fn is_running(&self) -> bool {
@@ -399,20 +397,5 @@ impl Erasure {
             self.awaits_database = false;
             self.wants_log = true;
         }
-    }
-
-    /// Whether the log's owner must begin an erasure now. A new one waits until the running one has ended.
-    fn take_log_request(&mut self) -> bool {
-        if !self.wants_log || self.awaits_log {
-            return false;
-        }
-        self.wants_log = false;
-        self.awaits_log = true;
-        true
-    }
-
-    fn log_erased(&mut self, result: Result<(), String>) {
-        self.awaits_log = false;
-        self.log_failure = result.err();
     }
 }

@@ -177,10 +177,12 @@ pub(crate) async fn emit_buckets(
     pass: &mut impl Pass,
 ) -> Result<(), Error> {
     pass.bucket("alarm")?;
-    emit_as_stored(view, SystemBucket::Alarm, pass)?;
+    view.system_entries::<Error>(SystemBucket::Alarm, |key, value| Ok(pass.record(key, value)?))?;
     emit_bucket("auth", &crate::snapshot::auth::records(view)?, pass)?;
-    emit_bucket("authRoles", &roles(view)?, pass)?;
-    emit_bucket("authUsers", &users(view)?, pass)?;
+    let roles = by_name(view, SystemBucket::AuthRoles, |role| Some(authpb::Role::decode(role).ok()?.name))?;
+    emit_bucket("authRoles", &roles, pass)?;
+    let users = by_name(view, SystemBucket::AuthUsers, |user| Some(authpb::User::decode(user).ok()?.name))?;
+    emit_bucket("authUsers", &users, pass)?;
     pass.bucket("cluster")?;
     if !meta.version.is_empty() {
         pass.record(VERSION_KEY, meta.version.as_bytes())?;
@@ -230,10 +232,6 @@ async fn emit_leases(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> 
     view.system_entries_in_steps(SystemBucket::Lease, emit).await
 }
 
-fn emit_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {
-    view.system_entries(bucket, |key, value| Ok(pass.record(key, value)?))
-}
-
 /// The records of a small bucket, in the order of their keys.
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -243,14 +241,6 @@ fn emit_bucket(name: &str, records: &Records, pass: &mut impl Pass) -> Result<()
         pass.record(key, value)?;
     }
     Ok(())
-}
-
-fn roles(view: &View) -> Result<Records, Error> {
-    by_name(view, SystemBucket::AuthRoles, |role| Some(authpb::Role::decode(role).ok()?.name))
-}
-
-fn users(view: &View) -> Result<Records, Error> {
-    by_name(view, SystemBucket::AuthUsers, |user| Some(authpb::User::decode(user).ok()?.name))
 }
 
 /// Keys each record by the name inside it, because the store shortens very long names.
@@ -270,11 +260,10 @@ fn by_name(
 
 /// The keys are hexadecimal ids, which sort differently from the numbers.
 fn members(meta: &SnapshotMeta) -> Records {
-    let mut records = Records::new();
-    for member in &meta.members {
-        records.insert(format!("{:x}", member.id).into_bytes(), encode_member(member).into());
-    }
-    records
+    meta.members
+        .iter()
+        .map(|member| (format!("{:x}", member.id).into(), encode_member(member).into()))
+        .collect()
 }
 
 fn removed(view: &View) -> Result<Records, Error> {
@@ -424,17 +413,12 @@ impl SnapshotMeta {
 
     /// etcd's JSON form of the voters and learners.
     pub(crate) fn conf_state(&self) -> Vec<u8> {
-        let mut voters = Vec::new();
-        let mut learners = Vec::new();
-        for member in &self.members {
-            if member.is_learner {
-                learners.push(member.id);
-            } else {
-                voters.push(member.id);
-            }
-        }
-        voters.sort_unstable();
-        learners.sort_unstable();
+        let [voters, learners] = [false, true].map(|is_learner| {
+            let members = self.members.iter().filter(|member| member.is_learner == is_learner);
+            let mut ids = Vec::from_iter(members.map(|member| member.id));
+            ids.sort_unstable();
+            ids
+        });
         let json = nojson::object(|object| {
             object.member("voters", &voters)?;
             if !learners.is_empty() {

@@ -7,7 +7,6 @@ use entries::SpaceEffect;
 use state::kv::Operation;
 use state::space::write_cost::{KeyChange, WriteCost, key_range};
 
-use super::without_log::Written;
 use super::{Committer, Route, Routes, Write};
 use crate::member::queue::Queued;
 use crate::member::request::{Conditions, NewEntry, Request};
@@ -33,7 +32,7 @@ impl Committer {
             return Ok(Some(Outcome::Rejected(refusal)));
         }
         if self.deletes_nothing(entry)? {
-            let revision = self.machine.state().store().revision();
+            let revision = self.store().revision();
             return Ok(Some(Outcome::Applied(Ok(Response { revision, ..Response::default() }))));
         }
         if !self.has_live_leases(entry, &expired)? {
@@ -89,8 +88,8 @@ impl Committer {
         })?;
         let cost = match route {
             Route::Log(cost) => cost,
-            Route::Exclusive(Written { revision, deleted_keys }) => {
-                let response = Response { revision, deleted_keys, expired_keys: entry.expired_keys };
+            Route::Exclusive(written) => {
+                let response = Response { expired_keys: entry.expired_keys, ..written };
                 return Ok(Some(Outcome::Applied(Ok(response))));
             }
             Route::Refusal(error) => return Ok(Some(Outcome::Rejected(error))),
@@ -100,7 +99,7 @@ impl Committer {
         }
         entry.append_feeds();
         if !self.find_room_in_log(entry)? {
-            return Ok(Some(Outcome::Rejected(self.log.rejection(&self.shared.paths.log))));
+            return Ok(Some(Outcome::Rejected(self.log_rejection())));
         }
         self.group.cost = self.group.cost + cost;
         Ok(None)
@@ -148,8 +147,7 @@ impl Committer {
     fn passes(&mut self, conditions: &Conditions, expired: &Expired) -> Result<bool, Error> {
         // A condition must see all earlier requests, also those of its own group.
         self.group.apply(&mut self.machine)?;
-        let contents = self.machine.state().store().contents();
-        conditions.are_true(contents, expired).map_err(|error| self.shared.paths.of_engine(error))
+        self.read(|contents| conditions.are_true(contents, expired))
     }
 
     fn route_entry(&mut self, entry: &NewEntry) -> Result<Route, Error> {

@@ -119,7 +119,7 @@ impl Committer {
     pub(super) fn time_to_unneeded_leases(&mut self, now: Instant) -> Result<Option<Duration>, Error> {
         self.take_detached_leases();
         let deadlines = &self.key_leases.deadlines;
-        if self.log.unwritten_since().is_none() {
+        if self.log.unwritten_since.is_none() {
             deadlines.seen.stored(self.key_leases.reading.elapsed_micros);
         }
         if deadlines.has_passed(deadlines.first_micros()) {
@@ -144,7 +144,7 @@ impl Committer {
         if self.key_leases.deadlines.first_micros().is_none() {
             return Ok(());
         }
-        let has_written = self.machine.state().last_applied().index > self.opened_at;
+        let has_written = self.machine.state.last_applied().index > self.opened_at;
         let is_urgent = has_written || self.has_expired_since_reading()?;
         self.store_clock(if is_urgent { Duration::ZERO } else { OLDEST_READING })?;
 
@@ -223,7 +223,7 @@ impl Committer {
 
     #[inline]
     fn take_detached_leases(&mut self) {
-        for id in self.machine.state_mut().store_mut().take_detached_leases() {
+        for id in self.machine.state.store_mut().take_detached_leases() {
             self.key_leases.maybe_empty.insert(id);
         }
     }
@@ -309,7 +309,7 @@ impl Committer {
     pub(super) fn commit_own_entries(&mut self) -> Result<(), Error> {
         self.commit_partial_group()?;
         let is_full = self.changed_bytes() >= self.max_exclusive_bytes() as u64;
-        if is_full && !self.machine.state().maintainer().is_out_of_space() {
+        if is_full && !self.machine.state.maintainer().is_out_of_space() {
             self.checkpoint_now()?;
         }
         Ok(())

@@ -6,7 +6,6 @@ use entries::Position;
 use state::space::write_cost::WriteCost;
 
 use crate::member::machine::Machine;
-use crate::member::request::Durability;
 use crate::member::request::NewEntry;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Response};
@@ -55,7 +54,7 @@ impl Group {
     /// Adds a request whose entry has the position `at` in the log.
     pub(super) fn add_entry(&mut self, at: Position, entry: NewEntry, ticket: Ticket) {
         self.entry_bytes += entry.data.len() as u64;
-        if entry.durability() == Durability::Always {
+        if entry.forbids_early_apply() {
             self.forbids_early_apply = true;
             self.must_sync = true;
         }
@@ -72,11 +71,11 @@ impl Group {
         let mut applied = 0_usize;
         while let Some(next) = self.unapplied.front_mut() {
             if let Some(heads) = next.entry.base_heads.take() {
-                machine.state_mut().store_mut().offer_base_heads(*heads);
+                machine.state.store_mut().offer_base_heads(*heads);
             }
             if applied.is_multiple_of(LOOKUP_ENTRIES) {
                 let following = self.unapplied.iter().take(LOOKUP_ENTRIES);
-                machine.state_mut().prepare_writes(following.map(|unapplied| &unapplied.entry.data[..]));
+                machine.state.prepare_writes(following.map(|unapplied| &unapplied.entry.data[..]));
             }
             applied += 1;
 

@@ -42,7 +42,7 @@ pub(in crate::member) struct KeyLeases {
     /// The last reading that was stored.
     pub(super) reading: ClockReading,
     /// The leases of the open exclusive write, by their TTL.
-    exclusive: BTreeMap<Duration, i64>,
+    pub(super) exclusive: BTreeMap<Duration, i64>,
     /// The leases that have lost a key.
     pub(super) maybe_empty: BTreeSet<i64>,
     pub(super) expiry: Expiry,
@@ -199,7 +199,7 @@ impl Committer {
         }
         self.make_room_in_group(entry)?;
         let has_room = self.find_room_in_log(entry)?;
-        Ok((!has_room).then(|| self.log.rejection(&self.shared.paths.log)))
+        Ok((!has_room).then(|| self.log_rejection()))
     }
 
     fn new_key_lease(&mut self, id: i64, ttl: Duration, now_micros: u64) -> StoredLease {
@@ -230,9 +230,5 @@ impl Committer {
             }
         }
         Ok(())
-    }
-
-    pub(super) fn discard_exclusive_leases(&mut self) {
-        self.key_leases.exclusive.clear();
     }
 }

@@ -14,6 +14,7 @@ use state::space::write_cost::{KeyChange, LEAF_BYTES, key_range};
 
 use super::Committer;
 use super::without_log::KeysToDelete;
+use crate::key_range::successor;
 use crate::member::{Error, Expired};
 
 /// Extents are written early once they take this fraction of the memory for changes, or this many bytes. The commit
@@ -102,8 +103,8 @@ impl KeyWriter<'_, '_> {
                     committer.write_exclusive(|write| KeysToDelete::first_of(&rest, write.view_current()))?;
                 deleted += committer.write_exclusive(|write| part.delete(write))?;
                 writer.make_room()?;
-                match part.last() {
-                    Some(last) if rest.end != End::Single => rest.start = [last, &[0]].concat().into(),
+                match part.keys.last() {
+                    Some(last) if rest.end != End::Single => rest.start = successor(last),
                     _ => return Ok(deleted),
                 }
             }
@@ -164,11 +165,8 @@ impl KeyWriter<'_, '_> {
         // The state before this write counts, because the write may have taken a key lease's only key.
         let shared = &self.committer.shared;
         let is_live = Expired::default().is_live(shared.reader.view().contents(), lease);
-        if is_live.map_err(|error| shared.paths.of_engine(error))? {
-            Ok(lease)
-        } else {
-            Err(Error::LeaseNotFound)
-        }
+        let is_live = is_live.map_err(|error| shared.paths.of_engine(error))?;
+        if is_live { Ok(lease) } else { Err(Error::LeaseNotFound) }
     }
 
     fn after_write(&mut self, bytes: usize) -> Result<(), Error> {
@@ -186,10 +184,10 @@ impl KeyWriter<'_, '_> {
         self.committer.shared.check()?;
 
         let limit = self.committer.max_exclusive_bytes().min(self.max_bytes);
-        let backlog = self.committer.machine.state().store().checkpoint_backlog();
+        let backlog = self.committer.store().checkpoint_backlog();
         if backlog.dirty_bytes >= limit {
             self.wait_for_extents()?;
-            if self.committer.machine.state().store().checkpoint_backlog().dirty_bytes >= limit {
+            if self.committer.store().checkpoint_backlog().dirty_bytes >= limit {
                 self.committer.write_database(engine::Store::spill)?;
             }
         } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_EXTENT_BYTES) {
@@ -201,7 +199,7 @@ impl KeyWriter<'_, '_> {
 
     /// The end of a call waits for the early write in progress. One that begins with the call has the most time.
     fn begin_earlier_extents(&mut self) -> Result<(), Error> {
-        let backlog = self.committer.machine.state().store().checkpoint_backlog();
+        let backlog = self.committer.store().checkpoint_backlog();
         if backlog.whole_bytes < MIN_EARLIER_EXTENT_BYTES {
             return Ok(());
         }
@@ -209,7 +207,7 @@ impl KeyWriter<'_, '_> {
     }
 
     fn begin_extents(&mut self) -> Result<(), Error> {
-        let store = self.committer.machine.state_mut().store_mut();
+        let store = self.committer.machine.state.store_mut();
         let Some(extents) = store.begin_exclusive_extents() else { return Ok(()) };
 
         // The thread gets its work only once it exists, because a failed start drops the closure.

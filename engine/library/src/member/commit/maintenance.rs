@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use base::mutants::fault;
+use state::apply::StateMachine;
 
 use super::Committer;
 use crate::member::Error;
@@ -30,7 +31,7 @@ impl Committer {
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let step = self.machine.step()?;
 
-        self.log.follow_data(self.machine.state().store().data_bytes());
+        self.log.follow_data(self.store().data_bytes());
         if step.short_of_space {
             self.log.release_spares();
         }
@@ -49,12 +50,7 @@ impl Committer {
             return Ok(Some(Duration::ZERO));
         }
 
-        let idle_time = now.saturating_duration_since(self.last_request);
-        self.maintain_idle_log(idle_time)?;
-        if now >= self.last_stats + self.tick || idle_time >= self.tick {
-            self.last_stats = now;
-            self.shared.set_log_stats(self.log.stats());
-        }
+        self.maintain_idle_log(now.saturating_duration_since(self.last_request))?;
         Ok(self.time_to_next_round(now))
     }
 
@@ -62,7 +58,7 @@ impl Committer {
         let is_idle = idle_time >= self.tick;
         if idle_time >= SHRINK_AFTER && self.may_shrink_log() {
             self.with_log(Log::shrink)?;
-        } else if is_idle && self.log.needs_seal() {
+        } else if is_idle && self.log.needs_seal {
             // After a seal, recovery cannot mistake corruption of the last group for a torn write.
             self.with_log(Log::seal)?;
         }
@@ -74,10 +70,10 @@ impl Committer {
 
     /// The first of the times at which the engine or the log has work.
     fn time_to_next_round(&self, now: Instant) -> Option<Duration> {
-        let time_to_step = self.machine.state().maintainer().time_to_next_step(self.tick);
+        let time_to_step = self.machine.state.maintainer().time_to_next_step(self.tick);
 
-        let sync_at = self.log.unwritten_since().map(|since| since + self.tick);
-        let seal_at = self.log.needs_seal().then(|| self.last_request + self.tick);
+        let sync_at = self.log.unwritten_since.map(|since| since + self.tick);
+        let seal_at = self.log.needs_seal.then(|| self.last_request + self.tick);
         let shrink_at = self.may_shrink_log().then(|| self.last_request + SHRINK_AFTER);
         let repair_at = self.is_log_corrupt.then(|| now + self.tick);
         let log_work_at = [sync_at, seal_at, shrink_at, repair_at].into_iter().flatten().min();
@@ -87,14 +83,14 @@ impl Committer {
     }
 
     fn may_shrink_log(&self) -> bool {
-        !self.log.is_small() && self.is_log_obsolete()
+        !self.log.is_small && self.is_log_obsolete()
     }
 
     /// Whether a checkpoint of this process has every entry.
     pub(super) fn is_log_obsolete(&self) -> bool {
         self.machine.checkpointed_index() > self.opened_at
             && self.is_log_checkpointed()
-            && self.log.unwritten_since().is_none()
+            && self.log.unwritten_since.is_none()
     }
 
     /// Whether the database file has every durable entry.
@@ -131,7 +127,6 @@ impl Committer {
         self.log.append_and_sync(&self.shared, None)?;
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let _stall = base::threads::Stall::begin();
-        let written = self.machine.state_mut().checkpoint_before_stop();
-        written.map_err(|error| self.shared.paths.of_engine(error))
+        self.machine.with_state(StateMachine::checkpoint_before_stop)
     }
 }

@@ -23,12 +23,12 @@ use std::time::Duration;
 use base::mutants::fault;
 use engine::{Contents, Room, Store};
 use entries::SpaceEffect;
+use state::apply::StateMachine;
 use state::space::write_cost::{KeyChange, WriteCost};
 use state::space::{Decision, WaitingDeletion};
 
 use super::Committer;
-use super::without_log::Written;
-use crate::member::Error;
+use crate::member::{Error, Response};
 
 /// A smaller write is not worth the checkpoints and syncs of an exclusive one, whatever the limit for memory is.
 const MIN_LOGGED_BYTES: u64 = 1 << 20;
@@ -42,6 +42,11 @@ const MAX_UNCHECKED_PUT_BYTES: u64 = 64 << 10;
 /// A view of a get, or of the store's own thread, ends soon. So a deletion waits this long for the pages of views.
 const PAUSE_FOR_VIEWS: Duration = Duration::from_millis(10);
 const PAUSES_FOR_VIEWS: u32 = 10;
+
+/// The changes of a write, which can be read several times.
+pub(in crate::member) trait Changes<'a>: Iterator<Item = KeyChange<'a>> + Clone {}
+
+impl<'a, C: Iterator<Item = KeyChange<'a>> + Clone> Changes<'a> for C {}
 
 /// A write whose conditions are true.
 pub(in crate::member) struct Write<C> {
@@ -73,7 +78,7 @@ pub(in crate::member) enum Route {
     /// The database has room for it, and the caller must add its entry to the group.
     Log(WriteCost),
     /// It is durable and visible.
-    Exclusive(Written),
+    Exclusive(Response),
     /// Nothing has changed.
     Refusal(Error),
 }
@@ -82,10 +87,7 @@ impl Committer {
     /// Every write of keys comes here, except for a transaction that is too large to be read twice. An error is a
     /// failure of the storage.
     #[inline]
-    pub(in crate::member) fn route<'a, C>(&mut self, write: &Write<C>) -> Result<Route, Error>
-    where
-        C: Iterator<Item = KeyChange<'a>> + Clone,
-    {
+    pub(in crate::member) fn route<'a>(&mut self, write: &Write<impl Changes<'a>>) -> Result<Route, Error> {
         // 1. Estimate the cost. Most writes are clearly small, and need no reading.
         let max_bytes = (self.max_exclusive_bytes() as u64).max(MIN_LOGGED_BYTES);
         let bound = WriteCost::memory_bound(max_bytes);
@@ -129,10 +131,7 @@ impl Committer {
     }
 
     #[inline]
-    fn cost_at_most<'a, C>(&self, write: &Write<C>) -> Result<WriteCost, Error>
-    where
-        C: Iterator<Item = KeyChange<'a>> + Clone,
-    {
+    fn cost_at_most<'a>(&self, write: &Write<impl Changes<'a>>) -> Result<WriteCost, Error> {
         if let Some(keys) = write.single_keys {
             return Ok(WriteCost::of_single_keys(keys, write.request_bytes));
         }
@@ -143,10 +142,11 @@ impl Committer {
     }
 
     #[cold]
-    fn count_cost<'a, C>(&mut self, write: &Write<C>, bound: WriteCost) -> Result<WriteCost, Error>
-    where
-        C: Iterator<Item = KeyChange<'a>> + Clone,
-    {
+    fn count_cost<'a>(
+        &mut self,
+        write: &Write<impl Changes<'a>>,
+        bound: WriteCost,
+    ) -> Result<WriteCost, Error> {
         // The earlier requests of the group may change the keys of a range or a lease.
         if write.single_keys.is_none() && self.group.has_unapplied() {
             self.commit_partial_group()?;
@@ -162,23 +162,20 @@ impl Committer {
         }
         // The group's cost is a high estimate.
         self.commit_partial_group()?;
-        if self.changed_bytes() >= limit_bytes && !self.machine.state().maintainer().is_out_of_space() {
+        if self.changed_bytes() >= limit_bytes && !self.machine.state.maintainer().is_out_of_space() {
             self.checkpoint_and_recycle_log()?;
         }
         Ok(())
     }
 
     pub(super) fn changed_bytes(&self) -> u64 {
-        self.machine.state().store().checkpoint_backlog().dirty_bytes as u64
+        self.store().checkpoint_backlog().dirty_bytes as u64
     }
 
     /// Whether the file or its disk holds the group so far and this write. It makes at most one system call in a round.
     #[inline]
-    fn clearly_has_room<'a, C>(&mut self, write: &Write<C>, cost: WriteCost) -> bool
-    where
-        C: Iterator<Item = KeyChange<'a>> + Clone,
-    {
-        let store = self.machine.state().store();
+    fn clearly_has_room<'a>(&mut self, write: &Write<impl Changes<'a>>, cost: WriteCost) -> bool {
+        let store = self.machine.state.store();
         let mut bytes = self.group.cost.disk_bytes + cost.disk_bytes;
         let fits_into_file = match write.effect {
             SpaceEffect::Needs => {
@@ -206,12 +203,13 @@ impl Committer {
 
     /// For a disk that is nearly full. The write's entry may take `max_memory_bytes`.
     #[cold]
-    fn find_room<'a, C>(&mut self, write: &Write<C>, max_memory_bytes: u64) -> Result<Route, Error>
-    where
-        C: Iterator<Item = KeyChange<'a>> + Clone,
-    {
+    fn find_room<'a>(
+        &mut self,
+        write: &Write<impl Changes<'a>>,
+        max_memory_bytes: u64,
+    ) -> Result<Route, Error> {
         // No checkpoint can free more than the whole file.
-        let store = self.machine.state().store();
+        let store = self.store();
         let disk_bytes = store.sizes().file_bytes.saturating_add(store.available_bytes().unwrap_or(u64::MAX));
         let bound = WriteCost { memory_bytes: max_memory_bytes, disk_bytes };
         let cost = self.count_cost(write, bound)?;
@@ -244,7 +242,7 @@ impl Committer {
             return Ok(None);
         }
         // A checkpoint frees the pages that earlier writes have replaced. One that has failed is repeated with backoff.
-        if !self.machine.state().maintainer().is_out_of_space() {
+        if !self.machine.state.maintainer().is_out_of_space() {
             self.checkpoint_and_recycle_log()?;
             self.with_store(Store::reduce_reserve)?;
             if make_room(self)? == Room::Found {
@@ -252,7 +250,7 @@ impl Committer {
             }
         }
         // The file may have its reserve, and still lack the room for this write.
-        self.machine.state_mut().store_mut().reclaim_base();
+        self.machine.state.store_mut().reclaim_base();
         Ok(Some(self.no_space_in_database()))
     }
 
@@ -271,8 +269,7 @@ impl Committer {
                 Decision::FinishWrite => self.finish_background_write()?,
                 Decision::Checkpoint => {
                     self.commit_partial_group()?;
-                    let finished = self.machine.state_mut().finish_sweeps();
-                    finished.map_err(|error| self.shared.paths.of_engine(error))?;
+                    self.machine.with_state(StateMachine::finish_sweeps)?;
                     self.checkpoint_and_recycle_log()?;
                 }
                 Decision::Reject(advice) => return Ok(Some(Error::Rejected { reason: advice })),
@@ -290,19 +287,15 @@ impl Committer {
     /// Its end publishes the store, so the group so far is committed first. The write makes no more pauses.
     fn finish_background_write(&mut self) -> Result<(), Error> {
         self.commit_partial_group()?;
-        let finished = self.machine.state_mut().finish_background_write();
-        finished.map_err(|error| self.shared.paths.of_engine(error))
+        self.machine.with_state(StateMachine::finish_background_write)
     }
 
     /// For a deletion that the database has room for, and whose entry is longer than any segment that the log can get.
     #[cold]
-    pub(super) fn delete_without_log<'a>(
-        &mut self,
-        changes: impl Iterator<Item = KeyChange<'a>> + Clone,
-    ) -> Result<Route, Error> {
+    pub(super) fn delete_without_log<'a>(&mut self, changes: impl Changes<'a>) -> Result<Route, Error> {
         self.commit_partial_group()?;
         let written = self.begin_exclusive().and_then(|()| {
-            self.machine.state_mut().store_mut().suspend_reserve();
+            self.machine.state.store_mut().suspend_reserve();
             self.commit_changes(changes)
         });
         let route = match written {
@@ -318,14 +311,15 @@ impl Committer {
     /// An exclusive write that cannot fit is not tried, because it would first fill the disk. After an error it may be
     /// open.
     #[cold]
-    fn write_if_room<'a, C>(&mut self, write: &Write<C>, at_most: WriteCost) -> Result<Written, Error>
-    where
-        C: Iterator<Item = KeyChange<'a>> + Clone,
-    {
+    fn write_if_room<'a>(
+        &mut self,
+        write: &Write<impl Changes<'a>>,
+        at_most: WriteCost,
+    ) -> Result<Response, Error> {
         self.commit_partial_group()?;
         self.begin_exclusive()?;
 
-        let store = self.machine.state().store();
+        let store = self.store();
         let available_bytes = store.available_bytes().unwrap_or(u64::MAX);
         let room_bytes = store.checkpoint_backlog().room_bytes.saturating_add(available_bytes);
         // A deletion may take only half of its estimate, and is worth the attempt.
@@ -341,11 +335,11 @@ impl Committer {
         &self,
         call: impl FnOnce(Contents<'_>) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
-        call(self.machine.state().store().contents()).map_err(|error| self.shared.paths.of_engine(error))
+        call(self.store().contents()).map_err(|error| self.shared.paths.of_engine(error))
     }
 }
 
-impl<'a, C: Iterator<Item = KeyChange<'a>> + Clone> Write<C> {
+impl<'a, C: Changes<'a>> Write<C> {
     fn longest_put(&self) -> LongestPut {
         let mut longest = LongestPut::default();
         for change in self.changes.clone() {

@@ -26,8 +26,7 @@ impl Committer {
                 continue;
             }
             self.apply_group()?;
-            let stored = record.read(self.machine.state().store().contents(), 0);
-            match record.is_stored(stored.map_err(|error| self.shared.paths.of_engine(error))?.as_deref()) {
+            match record.is_stored(self.read(|contents| record.read(contents, 0))?.as_deref()) {
                 Ok(true) => record.epoch.store(self.types_epoch, Ordering::Relaxed),
                 Ok(false) if table.must_exist => return Ok(Some(Error::Conflict)),
                 Ok(false) => record.epoch.store(0, Ordering::Relaxed),

@@ -16,20 +16,14 @@ use state::kv::Operation;
 use state::space::write_cost::KeyChange;
 
 use super::Committer;
-use crate::member::Error;
+use super::route::Changes;
 use crate::member::log::Log;
+use crate::member::{Error, Response};
 
 /// Keys are deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
 /// of its own, so the changes of a part exceed the limit for memory by at most a few MiB.
 const PART_KEYS: usize = 256;
 const PART_BYTES: usize = 1 << 20;
-
-/// The result of [`Committer::commit_changes`].
-#[derive(Clone, Copy)]
-pub(in crate::member) struct Written {
-    pub(in crate::member) revision: i64,
-    pub(super) deleted_keys: u64,
-}
 
 impl Committer {
     /// Opens an exclusive write in the store.
@@ -41,7 +35,7 @@ impl Committer {
         self.with_store(Store::restore_reserve)?;
 
         // The commit releases the log, which needs a checkpoint of this process. That needs a new entry.
-        if self.machine.state().last_applied().index == self.opened_at {
+        if self.machine.state.last_applied().index == self.opened_at {
             let at = self.append_empty_entry()?;
             self.apply_empty_entry(at)?;
         }
@@ -50,7 +44,7 @@ impl Committer {
         self.checkpoint_now()?;
         // A direct load has no events, so it would end even the watchers and feeds of other keys.
         let has_consumers = self.shared.hub.has_watchers() || !self.read(state::feeds::Feed::all)?.is_empty();
-        let store = self.machine.state_mut().store_mut();
+        let store = self.machine.state.store_mut();
         if !store.is_checkpointed() {
             return Err(self.no_space_in_database());
         }
@@ -62,11 +56,11 @@ impl Committer {
 
     #[inline]
     pub(super) fn has_exclusive_write(&self) -> bool {
-        self.machine.state().store().exclusive_changes().is_some()
+        self.store().exclusive_changes().is_some()
     }
 
     fn has_exclusive_changes(&self) -> bool {
-        self.machine.state().store().exclusive_changes().is_some_and(|count| count > 0)
+        self.store().exclusive_changes().is_some_and(|count| count > 0)
     }
 
     pub(in crate::member) fn exclusive_view(&mut self) -> Result<View, Error> {
@@ -84,7 +78,7 @@ impl Committer {
     /// The memory for the changes: half of the member's limit. The other half is left to the buffers of the caller.
     #[inline]
     pub(super) fn max_exclusive_bytes(&self) -> usize {
-        let state = self.machine.state();
+        let state = &self.machine.state;
         state.maintainer().max_dirty_bytes(state.store()) / 2
     }
 
@@ -94,7 +88,7 @@ impl Committer {
         let has_changed_keys = self.has_exclusive_changes();
         if !has_changed_keys && self.feed_changes.is_empty() {
             self.abort_exclusive()?;
-            return Ok(self.machine.state().store().revision());
+            return Ok(self.store().revision());
         }
         let revision = self.store_exclusive()?;
         if has_changed_keys { self.publish_exclusive(revision) } else { self.machine.publish() }?;
@@ -117,10 +111,7 @@ impl Committer {
     /// end has keys. After an error the write may still be open.
     ///
     /// They are written in key order. Otherwise each spill would write most leaves again.
-    pub(super) fn commit_changes<'a>(
-        &mut self,
-        changes: impl Iterator<Item = KeyChange<'a>> + Clone,
-    ) -> Result<Written, Error> {
+    pub(super) fn commit_changes<'a>(&mut self, changes: impl Changes<'a>) -> Result<Response, Error> {
         let key_of = |change: &KeyChange<'a>| match *change {
             KeyChange::Put { key, .. } | KeyChange::Delete { key, .. } => key,
             KeyChange::EndLease(_) => &[],
@@ -133,10 +124,7 @@ impl Committer {
         self.commit_sorted_changes(sorted.into_iter())
     }
 
-    fn commit_sorted_changes<'a>(
-        &mut self,
-        changes: impl Iterator<Item = KeyChange<'a>>,
-    ) -> Result<Written, Error> {
+    fn commit_sorted_changes<'a>(&mut self, changes: impl Changes<'a>) -> Result<Response, Error> {
         let mut deleted_keys = 0;
         self.write_keys(|keys| {
             for change in changes {
@@ -144,7 +132,7 @@ impl Committer {
             }
             Ok::<_, Error>(())
         })??;
-        Ok(Written { revision: self.commit_exclusive()?, deleted_keys })
+        Ok(Response { revision: self.commit_exclusive()?, deleted_keys, expired_keys: 0 })
     }
 
     /// Makes the exclusive write durable, and returns its revision.
@@ -233,8 +221,8 @@ impl Committer {
         Ok(at)
     }
 
-    fn apply_empty_entry(&mut self, at: Position) -> Result<(), Error> {
-        self.machine.state_mut().advance(at);
+    pub(super) fn apply_empty_entry(&mut self, at: Position) -> Result<(), Error> {
+        self.machine.state.advance(at);
         self.machine.publish()
     }
 
@@ -243,9 +231,9 @@ impl Committer {
         if !self.has_exclusive_write() {
             return Ok(());
         }
-        self.discard_exclusive_leases();
+        self.key_leases.exclusive.clear();
         self.with_store(Store::abort_exclusive)?;
-        if self.machine.state().store().room_on_full_disk().is_some() {
+        if self.store().room_on_full_disk().is_some() {
             self.with_store(Store::reduce_reserve)?;
         }
         Ok(())
@@ -266,7 +254,7 @@ impl Committer {
         &mut self,
         call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
-        call(self.machine.state_mut().store_mut()).map_err(|error| self.shared.paths.of_engine(error))
+        call(self.machine.state.store_mut()).map_err(|error| self.shared.paths.of_engine(error))
     }
 
     /// Like [`Committer::with_store`], for a call that has no effect if the file cannot grow, whatever limits it.
@@ -274,7 +262,7 @@ impl Committer {
         &mut self,
         call: impl FnOnce(&mut Store) -> Result<T, engine::Error>,
     ) -> Result<T, Error> {
-        match call(self.machine.state_mut().store_mut()) {
+        match call(self.machine.state.store_mut()) {
             Err(engine::Error::Limit { .. }) => Err(self.no_space_in_database()),
             result => result.map_err(|error| self.shared.paths.of_engine(error)),
         }
@@ -284,7 +272,7 @@ impl Committer {
         Error::NoSpace { path: self.shared.paths.database.clone() }
     }
 
-    fn log_rejection(&self) -> Error {
+    pub(super) fn log_rejection(&self) -> Error {
         self.log.rejection(&self.shared.paths.log)
     }
 }
@@ -322,10 +310,6 @@ impl KeysToDelete {
         self.keys.push(key.to_vec());
     }
 
-    pub(super) fn last(&self) -> Option<&[u8]> {
-        self.keys.last().map(Vec::as_slice)
-    }
-
     fn is_full(&self) -> bool {
         self.keys.len() >= PART_KEYS || self.bytes >= PART_BYTES
     }
@@ -334,9 +318,7 @@ impl KeysToDelete {
     pub(super) fn delete(&self, write: &mut Write<'_>) -> Result<u64, engine::Error> {
         let mut deleted = 0;
         for key in &self.keys {
-            if write.delete(key)? {
-                deleted += 1;
-            }
+            deleted += u64::from(write.delete(key)?);
         }
         Ok(deleted)
     }

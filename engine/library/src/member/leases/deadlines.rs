@@ -188,7 +188,7 @@ impl Deadlines {
 
     /// For the committer, whose contents do not change meanwhile.
     pub(in crate::member) fn now(&self) -> Moment {
-        self.at_now(|| ()).1
+        self.moment(&self.exceptions.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// For the committer, and for an exclusive transaction.
@@ -198,12 +198,8 @@ impl Deadlines {
     }
 
     pub(super) fn view_at_now(&self, reader: &Reader) -> (View, Moment) {
-        self.at_now(|| reader.view())
-    }
-
-    fn at_now<T>(&self, read: impl FnOnce() -> T) -> (T, Moment) {
         let exceptions = self.exceptions.read().unwrap_or_else(PoisonError::into_inner);
-        (read(), self.moment(&exceptions))
+        (reader.view(), self.moment(&exceptions))
     }
 
     fn moment(&self, exceptions: &Arc<Exceptions>) -> Moment {

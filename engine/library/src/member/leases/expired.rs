@@ -20,25 +20,25 @@ pub struct Expired(Option<Moment>);
 impl Member {
     /// The newest view, and its leases that have expired by now.
     #[inline]
-    pub fn current_view(&self) -> Result<(engine::View, Expired), crate::Error> {
+    pub fn current_view(&self) -> (engine::View, Expired) {
         let (view, may_have_expired) = self.view_with_deadline_check();
-        if !may_have_expired(&view) {
-            return Ok((view, Expired::default()));
+        if !may_have_expired() {
+            return (view, Expired::default());
         }
-        let (view, now) = self.leases.deadlines.view_at_now(&self.shared.reader);
-        Ok((view, Expired::at(now)))
+        let (view, now) = self.deadlines.view_at_now(&self.shared.reader);
+        (view, Expired::at(now))
     }
 
-    /// The newest view. Unless the function returns true for it, none of its leases has expired. So the read of a key
+    /// The newest view. Unless the function returns true, none of its leases has expired. So the read of a key
     /// without a lease needs no clock.
     #[inline]
-    pub fn view_with_deadline_check(&self) -> (engine::View, impl Fn(&engine::View) -> bool) {
-        let deadlines = &self.leases.deadlines;
+    pub fn view_with_deadline_check(&self) -> (engine::View, impl Fn() -> bool) {
+        let deadlines = &self.deadlines;
         // The first deadline rises after a lease's end is published, and falls before a grant is.
         let before = deadlines.first_micros();
         let view = self.reader().view();
         let first = before.into_iter().chain(deadlines.first_micros()).min();
-        (view, move |_: &engine::View| deadlines.has_passed(first))
+        (view, move || deadlines.has_passed(first))
     }
 }
 

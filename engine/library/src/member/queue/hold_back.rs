@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
@@ -36,7 +37,7 @@ struct BorrowedCommitter<'q> {
 impl Queue {
     /// Returns when the transaction has begun.
     pub(in crate::member) fn begin_exclusive(&self) -> Result<(), Error> {
-        let (request, result) = Queued::sync();
+        let (request, result) = Queued::new(None);
         self.push(Queued { begins_exclusive: true, ..request }, Origin::Caller)?;
         self.wait(&result);
         // The request is answered without a transaction only if the member is poisoned or closing.
@@ -55,7 +56,7 @@ impl Queue {
         let mut state = lock(&self.state);
         // Under the lock, so that no request follows the last round.
         self.shared.check()?;
-        self.shared.add_queued(request.size_bytes());
+        self.shared.queued_bytes.fetch_add(request.size_bytes, Ordering::Relaxed);
         state.requests.push_front(request);
         state.is_exclusive = false;
         Ok(())

@@ -32,6 +32,7 @@ impl KeyCost {
 /// The values that were removed since the last compaction.
 pub(super) struct RemovedValues(Mutex<Counts>);
 
+#[derive(Default)]
 struct Counts {
     /// The deletions are counted up to this revision.
     deletions_up_to: Revision,
@@ -43,11 +44,7 @@ struct Counts {
 
 impl RemovedValues {
     pub(super) fn new(opened_at: Revision) -> RemovedValues {
-        RemovedValues(Mutex::new(Counts {
-            deletions_up_to: 0,
-            puts_up_to: opened_at,
-            groups: BTreeMap::new(),
-        }))
+        RemovedValues(Mutex::new(Counts { puts_up_to: opened_at, ..Counts::default() }))
     }
 
     /// The first revision after which at most `keep` bytes were removed, unless that is the oldest one. It counts all

@@ -119,7 +119,7 @@ fn a_directory_is_locked_until_the_member_is_closed() {
     member.close().unwrap();
     let member = open(dir.path());
     assert_eq!(
-        (get(&member, "key").unwrap(), member.recovery().entries),
+        (get(&member, "key").unwrap(), member.replayed_entries),
         (b"value".into(), 0),
         "it was checkpointed"
     );

@@ -30,7 +30,7 @@ fn compact_marks(dir: &Path) -> Member {
 
 fn compact_marks_with(dir: &Path, options: Settings) -> Member {
     let member = try_open(dir, options).unwrap();
-    let lease = member.leases.grant(Duration::from_secs(3600)).unwrap();
+    let lease = member.grant_lease(Duration::from_secs(3600)).unwrap();
     for number in 0..30 {
         let value = [MARK.as_bytes(), &incompressible(3000), MARK.as_bytes()].concat();
         put(&member, &format!("kept/{number}"), &value).unwrap();
@@ -39,10 +39,10 @@ fn compact_marks_with(dir: &Path, options: Settings) -> Member {
     }
     member.checkpoint().unwrap();
     delete(&member, "deleted/", "deleted0").unwrap();
-    member.leases.revoke(lease).unwrap();
+    member.revoke_lease(lease).unwrap();
     put(&member, "kept/0", MARK.as_bytes()).unwrap();
     let revision = (0..30).map(|number| put(&member, &format!("kept/{number}"), b"new").unwrap()).last();
-    member.compact(revision.unwrap()).unwrap();
+    member.compactor.compact_exactly(revision.unwrap()).unwrap();
     member
 }
 

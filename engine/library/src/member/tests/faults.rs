@@ -34,7 +34,7 @@ fn writers_wait_while_too_many_extents_are_in_memory() {
             scope.spawn(|| (0..48).for_each(|_| _ = put(&member, "key", &vec![1; VALUE_BYTES]).unwrap()));
         wait_until("memory is full", || !member.shared.has_memory(SpaceEffect::Needs));
         // The revocation of a lease that does not exist still goes through the log.
-        (0..20).for_each(|_| assert!(matches!(member.leases.revoke(1), Err(Error::LeaseNotFound))));
+        (0..20).for_each(|_| assert!(matches!(member.revoke_lease(1), Err(Error::LeaseNotFound))));
         let (revision, has_finished) = (member.reader().view().revision(), writer.is_finished());
         release.send(()).unwrap();
         // Extents may take three quarters of the memory for changes.
@@ -136,9 +136,7 @@ fn a_log_write_that_finds_the_disk_full_removes_the_spares() {
     member.checkpoint().unwrap();
     wait_until("there are spares", || put(&member, "key", b"").is_ok() && has_spares());
     is_full.store(true, Ordering::SeqCst);
-    let (done, result) = channel();
-    member.write_then(Batch::new().put("key", "last"), move |result| _ = done.send(result)).unwrap();
-    result.recv_timeout(TIMEOUT).unwrap().unwrap();
+    put(&member, "key", b"last").unwrap();
     kill(member);
     assert_eq!(get(&open(dir.path()), "key").unwrap(), b"last");
 }
@@ -164,7 +162,7 @@ fn verifications_expire_in_a_member_that_is_only_read() {
     for (offset, _) in bytes.windows(VALUE.len()).enumerate().filter(|(_, window)| *window == VALUE) {
         file.write_all_at(b"A", offset as u64).unwrap();
     }
-    member.shared.expiry.skip_lifetime();
+    member.shared.skip_verification_lifetime();
     read().unwrap_err();
 }
 
@@ -190,12 +188,10 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
         let spawn_writer = || scope.spawn(|| put(&member, "key", b"lost").map(drop));
         let mut writers = vec![spawn_writer()];
         wait_until("a write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
-        writers.extend([(); 3].map(|()| spawn_writer()));
-        let (done, results) = channel();
-        member.write_then(Batch::new().put("key", "lost"), move |result| done.send(result).unwrap()).unwrap();
+        writers.extend([(); 4].map(|()| spawn_writer()));
         wait_until("the others wait for it", || queued(&member) == 4);
         gate.set_closed(false);
-        writers.into_iter().map(|writer| writer.join().unwrap()).chain(results).collect()
+        writers.into_iter().map(|writer| writer.join().unwrap()).collect()
     });
     results.extend([
         put(&member, "key", b"").map(drop),

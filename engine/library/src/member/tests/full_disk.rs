@@ -45,7 +45,7 @@ fn put_until_rejected(member: &Member, values: Values, value_bytes: usize) -> us
 }
 
 fn delete_and_compact(member: &Member, key: &str, range_end: &str) -> Result<(), Error> {
-    member.compact(delete(member, key, range_end)?.revision)
+    member.compactor.compact_exactly(delete(member, key, range_end)?.revision)
 }
 
 fn write(member: &Member, batch: &Batch) -> Result<Response, Error> {

@@ -22,7 +22,7 @@ fn propose(member: &Member, operation: Operation, body: &[u8]) {
 }
 
 fn seconds_left(member: &Member, id: i64) -> u64 {
-    member.leases.time_left(id).unwrap().as_secs()
+    member.time_left(id).unwrap().as_secs()
 }
 
 fn record(member: &Member, id: i64) -> StoredLease {
@@ -76,7 +76,7 @@ fn the_leases_of_an_earlier_release_keep_their_deadlines() {
     let reader = try_open(dir.path(), Settings { is_read_only: true, ..options.clone() }).unwrap();
     assert_eq!([1, 2, 3].map(|id| seconds_left(&reader, id)), [30, 70, 100]);
     advance(70);
-    let (view, expired) = reader.current_view().unwrap();
+    let (view, expired) = reader.current_view();
     assert_eq!(expired.count_keys(view.contents(), &engine::KeyRange::all()).unwrap(), 2);
     assert_eq!([2, 3].map(|id| expired.contains(view.contents(), id).unwrap()), [true, false]);
     drop((view, reader));
@@ -135,7 +135,7 @@ fn a_publication_turns_the_deadlines_that_are_left_into_remaining_ttls() {
     let dir = tempfile::tempdir().unwrap();
     let (options, advance) = with_clock();
     let member = try_open(dir.path(), options.clone()).unwrap();
-    let lease = member.leases.grant(100 * SECOND).unwrap();
+    let lease = member.grant_lease(100 * SECOND).unwrap();
     advance(30);
     put_with_lease(&member, "token", b"", provisional_lease(Duration::from_millis(2500))).unwrap();
     let short = indexed(&member)[0];
@@ -158,7 +158,7 @@ fn a_renewal_by_a_server_replaces_the_deadline() {
     let dir = tempfile::tempdir().unwrap();
     let (options, advance) = with_clock();
     let member = try_open(dir.path(), options.clone()).unwrap();
-    let [renewed, aging] = [(); 2].map(|()| member.leases.grant(100 * SECOND).unwrap());
+    let [renewed, aging] = [(); 2].map(|()| member.grant_lease(100 * SECOND).unwrap());
     let checkpoints = vec![LeaseCheckpoint { id: renewed, remaining_ttl: 0 }];
     propose(&member, Operation::LeaseCheckpoint, &LeaseCheckpointRequest { checkpoints }.encode_to_vec());
     kill(member);
@@ -173,7 +173,7 @@ fn opening_visits_no_lease() {
     let dir = tempfile::tempdir().unwrap();
     let (options, _advance) = with_clock();
     let member = try_open(dir.path(), options.clone()).unwrap();
-    member.leases.grant(100 * SECOND).unwrap();
+    member.grant_lease(100 * SECOND).unwrap();
     let reading = reading(&member);
     // Only a visit could find this lease, because the reading after it says that the index has all.
     propose(&member, Operation::LeaseGrant, &Grant { ttl: 100, id: 1, is_final: true }.encode_to_vec());
@@ -185,8 +185,8 @@ fn opening_visits_no_lease() {
     drop(member);
 
     let member = try_open(dir.path(), options).unwrap();
-    assert_eq!((indexed(&member).len(), member.recovery().entries), (1, 0));
-    assert!(member.leases.deadlines.now().unindexed().is_empty());
+    assert_eq!((indexed(&member).len(), member.replayed_entries), (1, 0));
+    assert!(member.deadlines.now().unindexed().is_empty());
     let queue = member.proposals.queue().unwrap();
     assert_eq!(queue.with_committer(|committer| Ok(committer.tracked_leases())), Ok(0));
 }

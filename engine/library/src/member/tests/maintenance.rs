@@ -21,9 +21,11 @@ fn calls_wait_for_their_work_without_a_tick() {
     member.checkpoint().unwrap();
     assert_eq!(durable_index(dir.path()), Some(member.reader().view().applied().index));
 
-    assert!(matches!(member.compact(revision + 1), Err(Error::FutureRevision { .. })));
-    member.compact(revision).unwrap();
-    assert!(matches!(member.compact(revision), Err(Error::Compacted { .. })));
+    assert!(matches!(member.compactor.compact_exactly(revision + 1), Err(Error::FutureRevision { .. })));
+    member.compactor.compact_exactly(revision).unwrap();
+    let again = api::etcdserverpb::CompactionRequest { revision, physical: false }.encode_to_vec();
+    let again = member.proposals.propose(Request::encoded(state::kv::Operation::Compaction, &again));
+    assert!(matches!(again, Err(Error::Compacted { .. })));
     member.wait_for_compaction().unwrap();
     assert!(member.reader().view().data_bytes() < 3 * (64 << 10));
 
@@ -47,7 +49,7 @@ fn take_over_automatic_defragmentation(request: fn(&Member) -> Result<(), Error>
     let member = try_open(dir.path(), options).unwrap();
     overwrite(&member);
     member.checkpoint().unwrap();
-    member.compact(overwrite(&member)).unwrap();
+    member.compactor.compact_exactly(overwrite(&member)).unwrap();
     member.wait_for_compaction().unwrap();
     wait_until("an automatic defragmentation", || {
         advance(1);
@@ -103,7 +105,7 @@ fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
     options.checkpoints.spacing = Duration::ZERO;
     let member = try_open(dir.path(), options).unwrap();
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
-    member.compact(revision).unwrap();
+    member.compactor.compact_exactly(revision).unwrap();
     let applied = member.reader().view().applied().index;
     wait_until("a checkpoint", || durable_index(dir.path()) == Some(applied));
     wait_until("the thread sleeps without a timer", || member.shared.timer.is_asleep());

@@ -82,7 +82,7 @@ fn every_stage_counts_its_work_and_no_more_than_the_elapsed_time() {
     let member = open(dir.path());
     let revision =
         (0..16).map(|key| put(&member, &key.to_string(), &incompressible(8 << 10)).unwrap()).last();
-    member.compact(revision.unwrap()).unwrap();
+    member.compactor.compact_exactly(revision.unwrap()).unwrap();
     member.wait_for_compaction().unwrap();
     member.checkpoint().unwrap();
 

@@ -145,7 +145,7 @@ fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
         wait_until("the write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
         // Without the compaction, this group would be applied during its write.
         let puts = [(); 3].map(|()| member.proposals.submit(put_request("key", &[7; 4096], 0)).unwrap());
-        scope.spawn(|| member.compact(5).unwrap());
+        scope.spawn(|| member.compactor.compact_exactly(5).unwrap());
         wait_until("the compaction is pending", || queued(&member) == 4);
         gate.set_closed(false);
         assert_eq!(puts.map(|pending| pending.wait().unwrap().unwrap().revision), [3, 4, 5]);

@@ -142,7 +142,7 @@ impl Keyspace {
 
     /// See [`Store::range`].
     pub fn range(&self, range: impl Into<KeyRange>) -> Result<OwnedIter> {
-        Ok(self.store.range(self.key_range(range))?.without_prefix(self.prefix.len()))
+        Ok(self.store.range(self.key_range(range))?.without_prefix(Ok(self.prefix.len())))
     }
 
     /// See [`Store::prefix`].
@@ -363,7 +363,8 @@ impl<'v> ViewKeyspace<'v> {
 
     /// See [`View::keys`].
     pub fn keys(&self, range: impl Into<KeyRange>) -> Keys {
-        self.view.keys(self.keyspace.key_range(range)).without_prefix(self.prefix_bytes())
+        let entries = self.view.clone().into_range(self.keyspace.key_range(range));
+        Keys::new(entries.without_prefix(self.prefix_bytes()))
     }
 
     /// See [`View::range`].

@@ -176,10 +176,8 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     fn entries(&self, range: impl Into<TableRange<K>>) -> Result<OwnedIter> {
-        Ok(self
-            .view()?
-            .into_range(self.key_range(range).validated()?)
-            .without_prefix(self.codec.prefix.len()))
+        let entries = self.view()?.into_range(self.key_range(range).validated()?);
+        Ok(entries.without_prefix(Ok(self.codec.prefix.len())))
     }
 
     fn decoded(&self, entries: OwnedIter) -> TableIter<OwnedIter, K, V> {

@@ -42,11 +42,7 @@ impl<K: Key, V: Value> ViewTable<'_, K, V> {
 
     /// The keys and values of a range. See [`View::into_range`].
     pub fn range(&self, range: impl Into<TableRange<K>>) -> TableIter<OwnedIter, K, V> {
-        let entries = self.view.clone().into_range(self.table.key_range(range));
-        self.table.decoded(match self.check() {
-            Ok(prefix_bytes) => entries.without_prefix(prefix_bytes),
-            Err(error) => entries.failing(error),
-        })
+        self.table.decoded(self.entries(range))
     }
 
     /// The keys and values of [`TableRange::prefix`].
@@ -56,14 +52,19 @@ impl<K: Key, V: Value> ViewTable<'_, K, V> {
 
     /// See [`View::keys`].
     pub fn keys(&self, range: impl Into<TableRange<K>>) -> TableIter<Keys, K, V, K> {
-        let keys = self.view.keys(self.table.key_range(range)).without_prefix(self.check());
-        TableIter::new(keys, &self.table.codec, |codec, key| codec.decode_key(&key?))
+        TableIter::new(Keys::new(self.entries(range)), &self.table.codec, |codec, key| {
+            codec.decode_key(&key?)
+        })
     }
 
     /// See [`View::count`]. It decodes nothing.
     pub fn count(&self, range: impl Into<TableRange<K>>) -> Result<u64> {
         self.check()?;
         self.view.count(self.table.key_range(range))
+    }
+
+    fn entries(&self, range: impl Into<TableRange<K>>) -> OwnedIter {
+        self.view.clone().into_range(self.table.key_range(range)).without_prefix(self.check())
     }
 
     /// Fails for another store or other types. Returns the length of the table's prefix.

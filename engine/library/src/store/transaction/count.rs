@@ -117,9 +117,5 @@ impl Transaction {
 
 /// The count of a range after a write of one of its keys.
 fn count_after_write(count: u64, existed: bool, exists: bool) -> u64 {
-    match (existed, exists) {
-        (false, true) => count + 1,
-        (true, false) => count - 1,
-        _ => count,
-    }
+    count + u64::from(exists) - u64::from(existed)
 }

@@ -197,10 +197,7 @@ impl Cursor {
 
     /// Moves to the first key of `rest`.
     fn seek(&mut self, context: &Context<'_>, rest: Option<KeyRange>) -> Result<()> {
-        self.sources = match rest {
-            Some(rest) => Some(Sources::new(context, rest, self.side, self.copied)?),
-            None => None,
-        };
+        self.sources = rest.map(|rest| Sources::new(context, rest, self.side, self.copied)).transpose()?;
         self.advance(context)
     }
 

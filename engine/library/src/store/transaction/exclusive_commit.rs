@@ -1,15 +1,14 @@
 //! The commit of an exclusive transaction. A small one is written as a batch. A large one passes its buffer and its
 //! sorted files to the tree, in key order.
 
-use bytes::Bytes;
-use engine::{End, KeyRange};
+use engine::KeyRange;
 use state::feeds::FeedChange;
 
 use super::range_set::half_open;
 use super::sorted_files::{Change, Merge};
 use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
-use crate::key_range::successor;
+use crate::key_range::around_keys;
 use crate::member::{KeyWriter, Request};
 use crate::view::recent_reads;
 use crate::{Result, Revision};
@@ -64,7 +63,7 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
         let mut sorted_files = sorted_files.into_merge()?;
         let written = writer.write_keys(|keys| {
             keys.limit_memory(max_changed_bytes);
-            applied.delete_ranges(keys, &writes)?;
+            writes.deleted.iter().try_for_each(|range| applied.delete_around_puts(keys, &writes, &range))?;
             applied.write_keys(keys, &writes, &mut sorted_files)
         });
         written??;
@@ -76,16 +75,12 @@ pub(super) fn commit(txn: Transaction) -> Result<Revision> {
     if applied.has_deletion {
         store.member.compactor.after_deletion(revision);
     }
-    store.after_write(revision, applied.bytes);
+    store.member.compactor.after_write(revision, applied.bytes);
     store.member.compactor.after_release(acknowledged);
     Ok(revision)
 }
 
 impl Applied {
-    fn delete_ranges(&mut self, writer: &mut KeyWriter<'_, '_>, writes: &Writes) -> Result<()> {
-        writes.deleted.iter().try_for_each(|range| self.delete_around_puts(writer, writes, &range))
-    }
-
     /// Deletes a range, except for the keys that the buffer puts afterward. A revision changes a key at most once.
     fn delete_around_puts(
         &mut self,
@@ -93,18 +88,9 @@ impl Applied {
         writes: &Writes,
         range: &KeyRange,
     ) -> Result<()> {
-        let mut start = range.start.clone();
-        for key in writes.put_keys(range) {
-            self.delete_range(writer, KeyRange { start, end: End::Before(Bytes::copy_from_slice(key)) })?;
-            start = successor(key);
+        for part in around_keys(range, writes.put_keys(range)).filter_map(half_open) {
+            self.has_deletion |= writer.delete_range(&part)? > 0;
         }
-        self.delete_range(writer, KeyRange { start, end: range.end.clone() })
-    }
-
-    fn delete_range(&mut self, writer: &mut KeyWriter<'_, '_>, range: KeyRange) -> Result<()> {
-        let Some(range) = half_open(range) else { return Ok(()) };
-        let keys = writer.delete_range(&range)?;
-        self.has_deletion |= keys > 0;
         Ok(())
     }
 

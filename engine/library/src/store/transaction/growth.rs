@@ -216,7 +216,7 @@ impl Transaction {
         let mut file = sorted_files.begin_file(&self.store);
         // The values will get new checksums, so no earlier verification counts.
         for change in view.contents().verifying().changes(view.revision()) {
-            let put = change.and_then(decode).map_err(|error| self.read_failed(error))?;
+            let put = change.and_then(decode).map_err(|error| self.store.member.read_failed(error))?;
             file.push(&put.key, &Write { value: Some(put.value[..].into()), lease: None })?;
         }
         file.finish()

@@ -67,11 +67,6 @@ impl<'t> TransactionIter<'t> {
         }
     }
 
-    /// Returns empty values instead of reading them. Call it before the first step.
-    pub(super) fn without_values(self) -> TransactionIter<'t> {
-        TransactionIter { copied: Copied::OnlyKeys, ..self }
-    }
-
     #[inline]
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
         self.step_with(side, &mut |key, value| (key.into_owned(), value.into_owned()))
@@ -131,10 +126,7 @@ impl<'t> TransactionIter<'t> {
     fn step_with_reserved(&mut self, side: Side) -> Result<Option<Pair>> {
         // The rest is put back only after a success, so the iterator ends after an error.
         let Some(rest) = self.rest.take() else {
-            return match self.failure.take() {
-                Some(error) => Err(error),
-                None => Ok(None),
-            };
+            return self.failure.take().map_or(Ok(None), Err);
         };
         let mut state = self.txn.state_for_read()?;
         let Some((key, value)) = self.next_pair(&mut state, &rest, side)? else {
@@ -285,7 +277,7 @@ impl Transaction {
 
 impl<'t> TransactionKeys<'t> {
     pub(in crate::store) fn new(pairs: TransactionIter<'t>) -> TransactionKeys<'t> {
-        TransactionKeys(pairs.without_values())
+        TransactionKeys(TransactionIter { copied: Copied::OnlyKeys, ..pairs })
     }
 }
 

@@ -370,14 +370,7 @@ impl Transaction {
 
     /// The view below the pending and the own writes. It changes only when the transaction becomes exclusive.
     pub(super) fn view(&self) -> &View {
-        match self.exclusive_view.get() {
-            Some(view) => view,
-            None => &self.first_view,
-        }
-    }
-
-    fn read_failed(&self, error: engine::Error) -> Error {
-        self.store.member.read_failed(error)
+        self.exclusive_view.get().map_or(&self.first_view, |view| view)
     }
 
     /// The value of a key after the pending writes. The outer `None` means that they do not change the key.
@@ -410,7 +403,7 @@ impl Transaction {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        base::threads::lock(&self.state)
     }
 
     fn into_state(self) -> State {

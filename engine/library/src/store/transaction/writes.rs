@@ -203,7 +203,7 @@ impl Writes {
 
     /// Frees the memory of the removed cells, if they are many.
     fn reclaim_memory(&mut self) {
-        if self.cells.removed_bytes() <= self.cells.memory_bytes() / REMOVED_DIVISOR {
+        if self.cells.removed_bytes <= self.cells.memory_bytes() / REMOVED_DIVISOR {
             return;
         }
         let mut copy =
@@ -272,10 +272,6 @@ impl Cells {
     /// Includes the removed cells.
     fn memory_bytes(&self) -> usize {
         self.bytes.len()
-    }
-
-    fn removed_bytes(&self) -> usize {
-        self.removed_bytes
     }
 
     fn push(&mut self, key: &[u8], write: &Write<'_>) -> Offset {

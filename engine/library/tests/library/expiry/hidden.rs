@@ -122,7 +122,7 @@ fn a_read_only_store_hides_keys_as_the_time_passes() {
     drop(store);
     let store = clocks.options().read_only(true).open(&dir).unwrap();
     clocks.advance(HOUR - Duration::from_millis(1));
-    assert!(store.member().current_view().unwrap().1.is_empty(), "no read looks up a lease");
+    assert!(store.member().current_view().1.is_empty(), "no read looks up a lease");
     assert_eq!(store.contains("a/token"), Ok(true));
     clocks.advance(Duration::from_millis(1));
     assert_eq!((store.get("a/token"), store.view().unwrap().count(..)), (Ok(None), Ok(1)));

@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::bolt::meta::{META_PAGE_BYTES, Meta};
 use crate::bolt::node::{self, MAX_CACHED_BYTES, Node};
-use crate::bolt::page::{
-    BUCKET_BYTES, HEADER_BYTES, INLINE_ROOT, Kind, META_PAGES, PageHeader, bucket_offset, u64_at,
-};
+use crate::bolt::page::{BUCKET_BYTES, HEADER_BYTES, INLINE_ROOT, Kind, META_PAGES, PageHeader, u64_at};
 use crate::bolt::reader::cursor::{Cursor, Entry};
 use crate::bolt::{Error, Source};
 
@@ -47,11 +45,12 @@ impl Bucket {
         if entry.len() < BUCKET_BYTES {
             return Err(Self::invalid_entry(page, entry.len()));
         }
-        let location = match u64_at(entry, bucket_offset::ROOT) {
+        let (root, sequence) = (u64_at(entry, 0), u64_at(entry, size_of::<u64>()));
+        let location = match root {
             INLINE_ROOT => Location::Inline { page, leaf: entry[BUCKET_BYTES..].to_owned() },
             root => Location::Page(root),
         };
-        Ok(Self { sequence: u64_at(entry, bucket_offset::SEQUENCE), location })
+        Ok(Self { sequence, location })
     }
 
     pub(crate) fn invalid_entry(page: u64, bytes: usize) -> Error {

@@ -23,13 +23,13 @@ impl Maintainer {
         if !follower.sets_checkpoints {
             return;
         }
-        if follower.follows_small_memory
+        if follower.is_for_library
             && let Some(limit_bytes) = memory::limit_if_small(bytes)
         {
             return self.set_small_limit(limit_bytes);
         }
 
-        let dirty_bytes = if follower.keeps_index_dirty {
+        let dirty_bytes = if follower.is_for_library {
             CheckpointPolicy::max_dirty_bytes_for_index(bytes)
         } else {
             CheckpointPolicy::dirty_bytes_for(bytes)
@@ -49,7 +49,7 @@ impl Maintainer {
         let Some(follower) = &self.memory_follower else { return false };
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         let has_small_limit =
-            follower.follows_small_memory && self.full_bytes < self.schedules.checkpoints.policy().full();
+            follower.is_for_library && self.full_bytes < self.schedules.checkpoints.policy().full();
         follower.wants_checkpoint(dirty_bytes) || (has_small_limit && dirty_bytes >= self.full_bytes / 2)
     }
 

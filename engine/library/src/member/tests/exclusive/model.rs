@@ -40,7 +40,7 @@ fn write_randomly(rng: &mut ChaCha8Rng, writer: &mut KeyWriter<'_, '_>, model: &
 /// Leaves a checkpoint, a compaction or a defragmentation in progress, or none.
 fn start_maintenance(rng: &mut ChaCha8Rng, member: &Member, revision: i64) {
     match rng.random_range(0..4) {
-        0 => member.compact(revision).unwrap(),
+        0 => member.compactor.compact_exactly(revision).unwrap(),
         1 => _ = member.shared.requested_checkpoints.fetch_add(1, Ordering::SeqCst),
         2 => _ = member.shared.requested_defragmentations.fetch_add(1, Ordering::SeqCst),
         _ => {}
@@ -67,7 +67,7 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
         options.clock = Arc::new(Instant::now);
         let member = try_open(dir.path(), options).unwrap();
         let watcher = watch(&member);
-        let lease = member.leases.grant(Duration::from_secs(100_000)).unwrap();
+        let lease = member.grant_lease(Duration::from_secs(100_000)).unwrap();
 
         let mut model = Model::new();
         let mut last_commit = 0;
@@ -112,7 +112,7 @@ fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
         }
         drop(watcher);
 
-        member.leases.revoke(lease).unwrap();
+        member.revoke_lease(lease).unwrap();
         model.retain(|_, (_, attached)| *attached == 0);
         drop(held);
         member.wait_for_compaction().unwrap();
@@ -200,7 +200,7 @@ fn an_error_ends_the_transaction_and_leaves_nothing() {
     let disk = Disk::new(Image::default());
     let dir = memory_dir();
     let member = open_on(&disk, dir.path());
-    let lease = member.leases.grant(Duration::from_secs(100)).unwrap();
+    let lease = member.grant_lease(Duration::from_secs(100)).unwrap();
     put_with_lease(&member, "leased", b"", lease).unwrap();
 
     let too_large = vec![0; engine::MAX_PUT_BYTES];

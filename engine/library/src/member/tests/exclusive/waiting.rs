@@ -71,7 +71,7 @@ fn the_expiry_of_a_lease_waits() {
     let mut options = options_on(&Disk::new(Image::default()));
     let advance = manual_clock(&mut options);
     let member = try_open(dir.path(), options).unwrap();
-    let lease = member.leases.grant(Duration::from_secs(2)).unwrap();
+    let lease = member.grant_lease(Duration::from_secs(2)).unwrap();
     put_with_lease(&member, "old", b"", lease).unwrap();
 
     let mut transaction = member.begin_exclusive().unwrap();
@@ -92,7 +92,7 @@ fn unsynced_writes_become_durable_beside_a_transaction_that_only_reads() {
         options.tick = Duration::from_millis(100);
         let advance = manual_clock(&mut options);
         let member = try_open(dir.path(), options).unwrap();
-        member.leases.grant(Duration::from_secs(1_000_000)).unwrap();
+        member.grant_lease(Duration::from_secs(1_000_000)).unwrap();
         put(&member, "key", b"").unwrap();
         let index = member.reader().view().applied().index;
 
@@ -133,7 +133,7 @@ fn closing_discards_an_open_transaction_and_completes_the_waiting_writes() {
         let mut options = options_on(&disk);
         let advance = manual_clock(&mut options);
         let member = try_open(dir.path(), options).unwrap();
-        member.leases.grant(Duration::from_secs(1000)).unwrap();
+        member.grant_lease(Duration::from_secs(1000)).unwrap();
         let mut transaction = member.begin_exclusive().unwrap();
         put_many(&mut transaction, "new", keys).unwrap();
 

@@ -26,7 +26,7 @@ pub(in crate::store::transaction) struct Merge {
     sources: Vec<Source>,
     /// The numbers of the files that delete the keys between the previous cell and the next one.
     deleting: BTreeSet<usize>,
-    searched_files: u64,
+    pub(super) searched_files: u64,
 }
 
 struct Source {
@@ -70,10 +70,6 @@ impl Merge {
         }
         merge.pass_hidden_cells()?;
         Ok(merge)
-    }
-
-    pub(super) fn searched_files(&self) -> u64 {
-        self.searched_files
     }
 
     /// The key of the next cell, if any.

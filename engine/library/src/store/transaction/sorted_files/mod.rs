@@ -102,7 +102,7 @@ impl SortedFiles {
         let may_have_write = !has_one_key || self.may_have_write(&range.start)?;
         let files = self.files.iter().filter(|file| may_have_write || file.has_ranges());
         let merge = Merge::new(files, range, side)?;
-        self.count_searches(merge.searched_files());
+        self.count_searches(merge.searched_files);
         Ok(merge)
     }
 
