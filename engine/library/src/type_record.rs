@@ -6,7 +6,7 @@
 //! zero byte. Up to 0.6.0 the names had no paths, and a table could have entries without a record.
 //!
 //! A check rarely needs a lookup. A read remembers the revision of its last check, and the committer whether any record
-//! can have changed since its own (`member/commit/table_types.rs`).
+//! can have changed since its own (`member/commit.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

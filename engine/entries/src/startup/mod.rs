@@ -14,7 +14,6 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod long_log;
-mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;
 
@@ -26,10 +25,12 @@ use self::bootstrap::{decode_identity, encode_identity};
 use self::replay::Replay;
 use crate::config::{Bootstrap, Config, Identity};
 use crate::consistency::LogRange;
-use crate::entry::{Entry, HardState, Position, from_wal};
+use crate::entry::{Entry, HardState, Position, from_wal, to_wal};
 use crate::error::Error;
 use crate::markers::{MarkerFile, Markers};
+use crate::membership::Membership;
 use crate::state_machine::ReplayedState;
+use long_log::Window;
 
 /// An opened or newly created log, before the member begins to append to it. The raft driver takes over its fields.
 pub struct Log {
@@ -343,4 +344,48 @@ fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
     let dir = &config.wal_dir;
     let failed = |source| wal::Error::Io { operation: "list", path: dir.clone(), offset: 0, source };
     Ok(wal::exists(dir, io).map_err(failed)?)
+}
+
+impl Log {
+    /// Whether the member has run. Before that, the log has only what its creation has written.
+    pub fn has_later_term(&self) -> bool {
+        self.hard_state.term > 1
+    }
+
+    /// Applies the rest of the entries that are known to be committed.
+    pub fn apply_committed<S: ReplayedState>(&self, config: &Config, state: &mut S) -> Result<(), Error> {
+        self.check_state(state.last_applied())?;
+        self.apply_up_to(self.hard_state.commit, config, state)?;
+
+        // The commit index is written late. But the only voter has committed every entry, until it adds a member.
+        let membership = Membership::decode(&state.stored_conf_state())?;
+        if membership.voters != [self.identity.member_id] {
+            return Ok(());
+        }
+        let later = self.entries_after(state.last_applied().index);
+        if let Some(last) = later.take_while(|entry| !entry.is_membership_change()).last() {
+            self.apply_up_to(last.index, config, state)?;
+        }
+        Ok(())
+    }
+
+    /// Erases the entries up to the index `stored`, which the state has stored. Also returns how many entries remain.
+    pub fn erase(mut self, stored: u64) -> Result<(wal::Erasure, usize), Error> {
+        let later: Vec<wal::Entry> = self.entries_after(stored).cloned().map(to_wal).collect();
+        let erasure = self.wal.erase(stored, &later)?;
+        self.wal.close()?;
+        Ok((erasure, later.len()))
+    }
+
+    fn apply_up_to<S: ReplayedState>(&self, last: u64, config: &Config, state: &mut S) -> Result<(), Error> {
+        let applied = state.last_applied();
+        let entries = self.entries_after(applied.index).take_while(|entry| entry.index <= last);
+        let commit = last.max(applied.index);
+        Window::new(state, config, commit, applied).apply_all(entries.cloned().map(Ok))?;
+        Ok(())
+    }
+
+    fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.index > index)
+    }
 }

@@ -18,12 +18,11 @@ mod key_leases;
 mod key_writer;
 mod maintenance;
 mod route;
-mod table_types;
 mod without_log;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -36,9 +35,11 @@ use super::log::{self, Log};
 use super::machine::Machine;
 use super::member_state::MemberState;
 use super::queue::Queued;
+use super::request::NewEntry;
 use super::settings::WriteMode;
 use super::ticket::Outcome;
 use super::{Error, Settings};
+use crate::reserved;
 use group::Group;
 
 pub(super) use key_leases::KeyLeases;
@@ -75,7 +76,7 @@ pub(super) struct Committer {
     unkept_write_bytes: Option<u64>,
     /// Scrubbing has found corruption in the log, and there was no space to replace it.
     is_log_corrupt: bool,
-    /// See `table_types.rs`.
+    /// See [`new_epoch`].
     types_epoch: u64,
 }
 
@@ -292,7 +293,7 @@ impl Committer {
             unkept_write_bytes: options.unkept_write_bytes(),
             adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,
-            types_epoch: table_types::new_epoch(),
+            types_epoch: new_epoch(),
         })
     }
 
@@ -383,5 +384,38 @@ impl Committer {
             self.with_log(|log| log.release_before(checkpointed + 1))?;
         }
         Ok(())
+    }
+}
+
+/// An *epoch* ends with each write that may change the record of a table. A table is looked up once in each.
+///
+/// No two epochs in a process are equal, because a batch may outlive its store.
+fn new_epoch() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+impl Committer {
+    /// Checks the types of the tables that a request writes, in the order of the writes. So a write that has waited for a
+    /// migration fails, and of two first puts with different types only one succeeds. Returns the refusal, if any.
+    #[inline]
+    fn check_table_types(&mut self, entry: &NewEntry) -> Result<Option<Error>, Error> {
+        for table in &entry.tables {
+            let record = &table.record;
+            if record.epoch.load(Ordering::Relaxed) == self.types_epoch {
+                continue;
+            }
+            self.apply_group()?;
+            match record.is_stored(self.read(|contents| record.read(contents, 0))?.as_deref()) {
+                Ok(true) => record.epoch.store(self.types_epoch, Ordering::Relaxed),
+                Ok(false) if table.must_exist => return Ok(Some(Error::Conflict)),
+                Ok(false) => record.epoch.store(0, Ordering::Relaxed),
+                Err(wrong_type) => return Ok(Some(wrong_type)),
+            }
+        }
+        if entry.spans.iter().any(|span| reserved::may_change(span.read(&entry.data))) {
+            self.types_epoch = new_epoch();
+        }
+        Ok(None)
     }
 }

@@ -2,14 +2,13 @@
 //!
 //! Each lease has its deadline in its record and in an index by time (`lease/stored.rs`), so an open store keeps nothing
 //! in memory for it, and opening visits none. A key has expired once the lease clock (`lease/clock.rs`) has reached that
-//! deadline. The clock never goes back, so this holds in every process, and after a crash (`leases/seen_time.rs`).
+//! deadline. The clock never goes back, so this holds in every process, and after a crash (`leases/deadlines.rs`).
 //!
 //! `leases/expired.rs` hides such keys from reads. The committer deletes them later (`commit/expired_keys.rs`), and
 //! grants the leases of puts with a TTL (`commit/key_leases.rs`).
 
 mod deadlines;
 mod expired;
-mod seen_time;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;

@@ -7,8 +7,6 @@ mod keyspace;
 mod leases;
 mod loader;
 mod maintenance;
-mod partial_file;
-mod stages;
 mod stats;
 pub(crate) mod table;
 mod transaction;
@@ -21,15 +19,15 @@ use base::files;
 use state::data_dir::Ownership;
 
 use crate::file_modes::FileModes;
-use crate::member::{Member, Request, Response, oldest_revision};
+use crate::member::{self, Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
 use crate::read_ring::Returned;
 use crate::type_record::{TableCheck, TypeRecord};
 use crate::view::recent_reads::{self, Notes};
-use crate::view::{allowance, check_not_lost, check_revision};
+use crate::view::{check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
-    directories, member, reserved,
+    directories, reserved,
 };
 use loader::Loads;
 use transaction::{Phase, Sequencer};
@@ -37,8 +35,7 @@ use transaction::{Phase, Sequencer};
 pub use feed::Feed;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
-pub use stages::{StageTime, Stages};
-pub use stats::{DataStats, Stats};
+pub use stats::{DataStats, StageTime, Stages, Stats};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 /// An open store. Clones share it, and any thread may use it.
@@ -143,7 +140,7 @@ impl Store {
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Values);
         let failed = |error| member.read_failed(error);
-        let Some(item) = allowance::contents(&view).get_for_value(key, 0).map_err(failed)? else {
+        let Some(item) = recent_reads::contents(&view).get_for_value(key, 0).map_err(failed)? else {
             return Ok(None);
         };
         if item.head.lease != 0 && may_have_expired() {
@@ -181,7 +178,10 @@ impl Store {
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Keys);
-        match allowance::contents(&view).get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
+        match recent_reads::contents(&view)
+            .get_for_value(key, 0)
+            .map_err(|error| member.read_failed(error))?
+        {
             Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }

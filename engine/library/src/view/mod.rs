@@ -1,6 +1,5 @@
 //! Consistent reads at one revision.
 
-pub(crate) mod allowance;
 pub(crate) mod iter;
 pub(crate) mod owned_iter;
 pub(crate) mod recent_reads;
@@ -72,7 +71,7 @@ impl View {
     /// For one read or scan whose result the program gets.
     #[inline]
     fn contents(&self) -> Contents<'_> {
-        allowance::contents(&self.view)
+        recent_reads::contents(&self.view)
     }
 
     /// `None` in a transaction, whose reads are always verified at once.

@@ -44,14 +44,12 @@
 
 mod alarm;
 mod auth;
-mod delete;
 mod errors;
 mod host;
 mod inspect;
 mod lease;
 mod machine;
 mod membership;
-mod put;
 mod simple_write;
 mod spills;
 mod txn;

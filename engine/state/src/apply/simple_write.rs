@@ -1,4 +1,4 @@
-//! Applies simple writes (`kv/simple_write.rs`), with the same result as `put.rs` and `txn.rs`.
+//! Applies simple writes (`kv/simple_write.rs`), with the same result as `txn.rs`.
 //!
 //! A write that would be rejected, or whose response contains more than revisions, is left to those.
 //!

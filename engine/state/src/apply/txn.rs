@@ -1,13 +1,14 @@
-//! Applies transactions that write.
+//! Applies puts, deletions and the transactions that write, on the general path.
 
 use api::Rejection;
-use api::etcdserverpb::DeleteRangeRequest;
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use base::mutants::fault;
 use engine::{Contents, KeyRange, Write};
 
+use super::Reporter;
 use super::spills::Spiller;
-use super::{Reporter, delete, put};
 use crate::kv::{Failure, Op, Path, Step, Txn, check_revision};
+use crate::lease::lease_exists;
 use crate::metrics::{Executed, Operations};
 
 /// Evaluates the compares, validates the chosen branches, then executes them. etcd uses a read transaction and a write
@@ -47,8 +48,8 @@ fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Resu
         match op {
             Op::Range(range) => check_revision(start, range.revision)?,
             Op::Put(request) => {
-                put::check(start, request, counted)?;
-                if put::keeps_previous(request) && is_deleted_by(&open_ended_deletes, &request.key) {
+                check_put(start, request, counted)?;
+                if keeps_previous(request) && is_deleted_by(&open_ended_deletes, &request.key) {
                     return Err(Rejection::KeyNotFound.into());
                 }
             }
@@ -86,15 +87,177 @@ fn run(
                 report.range(write.view_current(), range)?;
             }
             Step::Run(Op::Put(request)) => {
-                if put::needs_previous(request) {
+                if needs_previous(request) {
                     counted.ranges += 1;
                 }
-                put::execute(write, request, counted, report)?;
+                put(write, request, counted, report)?;
                 spiller.after_change(write)?;
             }
-            Step::Run(Op::DeleteRange(request)) => delete::execute(write, request, counted, report, spiller)?,
+            Step::Run(Op::DeleteRange(request)) => delete(write, request, counted, report, spiller)?,
             Step::Run(Op::Range(_) | Op::Txn(_) | Op::Unknown) => {}
         }
     }
     Ok(())
+}
+
+/// Validates a put before any write: the lease must exist, and so must the key if its value or lease is to be kept.
+pub(super) fn check_put(
+    contents: Contents<'_>,
+    request: &PutRequest,
+    counted: &mut Operations,
+) -> Result<(), Failure> {
+    if request.lease != 0 && !lease_exists(contents, request.lease)? {
+        return Err(Rejection::LeaseNotFound.into());
+    }
+    if needs_previous(request) {
+        counted.ranges += 1;
+    }
+    if keeps_previous(request) && contents.get(&request.key, 0)?.is_none() {
+        return Err(Rejection::KeyNotFound.into());
+    }
+    Ok(())
+}
+
+/// Whether the put keeps the key's value or lease, so that the key must exist.
+fn keeps_previous(request: &PutRequest) -> bool {
+    request.ignore_value || request.ignore_lease
+}
+
+/// Whether the put reads the record that it replaces.
+fn needs_previous(request: &PutRequest) -> bool {
+    keeps_previous(request) || request.prev_kv
+}
+
+/// Writes, and reports that. `check_put` has passed.
+pub(super) fn put(
+    write: &mut Write<'_>,
+    request: &PutRequest,
+    counted: &mut Operations,
+    report: &mut dyn Reporter,
+) -> Result<(), Failure> {
+    let previous = if needs_previous(request) { write.view_current().get(&request.key, 0)? } else { None };
+    let mut kept_value = None;
+    let mut lease = request.lease;
+    match &previous {
+        Some(previous) => {
+            if request.ignore_value {
+                kept_value = Some(previous.copy_value()?);
+            }
+            if request.ignore_lease {
+                lease = previous.head.lease;
+            }
+        }
+        // Only reached when an earlier operation of the same transaction deleted the key.
+        None if keeps_previous(request) => return Err(Rejection::KeyNotFound.into()),
+        None => {}
+    }
+    // All changes of one request get the same revision, so it is known before the write.
+    report.put(write.start_revision() + 1, previous.as_ref().filter(|_| request.prev_kv))?;
+
+    let value = kept_value.as_deref().unwrap_or(&request.value);
+    counted.puts += 1;
+    counted.put_bytes += (request.key.len() + value.len()) as u64;
+    write.put(&request.key, value, lease)?;
+    Ok(())
+}
+
+/// A range is deleted in pieces. A piece ends with the key that reaches one of these limits.
+const MAX_PIECE_KEYS: usize = 1024;
+const MAX_PIECE_BYTES: usize = 256 << 10;
+
+/// Deletes, and reports that.
+pub(super) fn delete(
+    write: &mut Write<'_>,
+    request: &DeleteRangeRequest,
+    counted: &mut Operations,
+    report: &mut dyn Reporter,
+    spiller: &mut Spiller<'_>,
+) -> Result<(), engine::Error> {
+    counted.deletes += 1;
+    if request.prev_kv {
+        counted.ranges += 1;
+    }
+
+    let previous: &mut dyn Reporter = if request.prev_kv { &mut *report } else { &mut () };
+    let deleted = if request.range_end.is_empty() {
+        delete_key(write, &request.key, previous, spiller)?
+    } else {
+        let range = KeyRange::from_etcd(request.key.clone(), request.range_end.clone());
+        delete_range(write, range, previous, spiller)?
+    };
+    report.deleted(write.current_revision(), deleted);
+    Ok(())
+}
+
+/// Returns the number of deleted keys.
+fn delete_key(
+    write: &mut Write<'_>,
+    key: &[u8],
+    previous: &mut dyn Reporter,
+    spiller: &mut Spiller<'_>,
+) -> Result<u64, engine::Error> {
+    if previous.wants_results()
+        && let Some(item) = write.view_current().get(key, 0)?
+    {
+        previous.deleting(&item)?;
+    }
+    let existed = write.delete(key)?;
+    spiller.after_change(write)?;
+    Ok(u64::from(existed))
+}
+
+/// Deletes the keys in ascending order, and returns their number.
+fn delete_range(
+    write: &mut Write<'_>,
+    mut rest: KeyRange,
+    previous: &mut dyn Reporter,
+    spiller: &mut Spiller<'_>,
+) -> Result<u64, engine::Error> {
+    let mut deleted = 0;
+    loop {
+        // The keys are copied first, because the search borrows the store that the deletions change.
+        let piece = first_piece(write, &rest, previous)?;
+        for key in &piece.keys {
+            write.delete(key)?;
+            spiller.after_change(write)?;
+            deleted += 1;
+        }
+        match piece.keys.last() {
+            Some(last_key) if piece.is_full() => rest.start = [last_key, &b"\0"[..]].concat().into(),
+            _ => return Ok(deleted),
+        }
+    }
+}
+
+/// Copies of consecutive keys.
+#[derive(Default)]
+struct Piece {
+    keys: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+fn first_piece(
+    write: &Write<'_>,
+    range: &KeyRange,
+    previous: &mut dyn Reporter,
+) -> Result<Piece, engine::Error> {
+    let mut piece = Piece::default();
+    let mut found = write.view_current().range(range, 0);
+    if !previous.wants_results() {
+        found = found.heads_only();
+    }
+    while !piece.is_full()
+        && let Some(item) = found.try_next()?
+    {
+        piece.keys.push(item.key.to_vec());
+        piece.bytes += item.key.len();
+        previous.deleting(&item)?;
+    }
+    Ok(piece)
+}
+
+impl Piece {
+    fn is_full(&self) -> bool {
+        self.keys.len() >= MAX_PIECE_KEYS || self.bytes >= MAX_PIECE_BYTES
+    }
 }

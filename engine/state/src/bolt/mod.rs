@@ -33,7 +33,6 @@
 //! stream.
 
 mod layout;
-mod meta;
 mod node;
 mod page;
 mod reader;

@@ -6,9 +6,8 @@ use bytes::BufMut as _;
 
 use crate::bolt::Error;
 use crate::bolt::layout::{FREELIST_PAGE, FullPage, Layout, Planner, Step};
-use crate::bolt::meta::Meta;
 use crate::bolt::page::{
-    BUCKET_BYTES, INLINE_ROOT, IS_BUCKET, Kind, META_PAGES, PAGE_BYTES, PageHeader, element_offset,
+    BUCKET_BYTES, INLINE_ROOT, IS_BUCKET, Kind, META_PAGES, Meta, PAGE_BYTES, PageHeader, element_offset,
 };
 
 /// Writes a file from the records whose lengths [`Sizes`](crate::bolt::Sizes) received, in the same order. Writes to `W` have

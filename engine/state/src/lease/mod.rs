@@ -5,7 +5,7 @@
 //! moves a deadline, and usually needs no log entry. An expired lease exists until its revocation is applied.
 //!
 //! A crash or a change of leader loses the deadlines. The next leader starts each lease again with its full TTL, or
-//! with the remaining TTL of its last lease checkpoint (`checkpoint.rs`). So a lease may live longer than its TTL, but
+//! with the remaining TTL of its last lease checkpoint (`deadlines.rs`). So a lease may live longer than its TTL, but
 //! the loss never shortens it.
 //!
 //! The library has no leader, so it stores each deadline (`stored.rs`) on a clock that continues while the store is
@@ -15,7 +15,6 @@
 //! `member/leases.rs`. The server handles them in `server/src/member/cluster/lease_renewal.rs` and
 //! `server/src/tasks/leases.rs`.
 
-mod checkpoint;
 mod clock;
 mod clock_file;
 mod deadlines;
@@ -27,10 +26,9 @@ mod wall_times;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub use checkpoint::{CheckpointMode, checkpoint_interval};
 pub use clock::{BOOT_ID, CLOCK_KEY, ClockReading, LeaseClock, SystemClock, SystemClocks, micros};
 pub use clock_file::ClockFile;
-pub use deadlines::{Remaining, Renewal};
+pub use deadlines::{CheckpointMode, Remaining, Renewal, checkpoint_interval};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 pub use pacer::RevocationPacer;
 pub use stored::{CheckpointTimes, Due, GrantTimes, StoredLease};

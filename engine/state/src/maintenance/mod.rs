@@ -21,7 +21,6 @@
 //! and a slice is either part of the next checkpoint or lost entirely.
 
 mod background;
-mod long_views;
 mod maintainer;
 mod scrub;
 #[cfg(test)]
@@ -31,8 +30,8 @@ mod tests;
 pub use background::HAS_FIXED_PRIORITIES;
 pub use background::{Worked, Worker, enable_low_priorities, urgent_cpu_time};
 pub use engine::CheckpointPolicy;
-pub use long_views::LONG_VIEW_THRESHOLD;
 pub use maintainer::{
-    Compacted, ErasureFailure, Maintainer, MemoryEffect, MemoryPressure, Options, Report, ThreadStats,
+    Compacted, ErasureFailure, LONG_VIEW_THRESHOLD, Maintainer, MemoryEffect, MemoryPressure, Options,
+    Report, ThreadStats,
 };
 pub use scrub::ScrubParts;

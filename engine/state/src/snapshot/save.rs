@@ -178,7 +178,7 @@ pub(crate) async fn emit_buckets(
 ) -> Result<(), Error> {
     pass.bucket("alarm")?;
     view.system_entries::<Error>(SystemBucket::Alarm, |key, value| Ok(pass.record(key, value)?))?;
-    emit_bucket("auth", &crate::snapshot::auth::records(view)?, pass)?;
+    emit_bucket("auth", &super::auth_records(view)?, pass)?;
     let roles = by_name(view, SystemBucket::AuthRoles, |role| Some(authpb::Role::decode(role).ok()?.name))?;
     emit_bucket("authRoles", &roles, pass)?;
     let users = by_name(view, SystemBucket::AuthUsers, |user| Some(authpb::User::decode(user).ok()?.name))?;

@@ -50,7 +50,7 @@ impl Committer {
         }
         store.set_direct_loads(self.unkept_write_bytes.filter(|_| !has_consumers));
         store.begin_exclusive();
-        self.types_epoch = super::table_types::new_epoch();
+        self.types_epoch = super::new_epoch();
         Ok(())
     }
 

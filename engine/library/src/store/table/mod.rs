@@ -13,13 +13,11 @@
 //! (`crate::type_record`), and each read and write checks that record (`records.rs`).
 
 mod batch;
-mod checks;
 mod inspect;
 #[cfg(feature = "serde")]
 mod json;
 mod key;
 mod migrate;
-mod past_types;
 mod range;
 mod records;
 mod text;

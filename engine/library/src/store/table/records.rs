@@ -1,4 +1,4 @@
-//! Adds the records of tables to the writes outside of transactions.
+//! Adds the records of tables to the writes outside of transactions, and compares types with the record in a view.
 //!
 //! A put first assumes that its table has its record. If the committer finds none, the put is repeated together with the
 //! record.
@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::member::{MemberState, oldest_revision};
 use crate::operation::Operation;
 use crate::type_record::{TableCheck, TypeRecord, TypeRecords};
-use crate::{Batch, Condition, Error, Result, Revision, Store};
+use crate::{Batch, Condition, Error, KeyRange, Result, Revision, Store, View};
 
 impl Store {
     /// [`Store::write_one`] for a put in a table.
@@ -128,4 +129,54 @@ fn with_records(mut batch: Batch, records: &TypeRecords) -> Batch {
         batch.push(Operation::Put { key: &record.key, value: &record.value, lease: 0 });
     }
     batch
+}
+
+impl TypeRecord {
+    /// [`TypeRecord::is_stored`] for a view of the table's own store.
+    #[inline]
+    pub(crate) fn check(&self, view: &View) -> Result<bool> {
+        self.check_at(view.member(), view.stored(), view.revision())
+    }
+
+    /// Like [`TypeRecord::check`].
+    #[inline]
+    pub(crate) fn check_at(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
+        let checked = self.checked_revision.load(Ordering::Relaxed);
+        if checked.abs() == at {
+            return Ok(checked > 0);
+        }
+        let is_stored = self.look_up(member, view, at)?;
+        self.checked_revision.store(if is_stored { at } else { -at }, Ordering::Relaxed);
+        Ok(is_stored)
+    }
+
+    /// Like [`TypeRecord::check_at`], but remembers nothing.
+    #[inline(never)]
+    fn look_up(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
+        member.check_process()?;
+        let failed = |error| member.read_failed(error);
+        if let Some(stored) = self.read(view.contents(), at).map_err(failed)? {
+            return self.is_stored(Some(&stored));
+        }
+        // Entries from before a table's first record have the types of that record.
+        let newest = member.reader().view();
+        if let Some(later) = newest.get(&self.key, 0).map_err(failed)? {
+            let first = later.head.create.max(oldest_revision(&newest));
+            self.is_stored(self.read(newest.contents(), first).map_err(failed)?.as_deref())?;
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn has_entries(&self, view: &View) -> Result<bool> {
+        let first = view.keys(KeyRange::prefix(format!("{}/", self.table))).next();
+        Ok(first.transpose()?.is_some())
+    }
+
+    /// Call it before a put adds this record. A record of wrong types would lock out the right ones.
+    pub(crate) fn check_entries(&self, view: &View) -> Result<()> {
+        match &self.misfit {
+            Some(misfit) if self.has_entries(view)? => Err(misfit.clone()),
+            _ => Ok(()),
+        }
+    }
 }

@@ -11,7 +11,7 @@ use entries::Position;
 use super::{Caller, StateMachine};
 use crate::apply::auth::{AuthEntry, is_auth_operation};
 use crate::apply::errors::decode;
-use crate::apply::{ApplyResult, Reporter, delete, lease, put, txn};
+use crate::apply::{ApplyResult, Reporter, lease, txn};
 use crate::auth::Access;
 use crate::kv::{Failure, Operation, Proposal, Txn};
 use crate::lease::ExpiredLease;
@@ -82,14 +82,14 @@ impl StateMachine {
         self.auth.authorize(raw_entry, Access::Put(&request), self.store.contents())?;
 
         let mut counted = Operations::default();
-        if let Err(failure) = put::check(self.store.contents(), &request, &mut counted) {
+        if let Err(failure) = txn::check_put(self.store.contents(), &request, &mut counted) {
             // The metrics also count the reads of a rejected put.
             self.executed.add(counted);
             return Err(failure);
         }
 
         let mut write = self.store.begin();
-        put::execute(&mut write, &request, &mut counted, report)?;
+        txn::put(&mut write, &request, &mut counted, report)?;
         write.finish()?;
 
         self.executed.add(counted);
@@ -108,7 +108,7 @@ impl StateMachine {
         let mut counted = Operations::default();
         let mut spiller = self.spills.with(&mut self.maintainer);
         let mut write = self.store.begin();
-        delete::execute(&mut write, &request, &mut counted, report, &mut spiller)?;
+        txn::delete(&mut write, &request, &mut counted, report, &mut spiller)?;
         write.finish()?;
 
         self.executed.add(counted);

@@ -5,9 +5,10 @@ pub(crate) mod cursor;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::bolt::meta::{META_PAGE_BYTES, Meta};
 use crate::bolt::node::{self, MAX_CACHED_BYTES, Node};
-use crate::bolt::page::{BUCKET_BYTES, HEADER_BYTES, INLINE_ROOT, Kind, META_PAGES, PageHeader, u64_at};
+use crate::bolt::page::{
+    BUCKET_BYTES, HEADER_BYTES, INLINE_ROOT, Kind, META_PAGE_BYTES, META_PAGES, Meta, PageHeader, u64_at,
+};
 use crate::bolt::reader::cursor::{Cursor, Entry};
 use crate::bolt::{Error, Source};
 
