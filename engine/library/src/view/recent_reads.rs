@@ -186,9 +186,8 @@ thread_local! {
     static SPENT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The contents for one read or scan whose result the program gets.
-///
-/// Lets a read verify its pages anew, as long as its thread can afford that.
+/// The contents for one read or scan whose result the program gets. It verifies its pages anew, as long as its thread
+/// can afford that.
 ///
 /// Such a read fails instead of returning corrupt bytes, so no write rests on them, whichever thread or store makes it.
 /// But it takes several times as long as one that accepts a verification of the last five seconds. So each thread has an
