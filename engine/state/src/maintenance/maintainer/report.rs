@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use engine::{DefragmentFinished, SliceKind, Slices, Store, TimedSlice, WriteOutcome};
+use engine::{DefragmentFinished, SliceKind, Slices, Store, WriteOutcome};
 use entries::Maintenance;
 
 use super::Maintainer;
@@ -20,8 +20,6 @@ pub struct Report {
     pub checkpoint_time: Option<Duration>,
     /// Whether a checkpoint has begun afterward. It may still wait for the log.
     pub began_checkpoint: bool,
-    /// The slices that have run.
-    pub slices: Vec<TimedSlice>,
     /// Their work on a compaction.
     pub compacted: Option<Compacted>,
     /// A defragmentation that has ended. A requested one ends when the log and the pages of older views are erased too.
@@ -102,7 +100,6 @@ impl Maintainer {
             checkpoint_time: self.writer.take_checkpoint_time(),
             began_checkpoint,
             compacted: self.count_compaction(&slices, store, sizes, now),
-            slices: slices.timed,
             defragmented: self.defragmented.take_if(|_| !is_awaited),
             held_bytes,
             long_views,
