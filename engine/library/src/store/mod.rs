@@ -7,8 +7,6 @@ mod keyspace;
 mod leases;
 mod loader;
 mod maintenance;
-mod partial_file;
-mod stages;
 mod stats;
 pub(crate) mod table;
 mod transaction;
@@ -21,15 +19,15 @@ use base::files;
 use state::data_dir::Ownership;
 
 use crate::file_modes::FileModes;
-use crate::member::{Member, Request, Response, oldest_revision};
+use crate::member::{self, Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
 use crate::read_ring::Returned;
 use crate::type_record::{TableCheck, TypeRecord};
 use crate::view::recent_reads::{self, Notes};
-use crate::view::{allowance, check_not_lost, check_revision};
+use crate::view::{check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
-    directories, member, reserved,
+    directories, reserved,
 };
 use loader::Loads;
 use transaction::{Phase, Sequencer};
@@ -37,8 +35,7 @@ use transaction::{Phase, Sequencer};
 pub use feed::Feed;
 pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
-pub use stages::{StageTime, Stages};
-pub use stats::{DataStats, Stats};
+pub use stats::{DataStats, StageTime, Stages, Stats};
 pub use transaction::{Transaction, TransactionEntry, TransactionIter, TransactionKeys};
 
 /// An open store. Clones share it, and any thread may use it.
@@ -143,10 +140,10 @@ impl Store {
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Values);
         let failed = |error| member.read_failed(error);
-        let Some(item) = allowance::contents(&view).get_for_value(key, 0).map_err(failed)? else {
+        let Some(item) = recent_reads::contents(&view).get_for_value(key, 0).map_err(failed)? else {
             return Ok(None);
         };
-        if item.head.lease != 0 && may_have_expired(&view) {
+        if item.head.lease != 0 && may_have_expired() {
             return self.get_unless_expired(key, table);
         }
         let mut buffer = Vec::new();
@@ -181,8 +178,11 @@ impl Store {
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
         Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Keys);
-        match allowance::contents(&view).get_for_value(key, 0).map_err(|error| member.read_failed(error))? {
-            Some(item) if item.head.lease != 0 && may_have_expired(&view) => self.view()?.contains(key),
+        match recent_reads::contents(&view)
+            .get_for_value(key, 0)
+            .map_err(|error| member.read_failed(error))?
+        {
+            Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
             item => Ok(item.is_some()),
         }
     }
@@ -216,7 +216,7 @@ impl Store {
     pub fn view(&self) -> Result<View> {
         let member = &self.member;
         member.check()?;
-        let (view, expired) = member.current_view()?;
+        let (view, expired) = member.current_view();
         member.check_still_open()?;
         Ok(View::current(view, Arc::clone(&member.shared), expired))
     }
@@ -387,7 +387,10 @@ impl Store {
         let request = Request::single(operation)?.in_tables(tables);
         let bytes = request.size_bytes();
         let response = self.commit(request)?.expect("a request without conditions is always applied");
-        self.after_operation(response.revision, operation, bytes);
+        if !operation.is_put() {
+            self.member.compactor.after_deletion(response.revision);
+        }
+        self.member.compactor.after_write(response.revision, bytes);
         Ok(response)
     }
 
@@ -402,22 +405,11 @@ impl Store {
         pending.wait()
     }
 
-    fn after_operation(&self, revision: Revision, operation: Operation<'_>, bytes: usize) {
-        if matches!(operation, Operation::Delete { .. }) {
-            self.member.compactor.after_deletion(revision);
-        }
-        self.after_write(revision, bytes);
-    }
-
     fn after_batch(&self, revision: Revision, batch: &Batch) {
         if batch.has_delete {
             self.member.compactor.after_deletion(revision);
         }
-        self.after_write(revision, batch.size_bytes());
-    }
-
-    fn after_write(&self, revision: Revision, bytes: usize) {
-        self.member.compactor.after_write(revision, bytes);
+        self.member.compactor.after_write(revision, batch.size_bytes());
     }
 }
 
@@ -481,10 +473,7 @@ impl Store {
     /// Fails with [`Error::Io`] if the system cannot list the locks of the readers,
     /// which does not poison the store.
     pub fn readers(&self) -> Result<Vec<ReaderProcess>> {
-        let held = self.member.held_bytes_by_process()?;
-        Ok(held
-            .into_iter()
-            .map(|(process_id, held_bytes)| ReaderProcess { process_id, held_bytes })
-            .collect())
+        let held = self.member.held_bytes_by_process()?.into_iter();
+        Ok(held.map(|(process_id, held_bytes)| ReaderProcess { process_id, held_bytes }).collect())
     }
 }

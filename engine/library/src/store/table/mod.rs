@@ -13,13 +13,11 @@
 //! (`crate::type_record`), and each read and write checks that record (`records.rs`).
 
 mod batch;
-mod checks;
 mod inspect;
 #[cfg(feature = "serde")]
 mod json;
 mod key;
 mod migrate;
-mod past_types;
 mod range;
 mod records;
 mod text;
@@ -176,10 +174,8 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     fn entries(&self, range: impl Into<TableRange<K>>) -> Result<OwnedIter> {
-        Ok(self
-            .view()?
-            .into_range(self.key_range(range).validated()?)
-            .without_prefix(self.codec.prefix.len()))
+        let entries = self.view()?.into_range(self.key_range(range).validated()?);
+        Ok(entries.without_prefix(Ok(self.codec.prefix.len())))
     }
 
     fn decoded(&self, entries: OwnedIter) -> TableIter<OwnedIter, K, V> {
